@@ -23,9 +23,9 @@ pub struct Config {
     /// The size in bytes of the outgoing buffer for broadcast events, and of the buffer for each peer.
     /// Default 1 MiB.
     ///
-    /// When a buffer is full, callers wait. Turns cannot wait, so they may exceed the limit by 1 MiB before
-    /// they get a `Full` error. The default is large enough for efficient batching, and small enough to apply
-    /// backpressure early.
+    /// When a buffer is full, callers wait. Handlers, hooks and closures cannot wait, so they may exceed the
+    /// limit by 1 MiB before they get a `Full` error. The default is large enough for efficient batching, and
+    /// small enough to apply backpressure early.
     pub outgoing: usize,
     /// The time limit for `join`, including the transfer of the state. Default 30 s.
     ///
@@ -36,11 +36,11 @@ pub struct Config {
     /// The time limit for a donor to start sending a snapshot that a joining node has requested. Default 10
     /// s.
     ///
-    /// A donor can be delayed by a long turn, or by having to wait for events that the joining node already
-    /// has. After this timeout the joining node tries another donor. It also does so if a transfer stalls for
-    /// this long.
+    /// A donor can be delayed by a slow handler, or by having to wait for events that the joining node
+    /// already has. After this timeout the joining node tries another donor. It also does so if a transfer
+    /// stalls for this long.
     pub donor_timeout: Duration,
-    /// How long `stop` waits for queued and running turns, and for acknowledgements. Default 5 s.
+    /// How long `stop` waits for queued messages to be handled, and for acknowledgements. Default 5 s.
     pub stop_timeout: Duration,
     /// How long a node with [`OnMinority::Stop`] keeps running without a majority. Default 10 s, minimum 1 s.
     ///
@@ -88,8 +88,8 @@ impl Config {
         Config { engine: EngineConfig::wan(), ..Config::lan() }
     }
 
-    /// Returns how many bytes of events may be buffered outside of the receive windows, which use the other
-    /// half of the receive budget.
+    /// Returns how many bytes of held-back events may be buffered after their flow control credit has been
+    /// returned. This is half of the receive budget, and the receive windows use the other half.
     pub(crate) fn held(&self) -> usize {
         self.engine.receive_budget / 2
     }
@@ -185,8 +185,8 @@ pub enum OnPanic {
     /// The node leaves the cluster and stops, because its state may be inconsistent.
     #[default]
     Stop,
-    /// The node continues with its next turn. A requester receives an error; for other events the `rejected`
-    /// hook is called.
+    /// The node continues with its next message. A requester receives an error; for other events the
+    /// `rejected` hook is called.
     Continue,
 }
 

@@ -182,7 +182,8 @@ impl InPlace<'_> {
     }
 }
 
-/// Truncates the buffer when dropped, unless `keep` is set. This also covers a panic in the user's `Serialize`.
+/// Truncates the buffer when dropped, unless `keep` is set. This also covers a panic in the user's
+/// `Serialize`.
 struct Undo<'a> {
     out: &'a mut Vec<u8>,
     start: usize,
@@ -268,7 +269,8 @@ impl CodecError {
         CodecError::TooDeep
     }
 
-    /// Returns the error for `lost` if it is set, and the codec's own error otherwise.
+    /// Returns the error for `lost`, the reason why one of our own checks rejected the value. Falls back to
+    /// the codec's error if there is no such reason.
     #[cold]
     fn lost(lost: Option<Lost>, error: CodecError) -> CodecError {
         lost.map_or(error, CodecError::from)

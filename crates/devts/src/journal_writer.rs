@@ -163,8 +163,8 @@ async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Started, state: Vec<u
 impl Core {
     /// Logs that the state could not be persisted.
     ///
-    /// During shutdown there will be no retry, so `stop` also returns the error, unless replaying the log
-    /// reproduces all changes.
+    /// During shutdown there will be no retry, so the error is also returned from the node's `stop`, unless
+    /// replaying the log reproduces all changes.
     pub(crate) fn not_stored(&self, why: &str) {
         let text = format!("cannot store the state: {why}");
         let has_events = self.log.as_ref().is_some_and(|log| log.has_handled_events());

@@ -248,8 +248,8 @@ pub mod errors {
 
 /// Types used by handlers and hooks.
 ///
-/// [`Reply`] and [`Deferred`] let a handler respond after its turn. [`Gap`] and [`Rejected`] are passed to
-/// the hooks of [`Node`]. The remaining items are only needed to implement `Node` without the
+/// [`Reply`] and [`Deferred`] let a handler respond after it has returned. [`Gap`] and [`Rejected`] are
+/// passed to the hooks of [`Node`]. The remaining items are only needed to implement `Node` without the
 /// [`node`](macro@node) macro.
 pub mod handlers {
     pub use crate::api::events::Events;

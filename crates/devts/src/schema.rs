@@ -5,7 +5,7 @@
 //! A schema is derived by *tracing*: running the type's `Deserialize` against a deserializer that records
 //! each call and supplies sample values. A derive macro would see only tokens. It could not tell that
 //! `PathBuf` and `std::path::PathBuf` are the same type, and would miss a change to a nested struct from
-//! another crate.
+//! another crate. A type that validates its input may reject a sample, and is then offered the next one.
 //!
 //! | text | meaning |
 //! |---|---|
@@ -159,11 +159,11 @@ fn restored(ty: Traced<'_>) -> Restored {
     Restored { schema, locked: (text, fingerprint), fault, hidden: hidden(&tree, &by_name, Codec::Postcard) }
 }
 
-/// Checks a state type. Returns why nodes would decode it incorrectly, if they would, and whether the check
-/// was conclusive.
+/// Checks whether a state type survives a round trip. Returns a description of the problem if it does not,
+/// and whether the check was conclusive.
 ///
-/// It is conclusive if a sample of every part survived a round trip, or if the type contains a `Cbor`, whose
-/// values are checked individually.
+/// The check is conclusive if a sample could be constructed for every part of the type, or if the type
+/// contains a `Cbor`, whose values are checked individually.
 pub(crate) fn check_state<T: Serialize + DeserializeOwned>() -> (Option<String>, bool) {
     let Checked { fault, is_whole, check, .. } = checked(Traced::sent::<T>(), Codec::Postcard);
     (fault, is_whole || check == Check::EachValue)
@@ -174,20 +174,22 @@ pub(crate) fn written<T: Serialize>(value: &T) -> Layout {
     written::layout(value)
 }
 
-/// Describes what a node would misread if it restored its own state with the schema `taken`.
+/// Checks whether a node could restore its own snapshot `state`, given that its `restore` hook expects the
+/// schema `taken`. Describes the part that would be decoded incorrectly, if there is one.
 pub(crate) fn own_state_misread(state: &dyn AnyValue, taken: &str) -> Option<String> {
     let misread = state.layout().misread_as(&Layout::of(legacy::state_texts(taken).0))?;
     misread.is_sure.then_some(misread.what)
 }
 
-/// Describes what a node would misread if it restored a state of schema `given` with the schema `taken`.
+/// Describes the part that would be decoded incorrectly if a state written with the schema `given` were
+/// restored with the schema `taken`. Returns `None` if the schemas are compatible.
 pub(crate) fn state_misread(given: &str, taken: &str) -> Option<String> {
     let (given, taken) = comparable(given, taken);
     given.misread_as(&taken).map(|misread| misread.what)
 }
 
-/// The advice for a changed state type. Adding `Cbor` afterwards does not help, because it cannot read a
-/// state that was written without it.
+/// The advice that error messages give when a state type has changed. Wrapping the type in `Cbor` at that
+/// point does not help, because `Cbor` cannot read a state that was written without it.
 pub(crate) const KEEP_TYPE: &str = "keep the earlier type in `#[snapshot]` and `#[restore]`, and convert it \
     there: a state type can change only if every version wraps it in `devts::Cbor`";
 
@@ -205,7 +207,8 @@ pub(crate) fn state_renamed(given: &str, taken: &str) -> Option<String> {
 /// The schema of a single type, and the results of its checks.
 struct Checked {
     text: String,
-    /// Whether some part rejects the first samples, in a codec with field names.
+    /// Whether some part of the type rejects the default samples. Set only for a codec with field names,
+    /// where it adds `+` to the schema text.
     refuses: bool,
     /// See [`legacy::texts`].
     legacy: [String; 3],
@@ -229,8 +232,8 @@ fn checked(ty: Traced<'_>, codec: Codec) -> Checked {
         (samples, notes) = encode::noted(|| pass::trace(ty, &mut tree, false));
     }
     if tree.has_tuple() {
-        // serde reports skipped fields of a struct to the codec, but not those of a tuple struct. Sample the
-        // values that are typically skipped to find those.
+        // serde notifies the codec when a struct skips a field, but not when a tuple struct does. To detect
+        // the latter, also sample zeros and empty values, which are the ones that are typically skipped.
         samples.extend(pass::trace(ty, &mut Tree::from_zero(), false));
     }
     let is_whole = tree.is_whole();
@@ -250,8 +253,11 @@ fn checked(ty: Traced<'_>, codec: Codec) -> Checked {
     Checked { text, refuses: false, legacy, fault, hidden, check, is_whole }
 }
 
-/// Returns a type's schema text for a codec with field names, whether some part rejects the first samples,
-/// and which parts the text does not cover. `first` is the trace with those first samples.
+/// Computes a type's schema for a codec with field names. `first` is the trace of the type with the default
+/// samples.
+///
+/// Returns the schema text, whether some part of the type rejected the default samples, and a description of
+/// the parts that the text does not cover.
 fn required(ty: Traced<'_>, first: &Tree, codec: Codec) -> (String, bool, Option<String>) {
     if first.is_whole() {
         return (first.text(), false, None);

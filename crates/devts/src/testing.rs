@@ -181,10 +181,10 @@ fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Finger
     (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
-/// Compares the state of this node kind with its entry, or records it. Returns the error message, which is
-/// empty on success.
+/// Compares the state schema of this node kind with its entry in the lock file, or adds the entry. Returns an
+/// error message, which is empty on success.
 ///
-/// Files from earlier releases may omit the kind or the whole entry, and still count as complete.
+/// Files from earlier releases may omit the kind or the whole entry, which is not an error.
 fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
     let named = (format!("(state:{word})"), 1);

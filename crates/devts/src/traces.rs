@@ -5,9 +5,9 @@
 //! [`untraced`].
 
 // Wire format: in a process that has installed a propagator, each message is preceded by a
-// `devts.traceparent` event. That event is sent even if the context is empty. It then replaces the context of
-// a previous message that was refused or had no handler, and keeps the message from sharing a turn, and
-// therefore a span, with the previous one.
+// `devts.traceparent` event. That event is sent even if the context is empty, for two reasons. It replaces
+// any context left over from a previous message that was refused or had no handler. And it keeps the message
+// from being handled in one batch with the previous message, which would put both in the same span.
 //
 // A `tracestate` is sent in an additional event of the same type, ahead of the `traceparent`. A node that
 // does not support `tracestate` cannot decode that event and uses the last one before the message, so it

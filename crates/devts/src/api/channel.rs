@@ -53,7 +53,8 @@ pub enum ChannelError {
         /// The node at the other end.
         peer: NodeId,
     },
-    /// The outgoing buffer is full. Only returned inside a turn; other callers wait for capacity.
+    /// The outgoing buffer is full. Only returned inside a handler, hook or closure; other callers wait for
+    /// capacity.
     Full,
     /// The encoded message exceeds the size limit.
     TooLarge {
@@ -201,7 +202,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     /// # Errors
     ///
     /// Fails if the channel is broken, this end is closed, or the message is too large or cannot be encoded.
-    /// Inside a turn, a full window returns [`ChannelError::Full`] instead of waiting.
+    /// Inside a handler, hook or closure, a full window returns [`ChannelError::Full`] instead of waiting.
     ///
     /// # Cancel safety
     ///
@@ -215,8 +216,9 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         match self.endpoint.poll_capacity(self.core.config.engine.channel_window, Some(wait)) {
             Ok(()) => Poll::Ready(self.queue(message)),
             Err(Some(end)) => Poll::Ready(Err(self.end_error(end))),
-            // An exclusive turn must not wait for the window, because it would block the node. Turns of a
-            // `.concurrent` app may wait: other turns keep running, and only the peer frees up the window.
+            // An ordinary handler must not wait for the window, because it would block the node. Handlers of
+            // a `.concurrent` app may wait: other handlers keep running, and only the peer frees up the
+            // window.
             Err(None) if turn::current(&self.core).is_some_and(|mark| !mark.concurrent) => {
                 self.core.counted().channels_full += 1;
                 Poll::Ready(Err(ChannelError::Full))
@@ -253,8 +255,9 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     /// Receives the next message. Returns `None` once the other end has closed and all messages have been
     /// received.
     ///
-    /// Only one task may wait in `recv` at a time. Call it from a task rather than a turn: a peer's channel
-    /// messages are queued behind its sends and requests, which cannot be handled until the turn finishes.
+    /// Only one task may wait in `recv` at a time. Call it from a task rather than a handler: a peer's
+    /// channel messages are queued behind its sends and requests, which cannot be handled until the current
+    /// handler returns.
     ///
     /// # Errors
     ///

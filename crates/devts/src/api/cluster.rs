@@ -204,12 +204,14 @@ impl Cluster {
     /// history.
     ///
     /// `Ok` means that the event was accepted for delivery, not that it was delivered. With
-    /// [`Builder::data`](crate::Builder::data), a call outside of a turn also waits until the event is
-    /// persisted. If the outgoing buffer is full, the call waits for capacity.
+    /// [`Builder::data`](crate::Builder::data), the call also waits until the event is persisted, unless it
+    /// is made from a handler, hook or closure of the node. If the outgoing buffer is full, the call waits
+    /// for capacity.
     ///
     /// Nodes that join later see the event only through the snapshot that they restore. A stateful node must
     /// therefore apply its own events too: either with [`Emit::include_self`], or by changing its state in
-    /// the turn that emits. A node without a `restore` method only sees events emitted after it joined.
+    /// the same handler or closure that emits the event. A node without a `restore` method only sees events
+    /// emitted after it joined.
     ///
     /// # Errors
     ///
@@ -217,7 +219,8 @@ impl Cluster {
     ///
     /// * `TooLarge`, `Encode` or `Name` if the event exceeds the size limit, cannot be serialized, or has an
     ///   invalid wire name.
-    /// * `Full` if the outgoing buffer is full and the caller is a turn, which must not wait.
+    /// * `Full` if the outgoing buffer is full and the caller is a handler, hook or closure, which must not
+    ///   wait.
     /// * `StorageFull` if the node persists its state and the disk is full.
     /// * `Stopped` if the node is stopping.
     /// * `Unacknowledged` if the node stopped before it could confirm that the event was persisted. This is
@@ -260,8 +263,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Subscribing cannot fail. Instead, [`FeedItem::Lagged`](crate::FeedItem::Lagged) reports the number of events
-    /// that the subscriber has missed:
+    /// Subscribing cannot fail. Instead, [`FeedItem::Lagged`](crate::FeedItem::Lagged) reports the number of
+    /// events that the subscriber has missed:
     ///
     /// * the oldest events, once 4 MiB are queued for a slow subscriber;
     /// * events that this node is missing, or has received only as part of a snapshot;
@@ -313,7 +316,8 @@ impl Cluster {
     /// * `NotMember` if no live member has the id `to`.
     /// * `TooLarge`, `Encode` or `Name` if the event exceeds the size limit, cannot be serialized, or has an
     ///   invalid wire name.
-    /// * `Full` if the outgoing buffer is full and the caller is a turn, which must not wait.
+    /// * `Full` if the outgoing buffer is full and the caller is a handler, hook or closure, which must not
+    ///   wait.
     /// * `Stopped` if the node is stopping.
     ///
     /// # Cancel safety
@@ -345,7 +349,7 @@ impl Cluster {
     /// The handler runs at most once: devts never retries a request. The default timeout is 5 s, and
     /// [`Request::timeout`] overrides it.
     ///
-    /// While a turn awaits a request, its node runs no other turn. Use
+    /// While a handler awaits a request, its node runs no other handler. Use
     /// [`Context::then`](crate::Context::then) to wait for the reply without blocking the node.
     ///
     /// # Errors
@@ -357,7 +361,8 @@ impl Cluster {
     /// * `Remote` if the handler returned an error.
     /// * `Timeout`, `PeerDown` or `PeerRestarted` if no reply arrived. The handler may have run.
     /// * `NotMember`, `Unreachable`, `Busy` or `NoHandler` if the request did not reach a handler.
-    /// * `Deadlock` if a turn sends a request to its own node, or turns of several nodes wait for each other.
+    /// * `Deadlock` if a handler sends a request to its own node, or handlers on several nodes wait for each
+    ///   other.
     ///
     /// # Cancel safety
     ///
@@ -453,7 +458,7 @@ impl Cluster {
         self.core.runtime.now()
     }
 
-    /// Spawns a background task that runs concurrently with the node's turns. The task is aborted when the
+    /// Spawns a background task that runs concurrently with the node's handlers. The task is aborted when the
     /// node stops.
     ///
     /// ```
@@ -496,7 +501,7 @@ impl Cluster {
     /// describes its fields. The log line for a failed member is a summary of the same information.
     ///
     /// Each node keeps its own records, so other members may give a different explanation. This method may be
-    /// awaited inside a turn.
+    /// awaited inside a handler.
     ///
     /// ```
     /// # use devts::{Node, Result};
@@ -536,7 +541,7 @@ impl Cluster {
     /// Returns this node's queue lengths, the lag of each peer, and its counters.
     ///
     /// The result implements `Display`, and the [`stats`](crate::stats) module describes its fields. This
-    /// method may be awaited inside a turn.
+    /// method may be awaited inside a handler.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! [`Context`], the API available inside a turn, and the per-turn state behind it.
+//! [`Context`], the API available to handlers, hooks and closures, and the state behind it. One execution of
+//! such code is called a *turn*. A turn can handle a batch of events or calls of the same type.
 
 use crate::api::channel::{Channel, ChannelError};
 use crate::api::cluster::Cluster;
@@ -69,20 +70,20 @@ pub struct Context<N> {
 /// The state of the running turn.
 pub(crate) struct Turn {
     pub(crate) from: Life,
-    /// The codec of the turn's events.
+    /// The codec of the events that are being handled.
     pub(crate) codec: Codec,
     pub(crate) reader: EventReader,
-    /// When the turn started.
+    /// The time at which the turn started.
     pub(crate) began: Duration,
-    /// When the turn must yield, even if it has more events.
+    /// The time at which the turn must yield to other tasks, even if more events are left in its batch.
     pub(crate) until: Duration,
     pub(crate) replier: Option<Replier>,
     /// How replies are checked to be decodable before they are sent.
     pub(crate) reply: (ReadBack, Check),
     /// Further calls of the same type, which this turn may handle as a batch.
     pub(crate) calls: VecDeque<PeerCall>,
-    /// The number of subscribed event types at the time when this type was found to have no subscriber. If
-    /// the number has changed since, the type may have gained one.
+    /// Caches a failed subscriber lookup: the number of subscribed event types at the time when this type was
+    /// found to have no subscriber. If that number has changed since, the type may have gained a subscriber.
     pub(crate) unfollowed: usize,
     /// The request whose reply the handler has deferred.
     pub(crate) deferred: Option<(Life, RequestId)>,
@@ -137,10 +138,12 @@ impl Turn {
         true
     }
 
-    /// Advances to the next call of the batch. Returns `false` if the turn should finish.
+    /// Advances to the next call of the batch. Returns `false` if the handler should return to dispatch
+    /// instead.
     ///
-    /// Calls are not batched if their type has subscribers, who receive each call when its turn finishes. Nor
-    /// are they batched on a node with a journal, which holds back a turn's output until the turn finishes.
+    /// Calls are not batched if their type has subscribers, because a call is forwarded to subscribers only
+    /// when the handler returns to dispatch. Nor are they batched on a node with a journal, which holds back
+    /// the handler's output until then.
     pub(crate) fn next_call(&mut self, core: &Arc<Core>) -> bool {
         while core.log.is_none()
             && self.unfollowed == core.subscribers.types()
@@ -156,8 +159,8 @@ impl Turn {
 
     /// Finishes the current call.
     ///
-    /// If the reply was deferred, this notifies the engine that the requester no longer depends on this
-    /// node's turns, which deadlock detection needs to know.
+    /// If the reply was deferred, this notifies the engine that the requester is no longer waiting for one of
+    /// this node's handlers. Deadlock detection needs to know that.
     pub(crate) fn end_call(&mut self, core: &Core) {
         if let Some((to, request)) = self.deferred.take() {
             core.command(Command::Deferred { to, request });
@@ -182,8 +185,8 @@ impl<N> Context<N> {
         &self.handle.core
     }
 
-    /// Returns whether the turn must finish before its next event, either because the journal has to record
-    /// the previous event, or because the turn's time slice is used up.
+    /// Returns whether the handler must return to dispatch before it takes the next event of its batch,
+    /// either because the journal has to record the previous event, or because its time slice is used up.
     #[inline]
     pub(crate) fn must_yield(&self) -> bool {
         let core = self.core();
@@ -192,7 +195,7 @@ impl<N> Context<N> {
                 && core.runtime.now() >= self.turn.until)
     }
 
-    /// Returns the next event of this turn, from the current batch of events or from the next call.
+    /// Returns the next event to handle, from the current batch of events or from the next call.
     #[inline]
     pub(crate) fn next<T>(&mut self, read: impl Fn(&mut EventReader) -> Option<T>) -> Option<T> {
         loop {
@@ -214,7 +217,7 @@ impl<N> Context<N> {
         self.turn.from
     }
 
-    /// Returns a handle to this node that can outlive the turn.
+    /// Returns a handle to this node that can be used after the handler has returned.
     pub fn handle(&self) -> NodeHandle<N> {
         self.handle.clone()
     }
@@ -224,9 +227,9 @@ impl<N> Context<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`EmitError::Full`] if the outgoing buffer is full. A turn never waits for capacity, because
-    /// two nodes whose turns wait for each other would deadlock. Also fails if the event is too large or
-    /// cannot be encoded, if the disk is full, or if the node has stopped.
+    /// Returns [`EmitError::Full`] if the outgoing buffer is full. A handler never waits for capacity,
+    /// because two nodes whose handlers wait for each other would deadlock. Also fails if the event is too
+    /// large or cannot be encoded, if the disk is full, or if the node has stopped.
     pub fn emit<E: Event>(&mut self, event: E) -> Result<(), EmitError<E>> {
         emit::now(self.core(), event)
     }
@@ -242,7 +245,7 @@ impl<N> Context<N> {
         send::now(self.core(), to, event)
     }
 
-    /// Defers the reply to the current request, so that it can be sent after the turn.
+    /// Defers the reply to the current request, so that it can be sent after the handler has returned.
     ///
     /// Returns a [`Reply`] token to send the reply with, and a [`Deferred`] marker that the handler must
     /// return. Call this after everything that can fail: an error that the handler returns afterwards does
@@ -295,7 +298,7 @@ impl<N> Context<N> {
         Ok(Channel::new(self.core().clone(), endpoint))
     }
 
-    /// Spawns a background task that runs concurrently with the node's turns, and may therefore wait for
+    /// Spawns a background task that runs concurrently with the node's handlers, and may therefore wait for
     /// other nodes. The task is aborted when the node stops.
     ///
     /// The future runs in the current `tracing` span, unless it is spawned inside [`untraced`].
@@ -335,7 +338,7 @@ impl<N> Context<N> {
         unblock(self.core().runtime.clone(), work)
     }
 
-    /// Returns `true` if this turn is being replayed from the journal after a restart. See
+    /// Returns `true` if the current event is being replayed from the journal after a restart. See
     /// [`Builder::data`](crate::Builder::data).
     ///
     /// During replay, `emit`, `send`, `spawn` and `stop` do nothing, because they already took effect the
@@ -347,9 +350,9 @@ impl<N> Context<N> {
 
     /// Declares that this node's state changes only in response to events. Call this in the `joined` hook.
     ///
-    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after
-    /// any turn that may have changed it without an event. With this declaration, the state is written only
-    /// at checkpoints.
+    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after a
+    /// call, hook or closure may have changed it, because replaying the journal does not repeat those. With
+    /// this declaration, the state is written only at checkpoints.
     pub fn set_event_sourced(&self) {
         self.core().event_sourced.store(true, Relaxed);
     }
@@ -367,14 +370,16 @@ impl<N> Context<N> {
         self.rng.next_u64()
     }
 
-    /// Requests the node to stop after its queued turns, without waiting. See [`NodeHandle::stop`].
+    /// Requests the node to stop once it has handled its queued messages, and returns without waiting. See
+    /// [`NodeHandle::stop`].
     pub fn stop(&self) {
         self.core().request_stop();
     }
 }
 
 impl<N: Send + 'static> Context<N> {
-    /// Runs `future` in the background, then passes its output to `turn`, which runs as a new turn.
+    /// Runs `future` in the background, then passes its output to the closure `turn`. Like a handler, the
+    /// closure has exclusive access to the node.
     ///
     /// Use this to wait for other nodes without blocking this one.
     ///
@@ -413,10 +418,11 @@ impl<N: Send + 'static> Context<N> {
         }))
     }
 
-    /// Runs `turn` once every `period`, until the returned task is cancelled or the node stops.
+    /// Runs the closure `turn` with exclusive access to the node once every `period`, until the returned task
+    /// is cancelled or the node stops.
     ///
-    /// Missed ticks are skipped: a late turn runs once, not once per missed period. The turns are not part of
-    /// the current trace.
+    /// Missed ticks are skipped: if the node was busy for several periods, the closure runs only once. The
+    /// closure does not run as part of the current trace.
     ///
     /// # Examples
     ///
@@ -489,7 +495,8 @@ impl Task {
         Task(handle)
     }
 
-    /// Cancels the task. Its future is dropped, and a turn that it has already queued does not run.
+    /// Cancels the task. Its future is dropped, and a closure that it has already queued on the node does not
+    /// run.
     pub fn cancel(&self) {
         self.0.abort();
     }

@@ -38,7 +38,8 @@ impl<E> fmt::Debug for Unsent<E> {
 /// An error from [`Cluster::emit`](crate::Cluster::emit). Every variant gives the event back.
 #[non_exhaustive]
 pub enum EmitError<E> {
-    /// The outgoing buffer is full. Only returned inside a turn; other callers wait for capacity.
+    /// The outgoing buffer is full. Only returned inside a handler, hook or closure; other callers wait for
+    /// capacity.
     Full(Unsent<E>),
     /// The encoded event exceeds the size limit.
     TooLarge {
@@ -189,7 +190,8 @@ impl<E: Event> Future for Emit<'_, E> {
                 return Poll::Ready(Err(EmitError::new(refused, this.event.take())));
             }
             let core = this.event.core();
-            // A turn must not wait for the fsync: the journal holds back the turn's events until it finishes.
+            // A handler must not wait for the fsync, because the journal holds back its events until it
+            // returns.
             if core.log.is_none() || core.in_turn() {
                 drop(this.event.take());
                 return Poll::Ready(Ok(()));
@@ -208,7 +210,7 @@ impl<E> fmt::Debug for Emit<'_, E> {
     }
 }
 
-/// Emits an event from inside a turn, without waiting for capacity.
+/// Emits an event from a handler, hook or closure, without waiting for capacity.
 pub(crate) fn now<E: Event>(core: &Core, event: E) -> Result<(), EmitError<E>> {
     core.emit(&event, false, Caller::Turn).map_err(|refused| EmitError::new(refused, event))
 }

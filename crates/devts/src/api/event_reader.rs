@@ -1,4 +1,5 @@
-//! Iterates over the encoded events of one turn.
+//! Iterates over the encoded events that a handler processes in one *turn*, that is, without returning to
+//! dispatch.
 
 use crate::Event;
 use crate::encode::DecodeError;
@@ -17,7 +18,7 @@ pub(crate) struct EventReader {
     at: usize,
     /// The type id of the events, or `None` for a single body.
     ty: Option<u16>,
-    /// The number of events read from `bytes`, including by earlier turns.
+    /// The number of events read from `bytes`, including by earlier readers of the same buffer.
     passed: u32,
 }
 
@@ -92,8 +93,8 @@ impl EventReader {
             && (self.passed.is_multiple_of(CLOCK_CHECK_INTERVAL) || self.passed.is_power_of_two())
     }
 
-    /// Returns the bodies that this turn has read. Small bodies are copied, so that they do not keep the
-    /// whole buffer alive.
+    /// Returns the bodies of the events that this reader has read. Small bodies are copied, so that they do
+    /// not keep the whole buffer alive.
     pub(crate) fn handled(&self) -> impl Iterator<Item = Bytes> + use<> {
         let mut replay = EventReader { bytes: self.bytes.clone(), at: self.start, ..*self };
         let end = self.at;

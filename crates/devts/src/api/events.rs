@@ -19,7 +19,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 
-/// Runs a handler for all events of the current turn. Batching them needs only one boxed future per turn.
+/// Runs a handler for each event of the current batch. Looping inside the runner needs only one boxed future
+/// per batch, instead of one per event.
 pub(crate) trait Runner<N>: Send + Sync {
     fn run<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a>;
 }
@@ -73,8 +74,8 @@ pub struct Events<N> {
     error: Option<TableError>,
 }
 
-/// The size above which a snapshot is no longer test-decoded, unless its type or value is suspect. Turns are
-/// blocked during that check.
+/// The size above which a snapshot is no longer test-decoded, unless there is a specific reason to doubt that
+/// it decodes. The limit exists because handlers are blocked during the check.
 const LARGE_STATE: usize = 1 << 20;
 
 /// Describes the type of a node's state.
@@ -89,7 +90,8 @@ pub(crate) struct StateType {
     /// Decodes a snapshot and compares it with the original. `None` if `snapshot` may return a different type
     /// than `restore` accepts.
     compare: Option<ReadBack>,
-    /// Whether all values of this type are known to decode, unless the CBOR encoder flags a special case.
+    /// Whether all values of this type are known to decode. Even so, a value is checked if the CBOR encoder
+    /// reports a part that may not decode, such as a skipped field.
     is_known: bool,
 }
 
@@ -175,8 +177,8 @@ impl<N> Events<N> {
     /// Registers the function that takes a snapshot of the node's state. Snapshots are sent to nodes that
     /// join or have missed events, and are written to disk.
     ///
-    /// The function runs between turns and blocks them. If this node could not restore the snapshot, an error
-    /// is logged and the snapshot is neither sent nor stored. Wrap the state in `devts::codecs::Cbor` if
+    /// No handler runs while the function does. If this node could not restore the snapshot, an error is
+    /// logged and the snapshot is neither sent nor stored. Wrap the state in `devts::codecs::Cbor` if
     /// different versions of your application exchange it.
     pub fn snapshot<S: Serialize>(&mut self, take: impl Fn(&N) -> Result<S> + Send + Sync + 'static) {
         let state_type = self.state.clone();
@@ -440,7 +442,7 @@ mod tests {
         assert!(snapshot_error(false, Step::Walk).is_some_and(|why| why.contains("`Walk` is read as `Run`")));
     }
 
-    /// Decoding a large state would block turns for too long.
+    /// Decoding a large state would block handlers for too long.
     #[test]
     fn large_state_of_known_type_skips_round_trip_check() {
         let state = (vec![0u8; 2 * super::LARGE_STATE], Odd(4));

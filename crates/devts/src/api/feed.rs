@@ -17,15 +17,16 @@ use std::task::{Context, Poll, ready};
 /// A stream of events or changes from a node, such as the one returned by [`Cluster::follow`]. It ends when
 /// the node has stopped.
 ///
-/// A feed applies no backpressure to the node. A slow subscriber loses the oldest items, and [`FeedItem::Lagged`]
-/// reports how many.
+/// A feed applies no backpressure to the node. A slow subscriber loses the oldest items, and
+/// [`FeedItem::Lagged`] reports how many.
 ///
 /// With [`Builder::data`](crate::Builder::data), an item is yielded only after the node's preceding writes
 /// have been persisted. If the disk fails, the feed ends without yielding the items that were still held
 /// back.
 pub struct Feed<T> {
     source: Source<T>,
-    /// Once this is set, items are held back until that node has persisted its preceding writes.
+    /// The node that produces the items. Once this is set, each item is held back until the node has
+    /// persisted the writes that preceded it.
     cluster: Arc<OnceLock<Cluster>>,
     /// The number of the last item that is known to be durable.
     synced: u64,
@@ -40,8 +41,8 @@ type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 type Source<T> = Box<dyn Fn(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
-    /// Creates a feed that reads from `queue`. Once `cluster` is set, items wait until its writes are
-    /// persisted.
+    /// Creates a feed that reads from `queue`. Once `cluster` is set, each item is held back until that node
+    /// has persisted its preceding writes.
     pub(crate) fn of_queue(queue: Arc<FeedQueue<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Send + 'static,
@@ -115,8 +116,8 @@ impl<T> fmt::Debug for Feed<T> {
     }
 }
 
-/// Subscribes to events of type `E`. The subscriber decodes them as it reads, which keeps that work out of
-/// the node's turns.
+/// Subscribes to events of type `E`. The subscriber decodes them as it reads, so that decoding does not delay
+/// the node's handlers.
 pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     let core = cluster.core.clone();
     let (queue, is_new) = core.subscribers.add::<E>();

@@ -22,10 +22,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-/// The future of one turn.
+/// The boxed future of a handler, hook or closure.
 pub(crate) type BoxTurn<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A turn submitted through a handle. It is queued as an [`Item::Job`].
+/// A closure submitted through a handle, to run with exclusive access to the node. It is queued as an
+/// [`Item::Job`].
 pub(crate) type Job<N> = Box<dyn for<'a> FnOnce(&'a mut N, &'a mut Context<N>) -> BoxTurn<'a> + Send>;
 
 /// Owns the job of a waiting caller, so that dropping the caller's future also drops a job that has not
@@ -100,7 +101,7 @@ impl<N> NodeHandle<N> {
     /// Stops the node gracefully, and waits until all of its tasks have finished.
     ///
     /// The node first waits for its [stop guards](Cluster::delay_stop), if there are any. It then responds to
-    /// the requests that it has accepted, runs its queued turns and the `stopping` hook, waits for
+    /// the requests that it has accepted, handles its queued messages, runs the `stopping` hook, waits for
     /// acknowledgements, and leaves the cluster. These steps are limited to `Config::stop_timeout`, plus one
     /// second for every 8 MiB of state that has to be [persisted](crate::Builder::data).
     ///
@@ -111,8 +112,9 @@ impl<N> NodeHandle<N> {
     /// # Errors
     ///
     /// Returns a [`StopError`] if the node had already failed, for example after a panic, or if it could not
-    /// stop cleanly: `TurnsDropped` if turns exceeded the timeout, or `Data` if its last changes could not be
-    /// persisted. Inside one of the node's own turns, this requests the stop and returns `InTurn`.
+    /// stop cleanly: `TurnsDropped` if handlers exceeded the timeout, or `Data` if its last changes could not
+    /// be persisted. Called from one of the node's own handlers, hooks or closures, this requests the stop
+    /// and returns `InTurn`.
     ///
     /// # Cancel safety
     ///
@@ -217,11 +219,10 @@ impl<N: Send + 'static> NodeHandle<N> {
         self.cluster.core.mailbox.push(Item::Job(Box::new(job)))
     }
 
-    /// Runs a closure as a turn of the node, with exclusive access to its state, and returns the closure's
-    /// result.
+    /// Runs a closure with exclusive access to the node's state, and returns the closure's result.
     ///
     /// Use this both to read the state and to change it. With [`Builder::data`](crate::Builder::data), the
-    /// call returns once the events emitted so far are persisted. To `.await` inside the turn, use
+    /// call returns once the events emitted so far are persisted. To `.await` inside the closure, use
     /// [`call`](NodeHandle::call).
     ///
     /// # Examples
@@ -243,14 +244,14 @@ impl<N: Send + 'static> NodeHandle<N> {
     ///   [`Context::then`] instead.
     /// * [`TurnError::Panicked`] if the closure panics. The node then stops, unless it uses
     ///   `OnPanic::Continue`.
-    /// * [`TurnError::Deadlock`] if called from one of this node's own turns.
+    /// * [`TurnError::Deadlock`] if called from one of this node's own handlers, hooks or closures.
     /// * [`TurnError::Unacknowledged`] if the closure ran, but the node stopped before it could confirm that
     ///   the events were persisted.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped before the turn starts, the closure is dropped and never runs. A turn that
-    /// has started always runs to completion, and its result is discarded.
+    /// If the future is dropped before the closure starts, the closure is dropped and never runs. A closure
+    /// that has started always runs to completion, and its result is discarded.
     pub fn with<R, F>(
         &self,
         turn: F,
@@ -270,8 +271,8 @@ impl<N: Send + 'static> NodeHandle<N> {
         self.run(job, returned)
     }
 
-    /// Like [`with`](NodeHandle::with), but for asynchronous code. No other turn runs until the future
-    /// completes.
+    /// Like [`with`](NodeHandle::with), but for asynchronous code. No handler, hook or other closure runs
+    /// until the future completes.
     ///
     /// The closure must box the future, because the future borrows the node.
     ///
@@ -332,7 +333,7 @@ impl<N: Send + 'static> NodeHandle<N> {
         }
     }
 
-    /// Runs a job as a turn and waits for it to finish. This is not generic over the closure, so it is
+    /// Queues a job on the node and waits for it to finish. This is not generic over the closure, so it is
     /// compiled only once per node type.
     async fn wait_for_turn(self, waiting: PendingJob<N>) -> std::result::Result<(), TurnError> {
         self.check_can_wait()?;
@@ -369,19 +370,19 @@ impl<N: Send + 'static> NodeHandle<N> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TurnError {
-    /// The node is stopping or has stopped. The turn did not run to completion.
+    /// The node is stopping or has stopped. The closure did not run to completion.
     Stopped,
-    /// The turn ran, but the node stopped before the fsync of its events was confirmed (see
+    /// The closure ran, but the node stopped before the fsync of its events was confirmed (see
     /// [`Builder::data`](crate::Builder::data)).
     ///
     /// If the events did reach the disk, they are recovered and delivered after the next start.
     Unacknowledged,
-    /// The turn panicked.
+    /// The closure panicked.
     Panicked {
         /// The panic message.
         text: String,
     },
-    /// A turn awaited another turn of the same node.
+    /// The call was awaited in a handler, hook or closure of the same node, where it could never complete.
     Deadlock,
 }
 
@@ -432,7 +433,7 @@ pub enum StopError {
     /// A node increments this number at most once per `grace` period, so this indicates that another member
     /// sends false reports. A restart resets the number to zero.
     Exhausted,
-    /// Turns did not finish within `Config::stop_timeout`. They were dropped, along with all queued work.
+    /// Handlers did not finish within `Config::stop_timeout`. They were dropped, along with all queued work.
     TurnsDropped,
     /// The runtime shut down before the node had left the cluster. Other members consider the node failed.
     HostGone,
@@ -453,7 +454,8 @@ pub enum StopError {
         /// The I/O error, or the reason why no snapshot could be taken.
         text: String,
     },
-    /// A turn awaited `stop` on its own node. The node stops after that turn.
+    /// A handler, hook or closure awaited `stop` on its own node. The node stops after that code has
+    /// returned.
     InTurn,
     /// A bug in devts. Please report it.
     Internal {

@@ -69,7 +69,8 @@ pub trait Node: Sized + Send + 'static {
         async {}
     }
 
-    /// Called during shutdown, after all queued turns. The node is still connected to the cluster.
+    /// Called during shutdown, after all queued messages have been handled. The node is still connected to
+    /// the cluster.
     fn stopping(&mut self, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = cx;
         async {}
@@ -83,7 +84,7 @@ pub trait Node: Sized + Send + 'static {
     note = "in the `#[devts::node]` impl of `{Self}`: `#[on] fn name(&mut self, event: {E}) {{ .. }}`"
 )]
 pub trait Handler<E: Event>: Node {
-    /// Handles an event, as a turn of the node.
+    /// Handles an event, with exclusive access to the node.
     ///
     /// If the event is a request, an error is sent to the requester as text. Otherwise it is passed to
     /// [`Node::rejected`].
@@ -101,7 +102,8 @@ pub trait Handler<E: Event>: Node {
 pub enum Answer<R> {
     /// The reply.
     Now(R),
-    /// The reply will be sent after the turn, through a [`Reply`](crate::handlers::Reply) token.
+    /// The reply will be sent after the handler has returned, through a [`Reply`](crate::handlers::Reply)
+    /// token.
     Later(Deferred<R>),
 }
 

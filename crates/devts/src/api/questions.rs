@@ -1,4 +1,4 @@
-//! Diagnostic queries to other members. The member's driver responds to them without running a turn.
+//! Diagnostic queries to other members. The member's driver responds to them without running a handler.
 
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;

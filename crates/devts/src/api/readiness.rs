@@ -1,4 +1,4 @@
-//! How a node takes part in the readiness of its process.
+//! Lets a node report that it cannot serve requests, which makes the readiness check of its process fail.
 
 use crate::api::cluster::Cluster;
 use crate::sync::lock;

@@ -1,4 +1,4 @@
-//! Sends the responses to requests, either during the turn or later through a [`Reply`] token.
+//! Sends the responses to requests, either when the handler returns or later through a [`Reply`] token.
 //!
 //! Dropping a token responds with an error, so that the requester does not have to wait for its timeout.
 
@@ -184,7 +184,7 @@ impl fmt::Debug for Replier {
     }
 }
 
-/// A token for responding to a request after its turn has finished. Created by
+/// A token for responding to a request after its handler has returned. Created by
 /// [`Context::defer`](crate::Context::defer).
 ///
 /// Dropping the token responds with an error.
@@ -203,7 +203,8 @@ impl<R: Serialize> Reply<R> {
     }
 
     /// Runs a closure in the `tracing` span of the request, so that its tasks and messages are part of the
-    /// request's trace. Use it for requests that wait in a queue and are served by a later turn.
+    /// request's trace. Use it for requests that wait in a queue and are served later, by another handler or
+    /// closure.
     ///
     /// ```
     /// # use devts::{Context, Event, handlers::Reply};

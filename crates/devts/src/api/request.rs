@@ -77,8 +77,8 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// The calling turn would wait forever, either for its own node or in a cycle with turns of other nodes.
-    /// The handler may still run.
+    /// The calling handler would wait forever, because it sent the request to its own node, or because
+    /// handlers on several nodes wait for each other in a cycle. The request may still be handled.
     Deadlock {
         /// The receiver.
         to: NodeId,
@@ -97,8 +97,8 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// The outgoing buffer for this peer is full. Only returned inside a turn; other callers wait for
-    /// capacity.
+    /// The outgoing buffer for this peer is full. Only returned inside a handler, hook or closure; other
+    /// callers wait for capacity.
     Full {
         /// The receiver.
         to: NodeId,

@@ -22,8 +22,8 @@ use std::task::{Context, Poll, ready};
 /// An error from [`Cluster::send`](crate::Cluster::send).
 #[non_exhaustive]
 pub enum SendError<E> {
-    /// The outgoing buffer for this peer is full. Only returned inside a turn; other callers wait for
-    /// capacity.
+    /// The outgoing buffer for this peer is full. Only returned inside a handler, hook or closure; other
+    /// callers wait for capacity.
     Full {
         /// The receiver.
         to: NodeId,
@@ -189,8 +189,8 @@ impl<'a, E: Event> SendEvent<'a, E> {
     /// Also waits until the peer has acknowledged receipt of the event.
     ///
     /// An acknowledgement does not mean that the handler has run, or even that the peer has a handler for
-    /// this event. Use a request to find that out. Do not await this inside a turn that the peer is waiting
-    /// for.
+    /// this event. Use a request to find that out. Do not await this inside a handler that the peer is
+    /// waiting for.
     ///
     /// # Errors
     ///
@@ -254,7 +254,7 @@ impl<E: Event> Future for Delivered<'_, E> {
     }
 }
 
-/// Sends an event from inside a turn, without waiting for capacity.
+/// Sends an event from a handler, hook or closure, without waiting for capacity.
 pub(crate) fn now<E: Event>(core: &Core, to: NodeId, event: E) -> Result<(), SendError<E>> {
     let result = core.call(to, &AnyEvent::new(&event), &mut Some(CallKind::Send(None)), Caller::Turn);
     result.map_err(|refused| SendError::new(refused, to, event))

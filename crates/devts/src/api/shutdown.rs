@@ -78,7 +78,8 @@ impl Cluster {
         self.core.is_past_grace_period()
     }
 
-    /// Logs the error and stops the node after its queued turns, without waiting for stop guards.
+    /// Logs the error and stops the node once it has handled its queued messages, without waiting for stop
+    /// guards.
     ///
     /// [`stop`](crate::NodeHandle::stop), [`stopped`](crate::NodeHandle::stopped) and
     /// [`run_until`](crate::run_until) then return [`StopError::Failed`](crate::StopError::Failed). A `main`
@@ -94,7 +95,8 @@ impl Cluster {
     /// # Ok(()) }) }
     /// ```
     pub fn stop_with_error(&self, error: impl fmt::Display) {
-        // Ignore the call during journal replay: it already stopped the process that first ran this turn.
+        // Ignore the call during journal replay: it already stopped the process that first handled this
+        // event.
         if self.core.is_replay() && self.core.in_turn() {
             return;
         }

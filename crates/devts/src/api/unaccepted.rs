@@ -18,8 +18,8 @@ impl<'a> WaitingCaller<'a> {
         WaitingCaller { core, key: None }
     }
 
-    /// Classifies the caller by where the future is being polled: in a turn, which must not wait, in one of
-    /// the node's tasks, or outside of the node.
+    /// Classifies the caller by where the future is being polled: in a handler, hook or closure (which must
+    /// not wait), in one of the node's tasks, or outside of the node.
     #[inline]
     pub(crate) fn caller<'b>(&'b mut self, cx: &'b Context<'_>) -> Caller<'b> {
         let key = &mut self.key;

@@ -9,8 +9,8 @@ use serde::Serialize;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-/// The state is written and fsynced in chunks of this size, because an fsync of the journal may have to wait
-/// for all pending writes.
+/// The state is written and fsynced in chunks of this size. A concurrent fsync of the journal may have to
+/// wait for all pending writes, so a large unsynced checkpoint would delay commits.
 const CHUNK: usize = 8 << 20;
 
 /// A checkpoint that has been started, but not written yet.

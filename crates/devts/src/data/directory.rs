@@ -113,8 +113,8 @@ impl Chain {
 
 /// Returns the error for a directory that another node has locked.
 ///
-/// Waiting for the lock makes sense only if the holder is this node's predecessor. If the data belongs to
-/// another owner, the directory would be refused even after the holder has stopped.
+/// Waiting for the lock makes sense only if it is held by a previous process of this node. If the data
+/// belongs to another owner, the directory would be refused even after the holder has stopped.
 pub(super) fn in_use(disk: &dyn Disk, owner: &Owner, names: &[String]) -> DataError {
     let may_take_over = names.iter().any(|name| name == TAKE_OVER);
     match Manifest::read(disk) {

@@ -26,7 +26,8 @@ fn proves_earlier_log(disk: &dyn Disk, name: &str) -> bool {
         MANIFEST | RESERVE => true,
         // The user may keep a README of their own here.
         README => disk.read(name).is_ok_and(|text| text.starts_with(README_TITLE.as_bytes())),
-        // Each restart rewrites the last segment under this name. Only then does the file contain records.
+        // `log-0.new` can be left by a first start, or by a restart, which rewrites the last segment under
+        // its temporary name. Only in the second case does the file contain records.
         _ if is_unfinished_first_segment(name) => {
             let content = disk.read(name).ok().and_then(|file| format::read(name, 0, file.into()).ok());
             content.is_some_and(|content| !content.frames.is_empty())
@@ -39,11 +40,12 @@ fn is_unfinished_first_segment(name: &str) -> bool {
     name.strip_suffix(NEW) == Some(&segment_name(0))
 }
 
-/// Selects the entries of a new directory that deserve a warning. `names` is the listing from before this
-/// process created the lock file.
+/// Returns the entries of a new data directory that the operator should be warned about. `names` is the
+/// directory listing from before this process created the lock file.
 ///
-/// These entries prove nothing, but they may be data under another name (`log-3.gz`), data one level down
-/// (`cp -r` into an existing directory), or the lock file of a directory whose log was deleted.
+/// Such entries do not prove that data was lost. But they may be data under another name (`log-3.gz`), data
+/// one level down (`cp -r` into an existing directory), or the lock file of a directory whose log was
+/// deleted.
 pub(super) fn leftovers(mut names: Vec<String>) -> Vec<String> {
     // File systems and deployment tools put these on empty volumes.
     names.retain(|name| !name.starts_with('.') && name != "lost+found");

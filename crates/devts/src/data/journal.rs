@@ -61,7 +61,8 @@ pub struct Journal {
     /// journal refuses all writes until it is reopened.
     failed: Option<String>,
     lock: Arc<Locked>,
-    /// If this process created the journal: the entries that were already in the directory.
+    /// The entries that were already in the directory when this process created the journal. Empty if the
+    /// journal existed before.
     leftovers: Vec<String>,
 }
 

@@ -9,9 +9,10 @@
 //! - A *reaction* is an event that a handler emits, to peers only, while it handles another event. Replaying
 //!   the cause repeats the reaction's effect on the state, so reactions are marked and are not replayed
 //!   themselves.
-//! - Records are held back during a turn, so that a reaction and its cause are committed atomically.
-//! - A checkpoint is a [`Step::Cut`] followed by a [`Step::State`]. The outbox is locked during the cut, so
-//!   every emitted event is either covered by the state or recorded after the cut.
+//! - Records are held back while a handler runs, so that a reaction and its cause are committed atomically.
+//! - A checkpoint is a [`Step::Cut`], which marks a point in the log, followed by a [`Step::State`], which
+//!   replaces the records before that point. The outbox is locked during the cut, so every emitted event is
+//!   either covered by the state or recorded after the cut.
 
 use super::Recovered;
 use super::record::{Records, StoredState, TypeTables};
@@ -27,10 +28,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
-/// No turn starts while this many bytes are buffered. Together with what one turn can emit, this fits into
-/// the journal's reserved disk space.
+/// No handler starts while this many bytes are buffered. This limit plus the most that one handler can emit
+/// fits into the journal's reserved disk space.
 const MAX_BUFFERED: usize = 1 << 20;
-/// A checkpoint is taken once the log is larger than both this and the previous checkpoint.
+/// A checkpoint is taken once the log is larger than both this many bytes and the previous checkpoint.
 const MIN_LOG: usize = 16 << 20;
 
 /// The assumed write throughput of a checkpoint. It extends the stop timeout, which a large state would
@@ -58,8 +59,8 @@ pub(crate) enum Mode {
     Full,
 }
 
-/// The input of the current turns. Turns that handle events are replayed after a restart, so what they emit
-/// is marked as a reaction.
+/// What dispatch is currently handling. Event handlers run again during replay, so the events that they emit
+/// are marked as reactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Handles {
     /// Hooks, calls or closures. These are not replayed.
@@ -68,7 +69,7 @@ pub(crate) enum Handles {
     /// Events that this node emitted to all members including itself. They were recorded when they were
     /// emitted.
     Own,
-    /// Events of peers. They are recorded after their turns.
+    /// Events of peers. They are recorded after their handlers have run.
     Others,
 }
 
@@ -90,27 +91,28 @@ struct Inner {
     /// How many of `own_types` have been recorded.
     types_written: usize,
     types: TypeTables,
-    /// How many types of each peer have been recorded since the last cut. Types are recorded lazily, because
-    /// most peers never emit an event.
+    /// How many types of each peer have been recorded since the last checkpoint was started. Types are
+    /// recorded lazily, because most peers never emit an event.
     others_written: BTreeMap<Life, usize>,
-    /// The time since each departed incarnation ended.
+    /// For each departed process, how long ago it left the cluster.
     ended: Vec<(Life, Duration)>,
     steps: Vec<Step>,
     /// The records that have not been moved to `steps` yet.
     records: Records,
-    /// The sequence number of this node's last event in `records`, in `steps`, and on disk.
-    /// `durable <= passed <= emitted`.
+    /// The sequence numbers of this node's last event that has been buffered in `records`, passed on to
+    /// `steps`, and made durable, respectively. `durable <= passed <= emitted` always holds.
     emitted: u64,
     passed: u64,
     durable: u64,
-    /// Whether a turn is running and has not suspended yet. Its records are held back, so that its reactions
-    /// are committed together with their cause.
+    /// Whether a handler is running and has not suspended yet. Its records are held back, so that the events
+    /// it emits are committed together with the event that it is handling.
     is_held: bool,
     handles: Handles,
-    /// Whether the turn has emitted an event to peers only, which means that it applies the event's change
-    /// itself.
+    /// Whether the running handler, hook or closure has emitted an event to peers only. Such code applies the
+    /// event's change to the local state itself.
     has_emitted: bool,
-    /// The sequence number ranges of reactions whose cause has not been recorded yet.
+    /// The sequence numbers of events that were emitted in reaction to a peer's event that has not been
+    /// recorded yet.
     reactions: Vec<(u64, u64)>,
     /// The size of the records since the last checkpoint. `state` is the size of that checkpoint.
     since_state: usize,
@@ -125,7 +127,8 @@ struct Inner {
     incomplete: bool,
     /// How many batches of handled events were not recorded because the disk was full.
     skipped: u64,
-    /// The value of `skipped` at the last cut, and at the cut of the last durable checkpoint.
+    /// The value of `skipped` when the latest checkpoint was started, and when the latest durable checkpoint
+    /// was started.
     skipped_at_cut: u64,
     skipped_in_state: u64,
     closed: bool,
@@ -198,7 +201,7 @@ impl Log {
         Log { inner: Mutex::new(inner), ..Log::default() }
     }
 
-    // ---- Called by turns and emitters ----
+    // ---- Called by handlers and emitters ----
 
     /// Ends replay mode and sets this node's incarnation.
     pub(crate) fn joined(&self, me: Life) {
@@ -215,8 +218,9 @@ impl Log {
 
     /// Records an event that this node emits.
     ///
-    /// `turn` is `None` outside of a turn. Otherwise it says whether the event goes to peers only. The caller
-    /// must hold the outbox lock, which keeps the records in sequence order.
+    /// `turn` is `None` if the event is emitted outside of a handler, hook or closure. Otherwise it says
+    /// whether the event goes to peers only. The caller must hold the outbox lock, which keeps the records in
+    /// sequence order.
     pub(crate) fn emitted(&self, number: u64, event: &[u8], turn: Option<bool>) {
         self.add(|inner| {
             let Some(me) = inner.me else { return };
@@ -236,10 +240,11 @@ impl Log {
         });
     }
 
-    /// Records events of a peer after they have been handled, along with the reactions to them.
+    /// Records events of a peer after they have been handled, and marks the events that their handlers
+    /// emitted as reactions.
     ///
-    /// The reactions are marked only now. If the process crashes earlier, the cause is not replayed, so the
-    /// reactions have to be replayed as ordinary events.
+    /// Reactions are marked only at this point. If the process crashes earlier, the peer's event is not in
+    /// the journal and is not replayed, so the emitted events have to be replayed as ordinary events.
     pub(crate) fn handled(&self, (origin, first, count): (Life, u64, u32), events: &[u8]) {
         self.add(|inner| {
             let reactions = std::mem::take(&mut inner.reactions);
@@ -259,15 +264,16 @@ impl Log {
 
     /// Returns whether the event just handled must be recorded before the next handler runs.
     ///
-    /// Its reactions are already buffered. If the next handler panicked or crashed, they would be persisted
-    /// without their cause, and the node would react a second time after a restart.
+    /// This is the case if its handler has emitted events, which are already buffered. If the next handler
+    /// panicked or crashed, they would be persisted without the event that caused them, and the node would
+    /// emit them a second time after a restart.
     #[inline]
     pub(crate) fn has_reacted(&self) -> bool {
         self.has_reacted.load(Relaxed)
     }
 
-    /// Appends a record, such as a gap or a forgotten origin. Does nothing during replay or while the disk is
-    /// full.
+    /// Appends the record that `write` produces, for example a gap. Does nothing during replay or while the
+    /// disk is full.
     pub(crate) fn record(&self, write: impl FnOnce(&mut Records)) {
         self.add(|inner| {
             if inner.mode() == Mode::Open {
@@ -276,8 +282,9 @@ impl Log {
         });
     }
 
-    /// Records events again that a checkpoint covers, because no other member has them. Each item is the
-    /// origin, the first sequence number, the count and the encoded events.
+    /// Writes events to the log again so that they survive a checkpoint. This is used for events that no
+    /// other member has. Each item is the origin, the first sequence number, the count and the encoded
+    /// events.
     pub(crate) fn keep<'a>(&self, events: impl Iterator<Item = (Life, u64, u32, &'a [u8])>) {
         self.add(|inner| {
             // On a full disk the checkpoint fails, so the old segments with these events are kept.
@@ -306,13 +313,14 @@ impl Log {
         inner.others_written.remove(&origin);
     }
 
-    /// Holds back the records of the turns that are about to run.
+    /// Holds back new records from the journal writer while the next handlers run.
     pub(crate) fn hold(&self, handles: Handles) {
         let mut inner = lock(&self.inner);
         (inner.is_held, inner.handles, inner.has_emitted) = (true, handles, false);
     }
 
-    /// Returns whether replay would repeat changes of the last turns, because they handled or emitted events.
+    /// Returns whether the code that has run since the last `hold` handled an event, or emitted one to peers
+    /// only. If so, it may have changed the state in a way that replaying the journal reproduces.
     pub(crate) fn has_repeatable_turns(&self) -> bool {
         let inner = lock(&self.inner);
         inner.handles != Handles::NoEvents || inner.has_emitted
@@ -320,8 +328,8 @@ impl Log {
 
     /// Releases the held records to the journal writer.
     ///
-    /// Called when a turn ends, and also when it suspends: it may be waiting for a peer to respond to one of
-    /// its events, which is sent only once it is durable.
+    /// Called when a handler returns, and also when it suspends. A suspended handler may be waiting for a
+    /// peer to respond to an event that it emitted, and that event is sent only once it is durable.
     pub(crate) fn release(&self) {
         self.add(|inner| inner.is_held = false);
     }
@@ -344,7 +352,7 @@ impl Log {
         (is_long || inner.incomplete) && inner.storing == 0 && inner.mode() == Mode::Open
     }
 
-    /// Returns whether a checkpoint is in progress. If so, schedules another one for when it completes.
+    /// Returns whether a checkpoint is in progress. If so, schedules another checkpoint to follow it.
     pub(crate) fn defers_state(&self) -> bool {
         let mut inner = lock(&self.inner);
         let is_storing = inner.storing > 0;
@@ -366,7 +374,7 @@ impl Log {
         });
     }
 
-    /// Sets the time since each departed incarnation ended.
+    /// Sets, for each departed process, how long ago it left the cluster.
     pub(crate) fn set_ended(&self, ended: Vec<(Life, Duration)>) {
         lock(&self.inner).ended = ended;
     }

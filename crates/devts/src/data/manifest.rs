@@ -34,7 +34,8 @@ impl Manifest {
     /// Records a segment that is already durable. Errors are ignored, because the previous manifest remains a
     /// valid lower bound.
     pub(super) fn write(disk: &dyn Disk, segment: u64, header: &Header) {
-        // Without the optional field the length is constant, so an update needs no free space.
+        // Omitting the optional `before` field keeps the file length constant, so an update needs no free
+        // space.
         let header = Header { before: None, ..header.clone() };
         let content = [&segment.to_le_bytes()[..], &header.encode(segment)].concat();
         _ = disk.open(MANIFEST).and_then(|file| {

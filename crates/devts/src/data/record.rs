@@ -13,12 +13,14 @@
 //! | 6: forgotten incarnation | origin (16), its position in the state (8) |
 //! | 7: reactions | origin (16), first and last sequence number (8 each), optional cause (24) |
 //!
-//! A forgotten incarnation is no longer tracked by any member, and later states omit it.
+//! An incarnation is one process of a node, and its *position* is the sequence number of its last event that
+//! the state covers. A *forgotten* incarnation has departed and is no longer tracked by any member, so later
+//! states omit it.
 //!
-//! Reactions are events that this node emitted while it handled other events. Replaying those events repeats
-//! the effect, so the reactions only advance the position. If the cause came from a peer, the record ends
-//! with that origin (16) and the cause's first sequence number (8), because recovery may have to skip the
-//! cause.
+//! *Reactions* are events that this node emitted while it handled another event, their *cause*. Replaying the
+//! cause repeats their effect, so reactions are not replayed themselves. If the cause came from a peer, the
+//! record ends with that peer's origin (16) and the cause's first sequence number (8), because recovery may
+//! have to skip the cause.
 //!
 //! A type entry consists of the version (2), the schema fingerprint (8), the codec (1) and the name (1 + n).
 //!
@@ -152,8 +154,8 @@ impl Records {
         self.bytes.put_u64_le(last);
     }
 
-    /// Marks a range of this node's events as reactions. `to` is the peer event that caused them, or `None`
-    /// if the cause was one of this node's own events.
+    /// Marks a range of this node's events as emitted by the handler of another event. `to` identifies that
+    /// event if it came from a peer, and is `None` if it was one of this node's own.
     pub(crate) fn reactions(&mut self, me: Life, (first, last): (u64, u64), to: Option<(Life, u64)>) {
         self.begin(REACTIONS, if to.is_some() { 56 } else { 32 }, me);
         self.bytes.put_u64_le(first);
@@ -164,13 +166,14 @@ impl Records {
         }
     }
 
-    /// Appends the time since an incarnation ended.
+    /// Appends a record of how long ago the process `origin` left the cluster.
     pub(crate) fn ended(&mut self, origin: Life, age: Duration) {
         self.begin(ENDED, 24, origin);
         self.bytes.put_u64_le(age.as_secs());
     }
 
-    /// Appends an origin that the cluster has forgotten.
+    /// Appends a record that the cluster no longer tracks the departed `origin`, whose last applied event was
+    /// `last`.
     pub(crate) fn forgotten(&mut self, origin: Life, last: u64) {
         self.begin(FORGOTTEN, 24, origin);
         self.bytes.put_u64_le(last);

@@ -13,16 +13,16 @@ use std::time::Duration;
 pub(crate) struct Recovered {
     /// The last state.
     pub(crate) state: Option<StoredState>,
-    /// The events to replay on top of `state`. Reactions are excluded, because replaying their causes already
-    /// repeats their effect.
+    /// The events to replay on top of `state`. *Reactions*, which are events that a handler emitted to peers
+    /// while it handled another event, are excluded: replaying that handler already repeats their effect.
     pub(crate) turns: Vec<Run>,
     /// The events that the state contains after the replay.
     pub(crate) event_set: EventSet,
     /// All recorded events, including those that `state` already contains.
     pub(crate) events: Vec<Run>,
-    /// The time since each departed incarnation ended.
+    /// For each departed process, how long ago it left the cluster.
     pub(crate) ages: BTreeMap<Life, Duration>,
-    /// The event types of all origins, including forgotten ones.
+    /// The event types of all origins, including departed ones that the cluster no longer tracks.
     pub(crate) types: TypeTables,
     /// The total size of the records, in bytes.
     pub(crate) len: usize,
@@ -52,7 +52,7 @@ impl Recovered {
         self.types.keys().filter(|life| life.node == node).map(|life| life.boot).max().unwrap_or(0)
     }
 
-    /// Returns the event types of the origins that have not been forgotten.
+    /// Returns the event types of the origins that the cluster still tracks.
     pub(crate) fn listed_types(&self) -> TypeTables {
         let listed = self.types.iter().filter(|(origin, _)| self.event_set.listed.contains_key(origin));
         listed.map(|(origin, types)| (*origin, types.clone())).collect()
@@ -60,8 +60,9 @@ impl Recovered {
 
     /// Schedules for replay the events of `run` that the state does not contain.
     fn schedule_replay(&mut self, run: &Run) {
-        // Events that the storing process had emitted to itself, but not handled yet, appear as gaps in the
-        // state. That process is recognized by its types, which are stored with the state.
+        // Events that the process had emitted to itself, but not yet handled when it stored the state, appear
+        // as gaps in that state and must be replayed. A state includes the type table of the process that
+        // stored it, which is how that origin is recognized.
         let types = self.state.as_ref().and_then(|state| state.types.get(&run.origin));
         while types.is_some_and(|types| !types.is_empty())
             && let Some((first, last)) = self.event_set.gaps.take(run.origin, run.first, run.last())
@@ -75,11 +76,13 @@ impl Recovered {
     }
 }
 
-/// The recovery state after a prefix of the records.
+/// Accumulates the recovery result while the records are read in order.
 #[derive(Default)]
 struct Reader {
     found: Recovered,
-    /// The reactions whose cause has been read. `next_reactions` are those whose cause is the next record.
+    /// Events that were emitted by the handler of another event that is in the journal, and so must not be
+    /// replayed. Those in `next_reactions` are moved here if the next record holds the event that caused
+    /// them.
     reactions: Gaps,
     next_reactions: Vec<Gap>,
     /// For each origin with a hole in its records, the first sequence number after the hole.
@@ -90,9 +93,10 @@ impl Reader {
     fn add(&mut self, record: Record) {
         let found = &mut self.found;
         match record {
-            // The preceding events were not recorded because the disk was full. Skip this record too: peers
-            // resend everything from the hole on, and the node reacts again. The earlier reactions lose their
-            // cause, so they are replayed as ordinary events.
+            // Earlier events of this origin were not recorded because the disk was full. Skip this record
+            // too, because peers resend everything from the first missing event on, and the handlers then run
+            // again. Events that this node emitted in reaction to the skipped record are replayed as ordinary
+            // events.
             Record::Events(Run { origin, first, .. }) | Record::Gap { origin, first, .. }
                 if first > found.event_set.last(origin) + 1 =>
             {

@@ -31,12 +31,15 @@ impl fmt::Display for Arriving {
     }
 }
 
-/// The announcement key for why a node's last snapshot failed. The value is empty after a success.
+/// The key under which a node announces to its peers why it last failed to take a snapshot. The value is
+/// empty after a success.
 pub(crate) const NO_STATE: &str = "no state";
-/// The announcement key for a node's gap rank.
+/// The key under which a node announces its gap rank, a number that grows with the events missing from its
+/// state.
 pub(crate) const GAPS: &str = "state gaps";
 
-/// The maximum number of members whose failure reasons are kept. More would make the error unreadable.
+/// The maximum number of members whose reasons for a failed snapshot are kept. More would make the join error
+/// unreadable.
 const MAX_ANNOUNCED: usize = 16;
 
 /// The progress of a snapshot. Times are on the runtime's clock.
@@ -46,7 +49,8 @@ pub(crate) struct Awaited(Mutex<State>, Mutex<Refusals>);
 /// Why members have not supplied a snapshot.
 #[derive(Debug, Default)]
 struct Refusals {
-    /// The snapshot failures that members have announced, possibly for another requester.
+    /// Why members have failed to take a snapshot, as they have announced it. The snapshot may have been
+    /// requested by another node.
     announced: BTreeMap<NodeId, String>,
     /// The members that have refused this node since it last received a snapshot.
     refused: BTreeMap<NodeId, StateRefusal>,
@@ -55,9 +59,9 @@ struct Refusals {
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
     arriving: Option<Arriving>,
-    /// When the request was sent, or the last part arrived.
+    /// The time at which the request was sent, or the last part of the snapshot arrived.
     since: Duration,
-    /// The time of the last progress of any snapshot, or of the replay.
+    /// The time at which a snapshot transfer or the journal replay last made progress.
     moved: Option<Duration>,
 }
 
@@ -68,7 +72,7 @@ impl Awaited {
         (state.arriving, state.since) = (Some(Arriving { from, received: 0, len: 0 }), now);
     }
 
-    /// Records the arrival of a part.
+    /// Records that another part of the snapshot has arrived.
     pub(crate) fn progress(&self, arriving: Arriving, now: Duration) {
         *lock(&self.0) = State { arriving: Some(arriving), since: now, moved: Some(now) };
     }
@@ -102,7 +106,8 @@ impl Awaited {
         lock(&self.1).refused.clear();
     }
 
-    /// Describes why each member has refused. Returns nothing while a snapshot is arriving.
+    /// Describes why each member has refused to send a snapshot. Returns an empty list while a snapshot is
+    /// arriving.
     pub(crate) fn refusals(&self) -> Vec<String> {
         if self.get().is_some_and(|arriving| arriving.received > 0) {
             return Vec::new();
@@ -128,12 +133,12 @@ impl Awaited {
         lock(&self.0).arriving
     }
 
-    /// Returns when the request was sent, or when the last part arrived.
+    /// Returns the time at which the request was sent, or the last part of the snapshot arrived.
     pub(crate) fn since(&self) -> Duration {
         lock(&self.0).since
     }
 
-    /// Returns the time of the last progress of any snapshot, or of the replay.
+    /// Returns the time at which a snapshot transfer or the journal replay last made progress.
     pub(crate) fn moved(&self) -> Option<Duration> {
         lock(&self.0).moved
     }

@@ -35,5 +35,5 @@ pub(crate) struct NoopObserver;
 
 impl Observer for NoopObserver {}
 
-/// An optional callback that inspects the node after each turn.
+/// An optional callback that inspects the node after each handler, hook or closure has run.
 pub(crate) type Turns<N> = Option<Box<dyn FnMut(&N) + Send>>;

@@ -26,11 +26,11 @@ pub struct KnownNode {
     /// The node id.
     #[serde(with = "id")]
     pub id: NodeId,
-    /// The boot number of its newest known process.
+    /// The boot number of the node's newest known process.
     pub boot: u64,
     /// The node kind.
     pub kind: String,
-    /// Its last known address.
+    /// The node's last known address.
     pub address: SocketAddr,
     /// Whether the node has its state and can serve snapshots to joining nodes of its kind.
     pub ready: bool,
@@ -196,7 +196,7 @@ pub struct PeerFigures {
     /// The nodes that relay the link.
     #[serde(default, with = "ids")]
     pub through: Vec<NodeId>,
-    /// The bytes of the peer's events and calls that have not been handled yet.
+    /// The total size of the peer's events and calls that the queried member has not handled yet, in bytes.
     #[serde(default)]
     pub unhandled: u64,
 }

@@ -113,15 +113,15 @@ pub struct NodeCounters {
     pub unknown: u64,
     /// Lost events that were reported to the `gap` hook.
     pub missed: u64,
-    /// Turns whose handler returned an error.
+    /// Handlers that returned an error.
     pub failed: u64,
-    /// Turns that panicked.
+    /// Handlers, hooks and closures that panicked.
     pub panicked: u64,
     /// Requests that were not handled because they timed out while queued.
     pub expired: u64,
     /// Connections that were closed immediately because of a limit.
     pub connections_refused: u64,
-    /// How often a turn got [`crate::ChannelError::Full`].
+    /// How often a handler, hook or closure got [`crate::ChannelError::Full`].
     pub channels_full: u64,
     /// Completed dials of seed addresses and members. A name with several addresses counts once.
     pub dials: u64,
@@ -130,7 +130,7 @@ pub struct NodeCounters {
     /// Connections that were rejected because the peer had a different cluster key, no valid certificate, or
     /// mismatched security settings.
     pub untrusted: u64,
-    /// Turns that were logged as slow.
+    /// Handlers, hooks and closures that were logged as slow.
     pub slow_turns: u64,
 }
 
@@ -159,18 +159,20 @@ impl NodeCounters {
     }
 }
 
-/// Exposes the progress of dispatch to the watchdog. Turns are counted instead of timed.
+/// Lets the driver's watchdog see which handler dispatch is running. Dispatch only counts the executions
+/// (*turns*) and does not time them. The watchdog detects a slow one by a count that does not change.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     turns: AtomicU64,
     /// The name of the running handler, set once for consecutive events of one type.
     name: Mutex<Option<Cow<'static, str>>>,
-    /// How often the watchdog has warned of a turn.
+    /// How often the watchdog has warned about a slow handler.
     warned: AtomicU64,
 }
 
 impl Pulse {
-    /// Counts a turn. Only dispatch writes the counter, so no atomic increment is needed.
+    /// Counts one execution of a handler, hook or closure. Only dispatch writes the counter, so no atomic
+    /// increment is needed.
     #[inline]
     pub(crate) fn beat(&self) {
         self.turns.store(self.turns.load(Relaxed).wrapping_add(1), Relaxed);
@@ -180,7 +182,7 @@ impl Pulse {
         *lock(&self.name) = name;
     }
 
-    /// Records that the watchdog has warned about the running turn.
+    /// Records that the watchdog has warned about the running handler.
     pub(crate) fn warn(&self) {
         self.warned.fetch_add(1, Relaxed);
     }
@@ -190,7 +192,8 @@ impl Pulse {
         self.warned.load(Relaxed)
     }
 
-    /// Returns the number and name of the running turn, or `None` between turns.
+    /// Returns the execution count and the name of the running handler, hook or closure, or `None` if none is
+    /// running.
     pub(crate) fn read(&self) -> Option<(u64, Cow<'static, str>)> {
         let name = lock(&self.name).clone()?;
         Some((self.turns.load(Relaxed), name))

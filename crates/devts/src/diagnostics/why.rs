@@ -19,19 +19,19 @@ use std::time::Duration;
 pub struct Why {
     /// The node that the explanation is about.
     pub node: NodeId,
-    /// Its newest known process.
+    /// The node's newest known process.
     pub life: Option<Life>,
-    /// Its last known address.
+    /// The node's last known address.
     pub address: Option<SocketAddr>,
-    /// Its current state.
+    /// The node's current membership state.
     pub state: Standing,
-    /// Whether the node has ever been in the local view. If not, it was gone before the local node joined,
-    /// and has been gone for longer than `state` says.
+    /// Whether the node has ever been in the local view. If not, it had failed or left before the local node
+    /// joined, and the duration in `state` counts only from that join.
     pub seen: bool,
     /// How contact with the node was lost, if it is down. `None` if the two nodes had no connection.
     pub cause: Option<Cause>,
-    /// The last 32 facts, oldest first, including those about earlier processes of the node. For the local
-    /// node itself, they include its warnings of the last hour.
+    /// The last 32 entries of the node's membership history, oldest first, including those about its earlier
+    /// processes. If the node is the local one, its warnings of the last hour are included too.
     pub facts: Vec<Fact>,
     names: Names,
 }

@@ -16,14 +16,14 @@ use devts_proto::Life;
 use std::any::Any;
 use std::sync::Arc;
 
-/// The type-erased hooks and handlers of a node. Each returned future is one turn.
+/// The type-erased hooks and handlers of a node. Dispatch runs the returned futures one at a time.
 pub(crate) trait AnyNode: Send {
     fn joined(&mut self) -> BoxTurn<'_, Result>;
     fn peer(&mut self, event: PeerEvent) -> BoxTurn<'_>;
     fn gap(&mut self, gap: Gap) -> BoxTurn<'_>;
     fn rejected(&mut self, rejected: Rejected) -> BoxTurn<'_>;
     fn stopping(&mut self) -> BoxTurn<'_>;
-    /// Runs the handler at this index on the next events in the turn's reader.
+    /// Runs the handler with index `handler` on the next unread events of the current batch.
     fn handle(&mut self, handler: usize) -> BoxTurn<'_>;
     /// Runs a closure that `with` or `call` has queued as an
     /// [`Item::Job`](crate::queues::mailbox::Item::Job).
@@ -34,11 +34,11 @@ pub(crate) trait AnyNode: Send {
     fn restore(&mut self, state: &[u8]) -> Result;
     fn merge(&mut self, state: &[u8]) -> Result;
 
-    /// Returns the context of the current turn.
+    /// Returns the context of the running handler, hook or closure.
     fn turn(&mut self) -> &mut Turn;
     /// See [`Context::must_yield`].
     fn must_yield(&self) -> bool;
-    /// Passes the node to its monitors. Called between turns.
+    /// Lets each registered monitor inspect the node's state. Called while no handler is running.
     fn after_turn(&mut self);
 }
 

@@ -37,14 +37,15 @@ pub(super) struct Backlog {
     last: u64,
     /// The total size of the queued events and calls.
     bytes: usize,
-    /// For each node, the number of its non-event items in [`Lane::Events`]. While there are any, its later
-    /// items go to that lane too, so that they cannot overtake.
+    /// For each node, how many items about that node (other than events) are queued in [`Lane::Events`].
+    /// While the count is non-zero, later items about the node also go to that lane, so that they stay in
+    /// order.
     behind_events: BTreeMap<NodeId, usize>,
     /// The lane of the item that was taken last.
     taken: Lane,
     /// The lane that has the current time slice. `None` means arrival order.
     preferred: Option<Lane>,
-    /// When the current time slice ends.
+    /// The time at which the current time slice ends.
     until: Duration,
 }
 
@@ -98,8 +99,9 @@ impl Backlog {
         }
     }
 
-    /// Queues the remainder of the last popped item, or an item that results from it. It goes to the front of
-    /// the same lane, because in another lane later items could overtake it.
+    /// Requeues the unhandled part of the last popped item, or a new item that results from handling it. The
+    /// item goes to the front of the lane that was popped last, because in another lane later items could
+    /// overtake it.
     pub(super) fn push_front(&mut self, item: Item) {
         self.add_to(self.taken, &item).push_front((0, item));
     }

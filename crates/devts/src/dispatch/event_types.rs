@@ -8,7 +8,7 @@ use devts_proto::claim::TypeEntry;
 use log::Level;
 
 impl Dispatch {
-    /// Registers event types of a peer. This also revives the origin if it had been forgotten.
+    /// Registers event types of a peer. If the peer had been forgotten as departed, it is tracked again.
     pub(super) fn learn_types(&mut self, origin: Life, first: u16, entries: Vec<TypeEntry>) {
         self.event_set.position(origin);
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));

@@ -1,4 +1,5 @@
-//! The dispatch task, which owns the user's node and runs its turns one at a time.
+//! The dispatch task, which owns the user's node and runs its handlers, hooks and closures one at a time. One
+//! such execution is called a *turn*.
 //!
 //! It waits only for the mailbox, for handlers, and for the journal's write buffer to drain. It never waits
 //! for the driver, for credit or for a peer, so it cannot deadlock with them.
@@ -45,14 +46,14 @@ use unreadable::Unreadable;
 
 /// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
 const YIELD_AFTER: Duration = Duration::from_millis(1);
-/// Dispatch also yields after this many items and calls. Their responses go out in one write, and the callers
-/// process them while the next turns run.
+/// Dispatch also yields after handling this many items and calls. The driver can then send the responses in
+/// one write, and the callers process them while the next handlers run.
 const YIELD_EVERY: usize = 16;
-/// Credit is returned in batches of this many bytes. Anything up to a quarter of the smallest receive window
-/// would work.
+/// Flow control credit is returned to senders in batches of this many bytes. Any value up to a quarter of the
+/// smallest receive window would work.
 const CREDIT_BATCH: usize = 64 * 1024;
-/// After a turn that takes this long, credit is returned immediately, so that the engine sees that the node
-/// is making progress.
+/// After a handler has run for this long, flow control credit is returned immediately instead of being
+/// batched, so that the engine sees that the node is making progress.
 const SLOW_TURN: Duration = Duration::from_millis(100);
 
 /// The state of the dispatch task.
@@ -65,23 +66,23 @@ pub(crate) struct Dispatch {
     life: Option<Life>,
     /// Whether the `joined` hook has completed.
     joined: bool,
-    /// The events that the state contains. This node's own events appear here only if they came in a restored
-    /// snapshot. The outbox tracks the rest.
+    /// The events that have been applied to the node's state. Events that this node emitted itself are
+    /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
     event_set: EventSet,
     backlog: Backlog,
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
-    /// When dispatch last yielded.
+    /// The time at which dispatch last yielded.
     last_yield: Duration,
     /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
     /// finds its mailbox empty, so it has to yield explicitly.
     handled: usize,
     /// The items that were just taken from the mailbox.
     arrived: VecDeque<Item>,
-    /// Items that are held back until the state is complete.
+    /// Items that are held back until the node has joined, or has finished waiting for a snapshot.
     held: VecDeque<Item>,
     transfer: StateTransfer,
-    /// The bytes that have been handled, but whose credit has not been returned yet.
+    /// The number of bytes that have been handled, but not yet returned to their senders as credit.
     consumed: Consumed,
     /// Set when dispatch must exit.
     ended: Option<Cause>,
@@ -144,7 +145,7 @@ impl Dispatch {
         }
     }
 
-    /// Runs turns until the node stops.
+    /// Handles mailbox items until the node stops.
     pub(crate) async fn run(mut self) {
         if let Some(stored) = self.stored.take() {
             self.replay_journal(stored).await;
@@ -257,15 +258,17 @@ impl Dispatch {
 
     /// Returns whether an item may run now.
     ///
-    /// Turns are held back while the state is missing or incomplete. The exception is events that complete
-    /// the state.
+    /// Handlers, hooks and closures are held back while the node's state is missing or incomplete. The
+    /// exception is the stored events that members exchange during a join, because those events are what
+    /// completes the state.
     fn may_run(&self, item: &Item) -> bool {
-        // Two nodes that merge each other's state each wait for the other to handle its own events, so
-        // holding these back would deadlock. Running them is safe, because a merge never overwrites a change.
+        // If two nodes merge each other's state, each donor must first handle the events that it has emitted
+        // to itself, so holding those events back would deadlock. Handling them is safe, because a merge
+        // never overwrites a change.
         if item.is_own() && self.transfer.is_merging() {
             return self.joined;
         }
-        // Restoring a snapshot would overwrite whatever a turn changes now.
+        // Restoring a snapshot would overwrite any change that a handler makes now.
         let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
         let completes_state = matches!(item, Item::Types { .. }) || item.is_of_events();
         !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
@@ -331,8 +334,8 @@ impl Dispatch {
 
     // ---- Hooks and closures ----
 
-    /// Runs a hook or closure as a turn, attributed to `from` or else to this node. Returns `None` if it
-    /// panicked.
+    /// Runs a hook or closure. Its context reports `from` as the sender, or this node if `from` is `None`.
+    /// Returns `None` if the hook or closure panicked.
     async fn turn<T>(
         &mut self,
         from: Option<Life>,
@@ -350,7 +353,8 @@ impl Dispatch {
         self.finish_turn(result)
     }
 
-    /// Completes the turn of a hook or closure. Returns `None` if it panicked.
+    /// Unwraps the result of a hook or closure. If it panicked, applies the node's panic policy and returns
+    /// `None`.
     fn finish_turn<T>(&mut self, result: Result<T, String>) -> Option<T> {
         self.core.pulse.set(None);
         match result {
@@ -411,7 +415,8 @@ impl Dispatch {
     }
 }
 
-/// Returns whether an item has to wait for a complete state. This applies to all items that run turns.
+/// Returns whether an item has to wait until the node's state is complete. This applies to every item that
+/// runs a handler, a hook or a closure.
 fn waits_for_state(item: &Item) -> bool {
     match item {
         Item::Types { .. } // must not overtake a `Forgotten` for the same origin

@@ -1,5 +1,5 @@
-//! Runs the handlers of events and calls. Consecutive events of one type share a turn, which saves a boxed
-//! future per event.
+//! Runs the handlers of events and calls. Consecutive events of the same type are handled by a single future
+//! (one *turn*), which avoids boxing a future for every event.
 
 use super::{Dispatch, YIELD_AFTER};
 use crate::api::context::Turn;
@@ -75,7 +75,8 @@ impl Dispatch {
         (next <= last).then(|| (next, events.slice(end..)))
     }
 
-    /// Advances the position of `origin` to `last` without running handlers. Returns the previous position.
+    /// Marks the events of `origin` up to sequence number `last` as processed, without running their
+    /// handlers. Returns the last sequence number that had been processed before.
     pub(super) fn advance_to(&mut self, origin: Life, last: u64) -> u64 {
         let known = self.event_set.advance(origin, last);
         if Some(origin) != self.life {
@@ -84,8 +85,8 @@ impl Dispatch {
         known
     }
 
-    /// Notifies subscribers of how many events they miss because a snapshot covers them. Must be called
-    /// before the positions advance.
+    /// Notifies subscribers of how many events they will never receive because `snapshot` already contains
+    /// them. Must be called before the snapshot is added to this node's event set.
     pub(super) fn skip_contained(&self, snapshot: &EventSet) {
         let others = snapshot.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
         let new = others.map(|(origin, last)| last.saturating_sub(self.event_set.last(*origin)));
@@ -108,8 +109,8 @@ impl Dispatch {
         }
     }
 
-    /// Runs one turn per sequence of same-typed events, starting at byte offset `at`, until dispatch has to
-    /// yield. Returns the offset reached and the number of events handled.
+    /// Runs the handlers for the events in `bytes`, starting at byte offset `at`, until the batch ends or
+    /// dispatch has to yield. Returns the offset reached and the number of events handled.
     pub(super) async fn run_turns(
         &mut self,
         origin: Option<Life>,
@@ -188,7 +189,7 @@ impl Dispatch {
         self.targets.get(origin, ty).map_or(Codec::Postcard, |target| target.codec)
     }
 
-    /// Runs the handler of the reader's next events.
+    /// Runs the handler for type `ty` on the next unread events of the current batch.
     async fn run_turn(&mut self, origin: Option<Life>, ty: u16) {
         let target = self.targets.get(origin, ty);
         let taken = target.and_then(|target| Some((target.handler?, target.codec, target.unfollowed)));
@@ -208,7 +209,8 @@ impl Dispatch {
             && let Some(target) = self.targets.get(origin, ty)
         {
             self.core.could_not_decode(&target.ty.name, target.ty.version);
-            // An event that this node sent by name was never decoded here, so it must not fail the replay.
+            // An event that this node sent by name is just bytes that were never checked against a schema, so
+            // failing to decode it must not fail the replay.
             let is_own = self.node.turn().from.node == self.core.node && target.ty.shape == 0;
             if self.core.is_replay() && !is_own {
                 self.unreadable.undecodable(&target.ty, why);
@@ -223,7 +225,7 @@ impl Dispatch {
         }
     }
 
-    /// Forwards the events of this turn to their subscribers.
+    /// Forwards the events that were just handled to their subscribers.
     fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
         let subscribers = &self.core.subscribers;
         let events = self.node.turn().reader.handled();
@@ -261,8 +263,8 @@ impl Dispatch {
         }
     }
 
-    /// Reports events without a handler: to the caller of a request, or once for each type to the `rejected`
-    /// hook.
+    /// Reports a message that has no handler. A request is refused with an error to its caller. Other
+    /// messages are reported to the `rejected` hook, once per type.
     #[cold]
     async fn no_handler(&mut self, origin: Option<Life>, ty: u16) {
         let is_event = self.node.turn().replier.is_none() && self.node.turn().opened.is_none();
@@ -290,7 +292,8 @@ impl Dispatch {
         if self.core.is_replay() && self.unreadable.no_handler(target) {
             return;
         }
-        // As for a handler, a peer's different schema has been reported as `PeerEvent::Incompatible`.
+        // If a subscriber expects a different schema than the peer sent, the conflict has already been
+        // reported as `PeerEvent::Incompatible`, just as it is for handlers.
         let is_incompatible = delivery.has_other_schema && origin.is_some() && target.ty.shape != 0;
         if std::mem::replace(&mut target.reported, true) || is_incompatible {
             return;
@@ -301,15 +304,16 @@ impl Dispatch {
         self.reject_in_run(Rejected::Unknown { from, name, version }, as_usual).await;
     }
 
-    /// Returns whether this node neither handles nor subscribes to any event in the same namespace, such as
-    /// `chat` in `chat.said`.
+    /// Returns whether this node has no handler and no subscriber for any event in the namespace of `name`.
+    /// The namespace of `chat.said`, for example, is `chat`.
     fn is_in_other_namespace(&self, name: &str) -> bool {
         let is_same_namespace = |other: &str| namespace(other) == namespace(name);
         !self.targets.handlers.iter().any(|handler| is_same_namespace(&handler.name))
             && !self.core.subscribers.follows(is_same_namespace)
     }
 
-    /// Runs the `rejected` hook in the middle of a batch, and restores the batch's turn context afterwards.
+    /// Runs the `rejected` hook in the middle of a batch of events. The hook gets a fresh context, and the
+    /// context of the batch is restored afterwards.
     async fn reject_in_run(&mut self, rejected: Rejected, as_usual: bool) {
         let from = self.node.turn().from;
         let turn = std::mem::replace(self.node.turn(), Turn::new(from));

@@ -1,4 +1,4 @@
-//! Graceful shutdown of dispatch: drains the queued turns, runs the `stopping` hook and takes a final
+//! Graceful shutdown of dispatch: handles the queued messages, runs the `stopping` hook and takes a final
 //! checkpoint.
 
 use super::Dispatch;
@@ -45,8 +45,8 @@ impl Dispatch {
 
     /// Runs the `stopping` hook and takes a final checkpoint.
     ///
-    /// While self-addressed messages are queued, including those that the hook emits, this requeues
-    /// `Item::Stop` behind them instead.
+    /// If messages from this node to itself are still queued, including any that the hook emits, `Item::Stop`
+    /// is requeued behind them so that they are handled first.
     pub(super) async fn stop(&mut self) {
         self.stopping = true;
         let last = self.drain_limit.next(self.core.runtime.now(), self.core.config.stop_timeout);

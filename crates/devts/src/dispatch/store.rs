@@ -1,8 +1,9 @@
 //! Decides when to persist the state: shortly after a change that replay cannot reproduce, and as a
 //! checkpoint when the log grows long.
 //!
-//! Replay reproduces the turns of events. Other turns (calls, closures, hooks) usually only read the state,
-//! so its checksum is compared before and after them, and the state is persisted only if it changed.
+//! Replaying the journal reruns event handlers, and so reproduces their changes. Calls, closures and hooks
+//! are not replayed. They usually only read the state, so the state's checksum is compared before and after
+//! they run, and the state is persisted only if it changed.
 //!
 //! A stored state and its version vector must describe the same instant. Events that this node has emitted to
 //! itself may still be queued at that point. They are stored as gaps in the state and kept in the log, so
@@ -17,21 +18,23 @@ use crate::queues::mailbox::Item;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The delay before a small state is persisted after a change without an event.
+/// How long to wait before persisting a small state that a call, closure or hook may have changed.
 const STORE_AFTER: Duration = Duration::from_secs(1);
-/// A larger state is persisted only by checkpoints.
+/// The size limit of a small state, in bytes. A larger state is persisted only by checkpoints.
 const SMALL_STATE: usize = 1 << 20;
 /// How long to wait before encoding a large state again to see whether it has shrunk.
 const MEASURE_AFTER: Duration = Duration::from_secs(60);
-/// Persisting and comparing states may each use at most `1 / SHARE` of the time.
+/// Limits the overhead: persisting the state and checking it for changes may each take at most `1 / SHARE` of
+/// the elapsed time.
 const SHARE: u32 = 50;
-/// The write rate, in bytes per second, for a state whose changes may be reproducible from events.
+/// Limits how often the state is written, in bytes per second, when it is unknown whether replay would
+/// reproduce its changes.
 const RATE: u64 = 4 << 10;
 
 /// Tracks how the state differs from what has been persisted.
 #[derive(Debug, Default)]
 pub(super) struct Persistence {
-    /// The checksum of the last persisted state and its version vector. `stored` is when it was persisted.
+    /// The checksum of the last persisted state and its version vector. `stored` is the time of that write.
     checksum: u32,
     stored: Option<Duration>,
     /// The size of the last encoded state. `took` is the encoding time, and `next` the earliest time for
@@ -41,12 +44,12 @@ pub(super) struct Persistence {
     next: Duration,
     /// The checksum of the last encoded state, or `None` if events may have changed the state since.
     compared: Option<u32>,
-    /// Whether a turn without an event has run since the last comparison.
+    /// Whether a call, closure or hook has run since the state was last checked for changes.
     pub(super) may_change: bool,
     unpersisted: Unpersisted,
     /// Whether an `Item::Store` is scheduled.
     planned: bool,
-    /// When the rate-limited write for [`Unpersisted::Unknown`] is scheduled.
+    /// The time at which the rate-limited write for [`Unpersisted::Unknown`] is scheduled.
     deferred: Duration,
 }
 
@@ -55,14 +58,15 @@ pub(super) struct Persistence {
 enum Unpersisted {
     #[default]
     Nothing,
-    /// Both events and other turns have run, as in a call that emits, so a change cannot be attributed to
-    /// either.
+    /// The state may have changed, but both event handlers and other code have run (for example, a call that
+    /// emits an event). It is therefore unknown whether replay would reproduce the change.
     Unknown,
     Changes,
 }
 
 impl Persistence {
-    /// Updates the tracking with a newly encoded state.
+    /// Compares a newly encoded state with the previous encoding, and records whether a call, closure or hook
+    /// has changed it.
     fn compare(&mut self, state: &[u8]) {
         let now = Some(crc32c::crc32c(state));
         let before = std::mem::replace(&mut self.compared, now);
@@ -87,8 +91,8 @@ impl Persistence {
 }
 
 impl Dispatch {
-    /// Prepares for an item's turns. Holds back the log, so that reactions are committed together with their
-    /// cause.
+    /// Prepares to handle an item. Journal records are held back until the item completes, so that the events
+    /// that a handler emits are committed together with the event that triggered it.
     pub(super) fn begin_item(&mut self, item: &Item) {
         let handles = match item {
             Item::Events { .. } => Handles::Others,
@@ -98,8 +102,8 @@ impl Dispatch {
         let is_call = matches!(item, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. });
         let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
         let persistence = &self.persistence;
-        // Compare the state between event turns and other turns, so that a change can be attributed to one of
-        // them.
+        // Checksum the state between event handlers and other code (calls, closures, hooks), so that it is
+        // known which of the two made a change.
         if (persistence.may_change && (is_other || handles != Handles::NoEvents))
             || (persistence.compared.is_none() && is_other)
         {
@@ -118,8 +122,8 @@ impl Dispatch {
         }
     }
 
-    /// Completes an item: releases the log, persists the state if necessary, and waits while the write buffer
-    /// is full.
+    /// Completes an item: passes the held records to the journal writer, persists the state if necessary, and
+    /// waits while the write buffer is full.
     pub(super) async fn end_item(&mut self) {
         let Some(log) = self.core.log.clone() else { return };
         log.release();
@@ -176,8 +180,8 @@ impl Dispatch {
         }
     }
 
-    /// Takes a checkpoint. If one is still in progress, it is deferred, because checkpoints would pile up on
-    /// a slow disk.
+    /// Takes a checkpoint. If the previous checkpoint is still being written, the new one is deferred,
+    /// because checkpoints would otherwise pile up on a slow disk.
     pub(super) fn checkpoint(&mut self) {
         if let Some(log) = &self.core.log
             && (self.stopping || !log.defers_state())
@@ -194,7 +198,8 @@ impl Dispatch {
         log.store(state, is_checkpoint);
     }
 
-    /// Takes a snapshot of the state. With `is_checkpoint`, also cuts the log at this point.
+    /// Takes a snapshot of the state. With `is_checkpoint`, also marks the point in the log up to which the
+    /// snapshot replaces the records.
     ///
     /// Returns `None` if the snapshot fails, or after a fatal panic, which may have left the state half
     /// updated.
@@ -231,12 +236,13 @@ impl Dispatch {
         None
     }
 
-    /// Returns the events that the state contains. With `cuts_log`, also cuts the log.
+    /// Returns the set of events that have been applied to the state. With `cuts_log`, also starts a
+    /// checkpoint at the current end of the log.
     fn contained(&self, cuts_log: bool) -> EventSet {
         let mut listed = self.event_set.listed.clone();
         let mut gaps = self.event_set.gaps.clone();
-        // Hold the lock until after the cut. Otherwise an event emitted by another task in between would be
-        // missing from the version vector, and its record would be deleted by the checkpoint.
+        // Hold the lock until the checkpoint has been started. Otherwise an event that another task emits in
+        // between would be missing from the version vector, yet the checkpoint would delete its record.
         let outbox = self.core.outbox();
         if let Some(life) = self.life {
             // A restored snapshot may already contain some of the queued events. Those are not gaps.
@@ -252,8 +258,9 @@ impl Dispatch {
         EventSet { listed, gaps, ..EventSet::default() }
     }
 
-    /// Returns the records that must survive a checkpoint: the forgotten origins, and self-addressed events
-    /// that are still queued. The caller must hold the outbox lock.
+    /// Returns the records that must be written again because a checkpoint deletes the originals: the last
+    /// sequence numbers of departed origins, and the events that this node has emitted to itself but not
+    /// handled yet. The caller must hold the outbox lock.
     fn needed_records(&self) -> Records {
         let mut records = Records::default();
         self.event_set.forgotten.in_order().for_each(|(origin, last)| records.forgotten(origin, last));
@@ -269,8 +276,9 @@ impl Dispatch {
     }
 }
 
-/// Computes a checksum of a state and its event set. Equal bytes at different positions count as a different
-/// state, because replaying the events in between would change it.
+/// Computes a checksum of a state and its event set. The event set is included because two states with equal
+/// bytes but different version vectors are not interchangeable: recovery would replay different events on top
+/// of them.
 fn checksum(state: &StoredState) -> u32 {
     let lives = state.event_set.listed.iter().map(|(origin, last)| (*origin, 0, *last));
     let gaps = state.event_set.gaps.iter().map(|gap| (gap.origin, gap.first, gap.last));

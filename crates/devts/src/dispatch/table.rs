@@ -27,8 +27,8 @@ pub(crate) struct Target {
     pub(crate) handler: Option<usize>,
     /// Whether the `rejected` hook was called for this type.
     pub(crate) reported: bool,
-    /// The number of subscribed types when this type was last found to have no subscriber. The lookup is
-    /// skipped until that number changes.
+    /// Caches a failed subscriber lookup: the number of subscribed types at the time when this type was found
+    /// to have no subscriber. The lookup is skipped until that number changes.
     pub(crate) unfollowed: usize,
 }
 
@@ -87,7 +87,7 @@ impl Targets {
         conflicts
     }
 
-    /// Removes the types of a forgotten origin.
+    /// Removes the type table of a departed origin that the engine no longer tracks.
     pub(crate) fn forget(&mut self, origin: Life) {
         self.origins.remove(&origin);
     }
@@ -103,8 +103,9 @@ impl Targets {
 }
 
 impl TypeTable {
-    /// Adds an entry. Returns its target, plus this node's fingerprint if the schemas conflict. Returns
-    /// `None` for an auxiliary entry.
+    /// Appends a type entry and resolves its handler. Returns the resolved type, together with the handler's
+    /// schema fingerprint if the two schemas conflict. Returns `None` for an auxiliary entry, which describes
+    /// no type.
     fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<Fingerprint>)> {
         let theirs = definitions::next_type(&mut self.reader, &ty);
         let (target, conflict) = theirs.map(|theirs| resolve(handlers, ty, theirs)).unzip();
@@ -117,8 +118,8 @@ impl TypeTable {
     }
 }
 
-/// Returns whether this node emits a type without handling it. If there is a handler, its schema is compared
-/// instead.
+/// Returns whether this node emits a type but has no handler for it. Types that have a handler are checked
+/// for conflicts against the handler's schema instead.
 fn is_only_emitted(handlers: &[Handler], own: &Target) -> bool {
     let handles = |handler: &Handler| {
         handler.name == own.ty.name && handler.typed.is_none_or(|typed| typed.version == own.ty.version)
@@ -139,7 +140,8 @@ fn incompatible(ours: &Fingerprint, origin: Life, theirs: &Target) -> Incompatib
     Incompatible { origin, name, version, ours: ours.hash, theirs: theirs.fingerprint.hash }
 }
 
-/// Finds the handler for a type. If the typed handler has a conflicting schema, also returns its fingerprint.
+/// Finds the handler for a type. If a typed handler matches by name and version but has a conflicting schema,
+/// also returns the fingerprint of the handler's schema.
 fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Target, Option<Fingerprint>) {
     let same = |handler: &Handler| {
         handler.name == ty.name && handler.typed.is_some_and(|ours| ours.version == ty.version)
@@ -149,8 +151,8 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
     let conflict = ours.map(|ours| ours.fingerprint).filter(|ours| !ours.reads(&fingerprint));
     let named = || handlers.iter().position(|other| other.typed.is_none() && other.name == ty.name);
     let handler = typed.filter(|_| conflict.is_none()).or_else(named);
-    // If this build does not support the codec, only raw handlers can accept the type. They never reply, so
-    // the fallback is unused.
+    // If this build does not support the codec, only raw handlers can accept the type. Raw handlers never
+    // reply, so the fallback codec is never used.
     let codec = Codec::of(ty.codec).unwrap_or(Codec::Postcard);
     (Target { ty, fingerprint, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
 }
@@ -209,8 +211,8 @@ mod tests {
         assert!(targets.get(Some(life(1)), 0).is_none());
     }
 
-    /// A long table spans several frames. The type entry itself carries a legacy hash, which may be equal for
-    /// two different schemas.
+    /// A long type table spans several frames. The fingerprint must not get lost between them, because the
+    /// type entry itself carries only a legacy hash, which may be equal for two different schemas.
     #[test]
     fn fingerprint_may_arrive_one_frame_before_its_type() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };
@@ -222,7 +224,8 @@ mod tests {
         assert_eq!([1, 2].map(|ty| targets.get(Some(origin), ty).unwrap().handler), [None, Some(0)]);
     }
 
-    /// This applies to nodes that only emit. Either side may announce the type first.
+    /// Covers a node that emits a type without handling it. Either the node or its peer may register the type
+    /// first.
     #[test]
     fn emit_only_types_are_checked_for_schema_conflicts() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };

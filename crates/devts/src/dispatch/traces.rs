@@ -1,4 +1,4 @@
-//! Passes the trace context that precedes a message to the turn that handles the message.
+//! Passes the trace context that is sent ahead of a message to the handler of that message.
 
 use super::Dispatch;
 use crate::sync::scope::Scope;
@@ -6,12 +6,14 @@ use crate::traces::{self, TraceContext};
 use devts_proto::Life;
 use std::collections::BTreeMap;
 
-/// The context of the next message, by origin (`None` is this node) and by whether the message is an emitted
-/// event. Events and calls of one origin can overtake each other, so they are tracked separately.
+/// The trace context for the next message from each sender. The key is the sender (`None` is this node) and
+/// whether the message is an emitted event. Events and calls of one sender can overtake each other, so they
+/// are tracked separately.
 pub(super) type TraceContexts = BTreeMap<(Option<Life>, bool), TraceContext>;
 
 impl Dispatch {
-    /// Reads the context events of the current turn.
+    /// Decodes the trace context events in the current batch, and saves the context for the sender's next
+    /// message.
     pub(super) fn receive_trace_context(&mut self, origin: Option<Life>) {
         let reader = &mut self.node.turn().reader;
         let context = self.trace_contexts.entry((origin, reader.is_run())).or_default();
@@ -20,7 +22,7 @@ impl Dispatch {
         }
     }
 
-    /// Returns the tracing span for the handler of the current turn.
+    /// Returns the tracing span for the handler that is about to run.
     #[inline]
     pub(super) fn turn_scope(&mut self, origin: Option<Life>, event: &str) -> Scope {
         let turn = self.node.turn();

@@ -1,7 +1,7 @@
 //! Detects stored events that the previous process could handle but this binary cannot.
 //!
-//! Their changes may exist nowhere else, so the start fails instead of skipping them. Events that the
-//! previous process did not handle either had no effect, and are skipped.
+//! The changes made by such events may exist nowhere else, so the node refuses to start instead of skipping
+//! them. Events that the previous process could not handle either never changed the state, and are skipped.
 
 use super::table::{Handler, Target};
 use crate::Error;
@@ -26,8 +26,8 @@ pub(super) struct Unreadable {
 struct Handled {
     ty: TypeEntry,
     fingerprint: Fingerprint,
-    /// Whether a decoding error is fatal: the previous process decoded all such events, or it had a different
-    /// schema and so may have.
+    /// Whether a failure to decode this type during replay is fatal. It is if the previous process decoded
+    /// all events of the type, or if that process had a different schema and so may have decoded them.
     decodes: bool,
 }
 
@@ -72,7 +72,7 @@ impl Unreadable {
         }
     }
 
-    /// Returns the previous process's handled types with the same name and version as `ty`.
+    /// Returns the types that the previous process handled and that have the same name and version as `ty`.
     fn known_as(&self, ty: &TypeEntry) -> impl Iterator<Item = &Handled> {
         self.handled.iter().filter(move |known| (&known.ty.name, known.ty.version) == (&ty.name, ty.version))
     }

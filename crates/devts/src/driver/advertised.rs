@@ -75,12 +75,13 @@ impl NameWatcher {
 
 /// Returns the address to advertise instead of `current`, if any.
 fn replacement(current: SocketAddr, bound: SocketAddr, resolved: &[SocketAddr]) -> Option<SocketAddr> {
-    // A node that is bound to exactly the address that it advertises does not listen on any other. Its name
-    // has been given to another host.
+    // If the node is bound to exactly the address that it advertises, it does not listen on any other
+    // address. A different DNS result then means that the name has been given to another host.
     if resolved.contains(&current) || current == bound {
         return None;
     }
-    // While DNS or the network is down, many systems resolve their own name to an address of this kind.
+    // While DNS or the network is down, many systems resolve their own name to a loopback or link-local
+    // address.
     let is_local = |address: &SocketAddr| address.ip().is_loopback() || is_link_local(address.ip());
     best(resolved, bound).filter(|address| !is_local(address) || is_local(&current))
 }

@@ -1,5 +1,5 @@
-//! Responds to diagnostic queries from members. The driver does this itself, so that a long turn cannot delay
-//! a response.
+//! Responds to diagnostic queries from members. The driver does this itself, so that a slow handler cannot
+//! delay a response.
 
 use super::Driver;
 use super::accept::Budget;
@@ -27,7 +27,8 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// Drops the type indexes of a forgotten incarnation. It resends its types if it reconnects.
+    /// Drops the type indexes of a departed process that the engine no longer tracks. If that process
+    /// reconnects, it sends its types again.
     pub(super) fn forget(&mut self, life: Life) {
         self.query_types.remove(&life);
     }

@@ -1,7 +1,7 @@
 //! The read buffer that all links share.
 //!
-//! Small reads are copied out. After a large read, the buffer itself is handed over, and returns to a pool
-//! once its last reference is dropped.
+//! The data of a small read is copied out of the buffer. After a large read, the caller gets the buffer
+//! itself to avoid the copy, and the buffer returns to a pool once its last reference is dropped.
 
 use crate::sync::lock;
 use bytes::Bytes;
@@ -17,9 +17,9 @@ const SHRINK_AFTER: u32 = 16;
 
 /// Page-aligned space for one read.
 ///
-/// Received data is often page aligned, while large allocations start 16 bytes into a page. Some AMD
-/// processors copy twenty times slower if the destination is up to 31 bytes ahead of the source within a
-/// page.
+/// The alignment avoids a slow case on some AMD processors, which copy twenty times slower if the
+/// destination's offset within a page is up to 31 bytes ahead of the source's. That case would be common:
+/// received data is often page aligned, while large allocations start 16 bytes into a page.
 #[derive(Debug, Default)]
 struct Memory {
     bytes: Box<[u8]>,
@@ -95,7 +95,8 @@ impl Buffer {
         (self.encrypted.space(), self.memory.space())
     }
 
-    /// Returns the first `len` bytes. The result pins less than twice its length in memory.
+    /// Returns the first `len` bytes of the last read. The allocation that the result keeps alive is less
+    /// than twice that size.
     pub(super) fn take(&mut self, len: usize) -> Bytes {
         if len <= MAX_READ / 2 {
             self.small_reads = self.small_reads.wrapping_add(1);

@@ -23,7 +23,8 @@ pub(super) struct Calls {
     next_deadline: Instant,
     /// The peers whose sessions have free capacity again.
     pub(super) unblocked: Vec<NodeId>,
-    /// The bytes that the engine has accepted and that have yet to be released in the outbox.
+    /// For each peer, the size of the calls that the engine has accepted, but that still count against the
+    /// outbox's limit.
     pub(super) accepted: Vec<(NodeId, usize)>,
     /// For each peer, the requests in flight, in the order in which they were sent.
     requests: BTreeMap<NodeId, VecDeque<Awaited>>,
@@ -77,8 +78,8 @@ struct Args<'a> {
 impl Calls {
     // ---- Sends, requests and channel openings ----
 
-    /// Passes a call to the engine. Parks it if the session is full, or behind earlier parked calls to keep
-    /// their order.
+    /// Passes a call to the engine. The call is parked (queued here) if the peer's session is full, or if
+    /// earlier calls to that peer are parked, so that calls stay in order.
     pub(super) fn call(
         &mut self,
         engine: &mut Engine,
@@ -127,7 +128,7 @@ impl Calls {
         }
     }
 
-    /// Offers a call to the engine. Hands `kind` back if the session is full.
+    /// Offers a call to the engine. Returns `kind` to the caller if the peer's session is full.
     fn offer(
         &mut self,
         engine: &mut Engine,
@@ -166,8 +167,8 @@ impl Calls {
                 }
             },
         };
-        // The peer left the view after the caller's check. The caller may have stopped waiting for the
-        // receipt, so the `rejected` hook is called too.
+        // The peer left the view after the caller had checked its membership. The caller may no longer be
+        // waiting for the acknowledgement, so the failure is also reported to the `rejected` hook.
         if let Some(receipt) = refused {
             receipt.into_iter().for_each(|tx| tx.send(Err(Undeliverable::PeerDown)));
             self.failed.push((to, ty, Undeliverable::PeerDown));
@@ -286,7 +287,7 @@ impl Calls {
         });
     }
 
-    /// Returns when [`Calls::expire`] should be called next.
+    /// Returns the time at which [`Calls::expire`] should be called next.
     pub(super) fn deadline(&self) -> Instant {
         self.next_deadline
     }
@@ -417,8 +418,8 @@ mod tests {
     use futures_util::FutureExt;
     use std::sync::Arc;
 
-    /// The node must be notified too, because the caller may have stopped waiting for the acknowledgement or
-    /// dropped the channel.
+    /// The node's `rejected` hook must be notified as well as the caller, because the caller may have stopped
+    /// waiting for the acknowledgement or dropped the channel.
     #[test]
     fn calls_to_a_failed_peer_are_reported_as_undeliverable() {
         let [node, peer] = [1, 2].map(|number| NodeId::new(number).unwrap());

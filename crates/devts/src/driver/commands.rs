@@ -25,8 +25,9 @@ impl Driver {
         }
         self.calls.expire(now);
         if self.state_requests.expire(&mut self.engine, now) {
-            // A turn may be waiting for a caller that this gate blocks. Dispatch closes the gate again if
-            // other requests need it.
+            // The gate made emitters wait for the sake of the expired request, and a handler may in turn be
+            // waiting for one of those emitters. Open it. Dispatch closes it again if other snapshot requests
+            // need it.
             self.core.set_gate(Gate::Donating, false);
         }
         self.release();
@@ -35,8 +36,8 @@ impl Driver {
     /// Takes the contents of the outbox, unless the previous batch is still waiting for its fsync. Returns
     /// the urgent commands, which never wait.
     ///
-    /// Commands are held back along with the events. A reply or call reveals that a turn has run, so it must
-    /// not leave the node before that turn's events are durable.
+    /// Commands are held back along with the events. A reply or call shows a peer that a handler has run, so
+    /// it must not leave the node before the events of that handler are durable.
     fn take_outbox(&mut self) -> Vec<Command> {
         let may_emit = self.joined && self.engine.may_emit();
         let mut outbox = self.core.outbox();

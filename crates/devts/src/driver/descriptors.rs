@@ -25,8 +25,8 @@ pub(crate) fn check(config: &Config) {
     }
 }
 
-/// Estimates the descriptors needed: one per link in a full mesh, plus one for a replacement while that link
-/// is unresponsive.
+/// Estimates how many file descriptors a node needs: two per peer in a full mesh, because an unresponsive
+/// link stays open while its replacement is dialled.
 fn needed(config: &Config) -> usize {
     config.connections.min(config.engine.full_mesh.saturating_mul(2))
 }

@@ -74,8 +74,9 @@ async fn connect(core: &Core, goal: DialTarget) -> Result<Dialled, DialFailure> 
 
 /// Returns the index of the first address to try, given the number of earlier dials.
 ///
-/// Each dial continues where the previous one stopped. After a full pass the start shifts by one, because the
-/// first address may accept connections but never complete a handshake.
+/// Each dial continues where the previous one stopped. Once all addresses have been tried, the starting point
+/// shifts by one. Otherwise an address that accepts connections but never completes a handshake could win
+/// every time.
 fn first(before: usize, addresses: usize) -> usize {
     let dials = addresses.div_ceil(MAX_ADDRESSES).max(1);
     ((before % dials) * MAX_ADDRESSES + before / dials) % addresses.max(1)

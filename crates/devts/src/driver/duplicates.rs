@@ -37,8 +37,8 @@ impl Driver {
         }
     }
 
-    /// Reports that an older process with the same node id is being stopped. Boot number 0 instead identifies
-    /// a new process that is waiting for this one to stop.
+    /// Reports that an older process with the same node id is being stopped. If `older.boot` is 0, the other
+    /// process is instead a new one that is waiting for this process to stop.
     pub(super) fn supersedes(&mut self, older: Life, address: SocketAddr) {
         let hint = self.copy_hint();
         if older.boot == 0 {

@@ -1,7 +1,7 @@
-//! Orders the items around a member's departure.
+//! Keeps the items for dispatch in order when a member departs and restarts.
 //!
-//! Dispatch must see the member's last events first, then the `Left` or `Failed` notification, and only then
-//! the events of that node's next incarnation.
+//! Dispatch must see the last events of the departed process first, then its `Left` or `Failed` notification,
+//! and only then the events of that node's next process (*incarnation*).
 
 use super::Driver;
 use crate::queues::mailbox::Item;
@@ -35,10 +35,11 @@ impl Waiting {
 }
 
 impl Driver {
-    /// Passes an item to dispatch, unless it has to wait for an earlier incarnation of the same node.
+    /// Passes an item to dispatch, unless the last events of an earlier process of the same node are still
+    /// outstanding.
     ///
-    /// Events wait for that incarnation's last events. Other items wait only if its departure notification is
-    /// queued.
+    /// In that case, events and departure notifications are queued until the outstanding events have arrived.
+    /// Other items are queued only if a notification is already waiting, so that they do not overtake it.
     pub(super) fn pass(&mut self, mut item: Item) {
         if self.ended_lives.is_empty() {
             return self.items.push_back(item);
@@ -49,8 +50,8 @@ impl Driver {
         });
         match earlier {
             Some((_, waiting)) if waiting.has_notification || item.is_of_events() || item.is_end() => {
-                // Return the credit now. The awaited events may need the same link, and would be blocked
-                // without it.
+                // Return the item's flow control credit now. The outstanding events may have to arrive over
+                // the same link, and would be blocked without that credit.
                 if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
                     self.engine.consumed(via, len, 0);
                 }
@@ -60,7 +61,8 @@ impl Driver {
         }
     }
 
-    /// Holds back the events of later incarnations until the last events of `life` have arrived.
+    /// Holds back the events of the node's later processes until the last events of the departed process
+    /// `life` have arrived.
     pub(super) fn await_last_events(&mut self, life: Life) {
         self.ended_lives.0.entry(life).or_default();
     }

@@ -1,5 +1,5 @@
-//! Detects that a node is still waiting to join, or has lost its peers. Logs both cases, and stops a node in
-//! a minority if it is configured to.
+//! Detects and logs that a node is still waiting to join, or has lost its peers. If configured, also stops a
+//! node that can reach only a minority of the cluster.
 
 use super::Driver;
 use crate::StopError;
@@ -24,7 +24,7 @@ const WAITS_BETWEEN: Duration = Duration::from_secs(5);
 /// How long this node has been isolated.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// When a joiner next logs what it is waiting for.
+    /// The time at which a joining node next logs what it is waiting for.
     waits_until: Option<Instant>,
     alone_since: Option<Instant>,
     reported_at: Instant,
@@ -63,7 +63,8 @@ impl Driver {
         let address = *lock(&self.core.address);
         let sees_other_process =
             self.engine.view().any(|claim| !claim.is_guest() && claim.address != address);
-        // One node reports for the whole process: the first, which has the seed addresses.
+        // If several nodes share a process, only the first one logs this warning, because it has the seed
+        // addresses.
         if sees_other_process || self.port.as_ref().is_some_and(|port| !port.is_acceptor()) {
             self.isolation.alone_since = None;
             return;
@@ -97,9 +98,10 @@ impl Driver {
         }
         let since = *self.isolation.minority_since.get_or_insert(now);
         let timeout = core.config.minority_timeout.max(LEAST_MINORITY_TIMEOUT);
-        // Admit joiners only in the first half of the timeout. By the time this node has stopped and
-        // restarted, such a joiner is in its own second half and refuses it, so a minority cannot keep itself
-        // alive.
+        // A node in a minority admits joiners only during the first half of its timeout. Otherwise the
+        // minority could stay alive forever, with each node restarting and rejoining through another. By the
+        // time this node has stopped and restarted, any node that it admitted is in the second half of its
+        // own timeout, and refuses it.
         self.engine.admit_joiners(now.since(since) < timeout / 2);
         if now.since(since) >= timeout {
             let error = StopError::Minority { members, expected };

@@ -202,8 +202,8 @@ impl LinkStream {
         }
     }
 
-    /// Returns the names in the peer's certificate on the first call. Called when the first plaintext
-    /// arrives.
+    /// Returns the names in the peer's certificate on the first call, and `None` afterwards. Called when the
+    /// first decrypted data arrives.
     pub(super) fn take_names(&mut self) -> Option<Vec<String>> {
         let first = !std::mem::replace(&mut self.is_named, true);
         self.tls.as_ref().filter(|_| first).map(Tls::names)

@@ -66,8 +66,12 @@ pub(crate) async fn listen(
 
 /// Picks the address that other nodes are most likely to reach.
 ///
-/// In order of priority, it prefers an address that is not link-local, has the bound address family, equals
-/// the bound address, and is a loopback address only if the bound address is one.
+/// The criteria, in order of priority:
+///
+/// 1. The address is not link-local.
+/// 2. It has the same family as the bound address.
+/// 3. Its IP address is the bound one.
+/// 4. It is a loopback address exactly if the bound address is.
 pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
     let differs = |address: &&SocketAddr| {
         let ip = address.ip();

@@ -155,8 +155,8 @@ pub(super) struct Metrics {
 }
 
 impl Driver {
-    /// Publishes all metrics periodically, and once more at shutdown. Nothing is published for a failed join,
-    /// because recorders never drop a series.
+    /// Publishes all metrics periodically, and once more at shutdown. A node that has failed to join
+    /// publishes nothing, because recorders never drop a series and its metrics would stay forever.
     pub(super) fn publish_metrics(&mut self, now: Instant) {
         if self.core.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
             self.metrics.next = now + INTERVAL;

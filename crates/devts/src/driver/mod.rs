@@ -64,10 +64,11 @@ use untrusted::Untrusted;
 
 /// The number of rounds after which the driver yields to other tasks.
 const ROUNDS: usize = 16;
-/// The interval of the checks for slow turns and isolation. The driver never sleeps longer than this.
+/// The interval of the checks for slow handlers and for isolation from the cluster. The driver never sleeps
+/// longer than this.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the ages of departed incarnations are passed to the journal.
+/// How often the time since each departed process left is passed to the journal.
 const ENDED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the driver task.
@@ -96,8 +97,8 @@ pub(crate) struct Driver {
     /// Buffers that are swapped with those of the outbox.
     queue: Commands,
     taken: Vec<batch::Buffer>,
-    /// Set while the events taken from the outbox are waiting for their fsync. Holds the last sequence number
-    /// that has to be durable.
+    /// While the events taken from the outbox are waiting for their fsync, the sequence number of the last
+    /// one.
     unsynced: Option<u64>,
     reports: Vec<Report>,
     /// Items for dispatch, passed on at the end of a round.
@@ -107,12 +108,13 @@ pub(crate) struct Driver {
     state_requests: StateRequests,
     closing: Closing,
     timer: Option<(Instant, BoxFuture<()>)>,
-    /// When the engine must be called again.
+    /// The time at which the engine must be called again.
     engine_deadline: Instant,
     joined: bool,
     /// Whether `Output::Joined` was part of the outputs that are being processed.
     just_joined: bool,
-    /// Whether `join` still waits for the result of the dial-back.
+    /// Whether `join` is still waiting for a member to confirm that it can connect back to this node's
+    /// address.
     awaits_dial_back: bool,
     /// The members that were present when this node joined. They are logged, but not reported as membership
     /// changes.
@@ -127,7 +129,7 @@ pub(crate) struct Driver {
     watchdog: Watchdog,
     isolation: Isolation,
     name_watcher: NameWatcher,
-    /// When the periodic checks are next due.
+    /// The time at which the periodic checks are next due.
     checks_at: Instant,
     ended_noted: Instant,
     #[cfg(feature = "metrics")]
@@ -143,7 +145,8 @@ struct Stopping {
     is_last_sent: bool,
     /// Whether dispatch has exited.
     drained: bool,
-    /// Whether the events that no other member has were passed to the journal.
+    /// Whether the events that no other member has received have been written back to the journal after the
+    /// final checkpoint.
     keeps_events: bool,
     /// Whether the engine has left the cluster.
     left: bool,
@@ -173,10 +176,10 @@ impl Stopping {
     }
 }
 
-/// Detects slow turns.
+/// Detects slow handlers.
 #[derive(Default)]
 struct Watchdog {
-    /// The turn that was running at the last check.
+    /// The id of the handler execution that was in progress at the last check.
     turn: Option<u64>,
     since: Instant,
     warned: bool,
@@ -311,7 +314,7 @@ impl Driver {
         self.core.log_repeated();
     }
 
-    /// Logs one warning for each slow turn.
+    /// Logs a warning, once per execution, if a handler, hook or closure has been running for too long.
     fn watch_turn(&mut self, now: Instant) {
         let Some((turn, name)) = self.core.pulse.read() else {
             self.watchdog.turn = None;
@@ -329,8 +332,8 @@ impl Driver {
         }
     }
 
-    /// Passes the ages of departed incarnations to the journal, so that their retention period continues
-    /// across a restart.
+    /// Tells the journal how long ago each departed process left. Their events are retained for a limited
+    /// time, and this keeps a restart from resetting that time.
     fn note_ended(&mut self, now: Instant) {
         if let Some(log) = self.core.log.as_ref().filter(|_| now >= self.ended_noted + ENDED_INTERVAL) {
             log.set_ended(self.engine.ended().collect());
@@ -340,7 +343,8 @@ impl Driver {
 
     // ---- Shutdown ----
 
-    /// Tells dispatch to stop once all accepted requests have been answered, or at their deadline.
+    /// Signals dispatch to stop once all accepted requests have been answered, or the time allowed for that
+    /// has passed.
     fn end_turns(&mut self, now: Instant) {
         let is_waiting = |stopping: &&mut Stopping| !stopping.is_last_sent && !stopping.drained;
         let Some(stopping) = self.stopping.as_mut().filter(is_waiting) else { return };

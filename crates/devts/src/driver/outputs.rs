@@ -29,7 +29,8 @@ use std::sync::Arc;
 /// The maximum number of calls in one item. Their replies are sent together, and dispatch yields before the
 /// next item.
 const MAX_CALLS: usize = 16;
-/// Larger calls get an item of their own, because credit is returned only after a whole item.
+/// Calls above this size are not batched with others, because flow control credit is returned only after a
+/// whole batch has been handled.
 const MAX_SHARED: usize = 1024;
 
 impl Driver {
@@ -206,7 +207,8 @@ impl Driver {
 
     // ---- Membership ----
 
-    /// Handles this node's admission to the cluster. Events up to the baseline will not be delivered.
+    /// Handles this node's admission to the cluster. The engine's current version vector becomes the
+    /// *baseline*: the events that it covers were emitted before the join, and will not be delivered.
     fn joined(&mut self, donors: Vec<NodeId>) {
         (self.joined, self.just_joined) = (true, true);
         self.engine.seed_node().map(|node| self.core.joined_through.set(node));
@@ -226,10 +228,11 @@ impl Driver {
         self.core.driver.wake();
     }
 
-    /// Returns whether, as far as the members know, another node of this kind has had a state.
+    /// Returns whether, as far as the members know, another node of this kind has ever had a state.
     ///
-    /// On a persistent node, events from a forgotten node count as evidence too, because its empty state must
-    /// never overwrite what other disks hold.
+    /// A node with a data directory also assumes so if the cluster has events from a node whose membership
+    /// record is gone, and whose kind is therefore unknown. Otherwise this node's empty state could overwrite
+    /// what other nodes have on disk.
     fn state_existed(&self, baseline: &Vector) -> bool {
         let kind = &self.engine.me().kind;
         let is_forgotten =
@@ -256,8 +259,9 @@ impl Driver {
         Names::among(self.engine.view().map(|claim| claim.life.node).chain([node])).of(node)
     }
 
-    /// Lowers the baseline for events that arrived with the welcome message. The engine delivers these right
-    /// after the join, so they are not missing.
+    /// Removes events that arrived with the welcome message from the join baseline, which lists the events
+    /// that this node has missed. The engine delivers these events right after the join, so they are not
+    /// missing.
     fn lower_baseline(&mut self, origin: Life, first: u64) {
         if !self.just_joined {
             return;
@@ -361,7 +365,8 @@ impl Driver {
         }
     }
 
-    /// Formats the reason for a member's failure, with its observers and its address.
+    /// Formats a log line for a failed member: why it was declared failed, which observers reported it, and
+    /// its address.
     fn describe_failure(&self, change: &MemberChange) -> String {
         let node = change.member.life.node;
         let address = change.member.address;

@@ -32,7 +32,7 @@ impl Driver {
         DialTarget::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
     }
 
-    /// Records why a link failed, if it was the last dial of a seed address.
+    /// Records why a link failed, if that link belongs to the most recent dial of a seed address.
     pub(super) fn note_seed(&self, link: LinkId, why: SeedFault) {
         if let Some(seed) = self.seeds.iter().find(|seed| seed.link == Some(link)) {
             lock(&self.core.seed_faults).insert(seed.name.clone(), why);

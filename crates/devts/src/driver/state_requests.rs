@@ -1,5 +1,5 @@
 //! Snapshot requests from peers that dispatch has not started to serve. The driver refuses them at their
-//! deadline, so that a stuck turn cannot block a joiner forever.
+//! deadline, so that a stuck handler cannot block a joining node forever.
 
 use devts_proto::engine::{Engine, StateRefusal};
 use devts_proto::{Instant, Life};
@@ -15,7 +15,8 @@ impl StateRequests {
         self.0.push_back((deadline, from, request_id));
     }
 
-    /// Removes a request that dispatch is serving. Taking a large snapshot may exceed the deadline.
+    /// Removes a request that dispatch has started to serve. Its deadline no longer applies, because taking a
+    /// large snapshot may legitimately take longer.
     pub(super) fn answered(&mut self, from: Life, request_id: u64) {
         self.0.retain(|(_, sender, number)| (*sender, *number) != (from, request_id));
     }

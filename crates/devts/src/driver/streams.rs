@@ -141,7 +141,7 @@ impl Driver {
             link.has_output = fill(&mut self.engine, now, id, out, len);
         }
         if link.is_broken() && !was_broken {
-            // Read what the peer has still sent. The link is dropped when the stream ends.
+            // Read any remaining data from the peer. The link is dropped when the stream ends.
             self.to_read.push(id);
         }
         accepts && link.has_more()
@@ -151,7 +151,8 @@ impl Driver {
 /// Fills a write buffer with up to `len` bytes of frames. Returns whether the engine may have more.
 fn fill(engine: &mut Engine, now: Instant, id: LinkId, out: &mut Outgoing, len: usize) -> bool {
     while out.len() < len {
-        // Only slow links get shorter frames. The last frame of a buffer may exceed `len`.
+        // Frames are shortened only on slow links, where `len` is below the maximum frame size. Elsewhere the
+        // last frame keeps its full size, even if the buffer then exceeds `len`.
         let left = (len - out.len()).max(len.min(MAX_FRAME));
         if !engine.transmit(now, id, out, left) {
             return false;

@@ -16,7 +16,7 @@ const EXPIRY_WARN_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The state of the certificate and seed checks.
 #[derive(Debug, Default)]
 pub(super) struct Untrusted {
-    /// When to check this node's certificate for expiry next. `None` means immediately.
+    /// The time of the next expiry check of this node's certificate. `None` means immediately.
     expiry_check: Option<Instant>,
     /// The join error, if a seed node turned out to be untrusted.
     seed: Option<JoinError>,

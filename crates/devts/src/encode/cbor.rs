@@ -247,8 +247,8 @@ mod tests {
         }
     }
 
-    /// A message can contain a million nesting levels, even in skipped fields, which would overflow the
-    /// stack.
+    /// A message can contain a million nesting levels, even in fields that are skipped. Decoding it without a
+    /// depth limit would overflow the stack.
     #[test]
     fn depth_is_bounded() {
         let deep = |level: &[u8]| level.repeat(1 << 20);

@@ -12,8 +12,8 @@ use std::fmt;
 use std::panic::resume_unwind;
 use std::thread;
 
-/// The maximum nesting depth of a message. At 400 bytes of fields per level, this takes 600 KiB of a thread's
-/// 2 MiB stack in a debug build.
+/// The maximum nesting depth of a message. In a debug build, a type with 400 bytes of fields per level needs
+/// 600 KiB of stack at this depth, out of a thread's 2 MiB.
 pub(super) const MAX_DEPTH: u32 = 128;
 /// The maximum nesting depth of a state, and the stack size to support it.
 const MAX_STATE_DEPTH: u32 = 1024;

@@ -46,7 +46,8 @@ struct Context<'a> {
     lost: &'a Cell<Option<Lost>>,
     /// The remaining nesting depth.
     depth: u32,
-    /// Whether this part is inside a tagged enum, which serde buffers before it knows the type.
+    /// Whether this part is inside a tagged enum. On decoding, serde buffers the content of such an enum
+    /// before it knows the target type.
     is_tagged: bool,
 }
 
@@ -60,8 +61,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns whether to use the human-readable encoding. It can be decoded anywhere, but older nodes expect
-    /// it only inside tagged enums.
+    /// Returns whether to use the human-readable encoding of types such as `IpAddr`. Current nodes can decode
+    /// it anywhere, but older nodes expect it only inside tagged enums.
     fn use_human_readable(self) -> bool {
         self.is_tagged || use_human_readable()
     }
@@ -121,8 +122,8 @@ impl<'a, S> Checked<'a, S> {
         Lossless { value, context: self.context, in_some: false }
     }
 
-    /// Wraps a struct field or a map value. A bare `str` is taken to be an enum's tag, so the fields after it
-    /// count as tagged.
+    /// Wraps a struct field or a map value. A value of type `str` is assumed to be the tag of a tagged enum,
+    /// so the fields after it are treated as that enum's content.
     #[inline]
     fn field<'b, T: ?Sized>(&mut self, value: &'b T) -> Lossless<'b, T>
     where
@@ -203,8 +204,8 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
     #[inline]
     fn serialize_unit(self) -> Result<S::Ok, S::Error> {
-        // `()` and pointers to it remain a unit, which is an empty array in CBOR. Other types use a unit as
-        // one of several values, such as `serde_json::Value::Null`, and get `null`.
+        // `()` and pointers to `()` are written as a unit, which is an empty array in CBOR. Other types that
+        // serialize as a unit, such as `serde_json::Value::Null`, are written as `null`.
         if !self.of.contains("()") || self.context.use_human_readable() {
             return self.serialize_none();
         }

@@ -1,9 +1,10 @@
 //! Verifies values by decoding them before they are sent, for types whose `Serialize` and `Deserialize` may
 //! disagree.
 //!
-//! serde buffers the content of `tag`, `untagged` and `flatten` types before it knows the target type. From
-//! that buffer, types such as `IpAddr` can be decoded only in their human-readable encoding, not in their
-//! compact one. A skipped field is the other risk: it may have no default, or a different one.
+//! There are two such cases. First, serde buffers the content of `tag`, `untagged` and `flatten` types before
+//! it knows the target type. From that buffer, types such as `IpAddr` can be decoded only in their
+//! human-readable encoding, not in their compact one. Second, a field that is skipped on encoding may have no
+//! default on decoding, or a default that differs from the skipped value.
 
 use super::CodecError;
 #[cfg(feature = "cbor")]
@@ -15,8 +16,8 @@ use std::cell::Cell;
 thread_local! {
     /// Whether this thread currently writes CBOR in the human-readable encoding.
     static HUMAN_READABLE: Cell<bool> = const { Cell::new(false) };
-    /// What the CBOR codec has encountered. A thread-local, because CBOR may be nested inside a message whose
-    /// codec cannot carry this.
+    /// Observations about the value that is being encoded or decoded in CBOR. This is a thread-local because
+    /// a CBOR value may be nested inside a postcard message, whose serializer cannot pass them on.
     static NOTES: Cell<Notes> = const { Cell::new(Notes { is_special: false, left_out: 0, has_inner: false }) };
     /// Why a nested [`crate::Cbor`] was rejected. postcard's error type cannot carry the reason.
     static REFUSED: Cell<Option<CodecError>> = const { Cell::new(None) };
@@ -24,10 +25,13 @@ thread_local! {
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What the CBOR codec has encountered in a value.
+/// Observations that the CBOR codec has made about a value. They determine whether the value needs a
+/// round-trip check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Notes {
-    /// Whether something was written that may not decode correctly in every context.
+    /// Whether the value has a part that serde may fail to decode inside a `tag`, `untagged` or `flatten`
+    /// type: a 128-bit integer, a skipped field, or a type with separate compact and human-readable
+    /// encodings.
     pub(crate) is_special: bool,
     /// The number of skipped fields.
     pub(crate) left_out: usize,
@@ -35,13 +39,13 @@ pub(crate) struct Notes {
     pub(crate) has_inner: bool,
 }
 
-/// Encodes a value in CBOR inside of another message.
+/// Encodes a value as CBOR, to be embedded in another message.
 #[cfg(feature = "cbor")]
 pub(crate) fn inner<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     In(Codec::Cbor, value).to_vec().inspect_err(refuse)
 }
 
-/// Decodes a value in CBOR inside of another message.
+/// Decodes a CBOR value that is embedded in another message.
 #[cfg(feature = "cbor")]
 pub(crate) fn decode_inner<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     NOTES.set(Notes { has_inner: true, ..NOTES.get() });
@@ -68,13 +72,15 @@ pub(super) fn take_refused() -> Option<CodecError> {
     REFUSED.take().filter(|_| IS_REFUSED.take())
 }
 
-/// Returns whether to use the human-readable encoding, and records that the value depends on this choice.
+/// Returns whether to use the human-readable encoding. Also notes that the current value has two possible
+/// encodings, so that a failed round trip is retried with the other one.
 pub(super) fn use_human_readable() -> bool {
     note_special();
     HUMAN_READABLE.get()
 }
 
-/// Records that something was written that may not decode correctly in every context.
+/// Notes that the current value has a part that serde may fail to decode inside a `tag`, `untagged` or
+/// `flatten` type. If the round trip then fails, it is retried in the human-readable encoding.
 #[inline]
 pub(super) fn note_special() {
     NOTES.set(Notes { is_special: true, ..NOTES.get() });
@@ -103,15 +109,17 @@ impl Drop for HumanReadableGuard {
     }
 }
 
-/// Calls the user's `Serialize` or `Deserialize` and collects its notes. The outer notes are saved, because
-/// the call may itself send a message.
+/// Calls the user's `Serialize` or `Deserialize`, and returns its result with the codec's observations about
+/// the value. The notes of an enclosing call are saved and restored, because the user's code may itself send
+/// a message.
 pub(crate) fn noted<R>(call: impl FnOnce() -> R) -> (R, Notes) {
     let outer = NOTES.take();
     let result = call();
     (result, NOTES.replace(outer))
 }
 
-/// Encodes a value so that `read` accepts it, falling back to the human-readable encoding if necessary.
+/// Encodes a value and verifies the bytes with `read`. If that fails, and the human-readable encoding might
+/// help, tries again with that encoding.
 pub(crate) fn readable<E>(
     encode: impl Fn() -> Result<Vec<u8>, E>,
     read: impl Fn(&[u8], Notes) -> Result<(), E>,

@@ -77,8 +77,8 @@ impl Gaps {
         self.iter().map(|gap| gap.last - gap.first + 1).fold(0, u64::saturating_add)
     }
 
-    /// Returns a number that orders sets by their event count. A checksum in the low 32 bits breaks ties, so
-    /// different sets almost always have different ranks.
+    /// Returns a number that lets nodes compare their gaps: the more events are missing, the higher the rank.
+    /// A checksum in the low 32 bits breaks ties, so different sets almost always have different ranks.
     pub(crate) fn rank(&self) -> u64 {
         let mut encoded = Vec::new();
         self.append_to(&mut encoded);

@@ -1,4 +1,8 @@
 //! Tracks which events a state contains, so that two states can be compared and merged.
+//!
+//! An *origin* is a process that emits events, and its *position* is the highest sequence number that has
+//! been applied or skipped. Some time after an origin has departed, the cluster stops tracking it, and it is
+//! then called *forgotten*.
 
 mod gaps;
 
@@ -57,8 +61,8 @@ impl EventSet {
         known
     }
 
-    /// Marks `origin` as forgotten, at a position of at least `last`. Its gaps are kept until it is evicted
-    /// from the bounded table of forgotten origins.
+    /// Moves a departed `origin` to the table of forgotten origins, with a position of at least `last`. That
+    /// table is bounded, and the gaps of an origin are dropped when the origin is evicted from it.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
         let last = last.max(self.last(origin));
         self.listed.remove(&origin);
@@ -78,8 +82,9 @@ impl EventSet {
         self.gaps.starting_up_to(events.origin, events.last).any(|gap| gap.last >= events.first)
     }
 
-    /// If the events of an origin end with a gap that overlaps `events`, moves the position back to just
-    /// before the overlap. The state contains the same events afterwards, but no longer claims those as lost.
+    /// If the last recorded events of an origin are a gap that overlaps `events`, moves the origin's position
+    /// back to just before the overlap. The set contains the same events afterwards, but the overlapping
+    /// events count as not yet received instead of lost.
     pub(crate) fn trim_trailing_gap(&mut self, events: Gap) {
         let Some(position) = self.listed.get_mut(&events.origin) else { return };
         let last_gap = self.gaps.starting_up_to(events.origin, *position).next_back();
@@ -107,8 +112,9 @@ impl EventSet {
 
     /// Returns whether `other` contains an event that this set does not.
     ///
-    /// The table of forgotten origins is bounded. If this set lists so many origins that some may have been
-    /// evicted, the forgotten origins of `other` are ignored.
+    /// The table of forgotten origins is bounded. If this set tracks so many origins that the table may have
+    /// overflowed, an origin's absence from this set does not prove that its events are missing. The
+    /// forgotten origins of `other` are then ignored.
     pub(crate) fn is_missing_any_of(&self, other: &EventSet) -> bool {
         let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.contains_any(gap));
         let is_exhaustive = self.listed.len() < Forgotten::MAX;
@@ -123,10 +129,10 @@ impl EventSet {
         missing.sum::<u64>() < last + 1 - first
     }
 
-    /// Advances to a later stored state of the same node, during recovery.
+    /// During recovery, replaces this set with that of a state that the same node stored later.
     ///
-    /// An origin that `later` does not list had been forgotten by then. The state still contains its events,
-    /// so its position is kept.
+    /// An origin that is absent from `later` had been forgotten when that state was stored. The state still
+    /// contains the origin's events, so its position moves to the table of forgotten origins.
     pub(crate) fn advance_to_stored(&mut self, later: EventSet) {
         let before = std::mem::replace(&mut self.listed, later.listed);
         let gaps = later.gaps;

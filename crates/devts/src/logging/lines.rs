@@ -67,8 +67,8 @@ impl Waiting {
     }
 }
 
-/// Drains the queue when it is dropped. The lines are therefore logged even if the runtime shuts down before
-/// it runs the closure.
+/// Writes the queued lines to the logger when it is dropped. Doing the work in `drop` ensures that the lines
+/// are logged even if the runtime shuts down and discards the closure that owns this value.
 struct Writer(Arc<Mutex<Waiting>>);
 
 impl Drop for Writer {

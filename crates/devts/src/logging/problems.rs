@@ -23,7 +23,7 @@ pub(crate) struct Problems(Mutex<BTreeMap<Kind, Repeated>>);
 /// The occurrences of one kind of problem since it was last logged.
 #[derive(Debug)]
 struct Repeated {
-    /// When the problem was last logged, on the runtime's clock.
+    /// The time at which the problem was last logged, on the runtime's clock.
     logged: Duration,
     /// The number of occurrences since then.
     count: u64,

@@ -81,8 +81,9 @@ impl Infos {
 
     /// Returns whether a member's info is the digest of a `Kv`, which changes with every write.
     ///
-    /// Applications read that digest with `Member::info`, so it has to be published as info, and a claim has
-    /// no flag to mark it. It is recognised by kind and schema instead, which also works for older releases.
+    /// Applications read that digest with `Member::info`, so it has to be published as info, and membership
+    /// records have no flag to mark it. It is recognised by the node's kind and the info's schema instead,
+    /// which also works for older releases.
     pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
         let is_digest = |(checksum, schema): &(u32, String)| {
             schema == KV_DIGEST_SCHEMA && *checksum == crc32c::crc32c(&claim.info)
@@ -168,7 +169,8 @@ mod tests {
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
 
-    /// Evicting only by key would hit the long-lived nodes of a cluster, which often have the lowest ids.
+    /// Evicting entries only in key order would remove the long-lived nodes of a cluster, which often have
+    /// the lowest ids.
     #[test]
     fn entries_of_unknown_nodes_are_removed_first() {
         let mut map = BTreeMap::new();

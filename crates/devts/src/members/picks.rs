@@ -9,11 +9,11 @@ use std::panic::Location;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The hint with which a node notifies its neighbours that it does not serve requests. An empty value
-/// withdraws the hint.
+/// The key of the hint with which a node notifies its neighbours that it does not serve requests. An empty
+/// value withdraws the hint.
 ///
-/// [`Member::ready`] alone does not cover this: a node with a stored state is ready as a donor before its
-/// `joined` hook has run, and a stopping node stays ready until it leaves.
+/// [`Member::ready`] alone is not enough. A node with a stored state is marked ready, so that it can serve
+/// snapshots, before its `joined` hook has run, and a stopping node stays ready until it leaves.
 pub(crate) const UNAVAILABLE: &str = "unavailable";
 
 /// How long an [`UNAVAILABLE`] hint is honoured. Hints expire because the withdrawal is lost if the two nodes
@@ -22,10 +22,10 @@ const HINT_TTL: Duration = Duration::from_secs(120);
 /// The maximum number of round-robin cursors. When it is reached, all cursors are reset.
 const MAX_CURSORS: usize = 1024;
 
-/// The key of a cursor: a call site and a checksum of its candidates.
+/// Identifies a round-robin cursor by the call site of `pick_node` and a checksum of the candidates.
 ///
-/// Calls that differ in either must not share a cursor. If two such calls alternated, each would see the
-/// cursor advance by two, and could skip half of the members forever.
+/// Calls from different sites or with different candidates must not share a cursor. If two such calls
+/// alternated, each would see the cursor advance by two, and could skip half of the members forever.
 type Rotation = (&'static Location<'static>, u32);
 
 /// The state of `pick_node`.
@@ -37,7 +37,7 @@ struct State {
     cursors: BTreeMap<Rotation, u64>,
     /// The initial position of the next new cursor.
     next_start: u64,
-    /// The boot number of each member that has sent [`UNAVAILABLE`], and when its hint expires.
+    /// The boot number of each member that has sent [`UNAVAILABLE`], and the expiry time of its hint.
     unavailable: BTreeMap<NodeId, (u64, Duration)>,
 }
 

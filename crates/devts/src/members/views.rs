@@ -27,8 +27,8 @@ impl View {
         View(Arc::new((version, members)))
     }
 
-    /// Applies a change. The initial view may already be ahead of the change, so changes to an older
-    /// incarnation of a member are ignored.
+    /// Applies a membership change. The initial view may already contain a newer process of the member, so
+    /// changes to an older process are ignored.
     fn apply(&mut self, event: &PeerEvent) {
         let (member, is_live) = match event {
             PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
@@ -185,8 +185,9 @@ struct ViewState {
     subscribers: Vec<Weak<Changes>>,
     /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
-    /// The number of digest updates so far. The engine's versions include them, so they are subtracted to
-    /// keep the versions that subscribers see consecutive.
+    /// The number of changes so far that only updated the digest of a `Kv`. Subscribers do not see these, but
+    /// the engine's view versions count them. They are subtracted to keep the subscribers' versions
+    /// consecutive.
     unreported: u64,
     closed: bool,
 }
@@ -237,8 +238,8 @@ impl Views {
         self.notify(state, changes);
     }
 
-    /// Applies changes to the view and publishes each with its version. Digest updates are applied, but not
-    /// published.
+    /// Applies changes to the view and publishes each with its version. Changes that only update the digest
+    /// of a `Kv` are applied, but not published.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
         let mut state = lock(&self.0);
         let mut reported = Vec::new();
@@ -254,7 +255,7 @@ impl Views {
         self.notify(state, &reported);
     }
 
-    /// Returns whether the last of these unpublished changes is only a digest update.
+    /// Returns whether the last of the `pending` changes only updates the digest of a `Kv`.
     pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
         let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
             return false;

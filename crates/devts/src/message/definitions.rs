@@ -73,7 +73,8 @@ impl Types {
         }
     }
 
-    /// Registers a type, or updates the check of a type that is already registered.
+    /// Registers a type. If it is already registered, only updates which of its values need a round-trip
+    /// check.
     ///
     /// Returns the entries that were added, or `None` if the table is full.
     pub(crate) fn add(
@@ -156,11 +157,11 @@ impl Types {
     }
 }
 
-/// A pseudo-codec that marks the end of the handled types in a table. Like [`UNDECODABLE`], it is only needed
-/// in the journal, and its entry does not describe a type.
+/// A pseudo codec id. A table entry with this id describes no type, and instead marks the end of the types
+/// that the node has handlers for. Like [`UNDECODABLE`], it is only needed in the journal.
 const HANDLED: u8 = 252;
-/// A pseudo-codec that marks an event which the node could not decode. The entry holds the event's name, and
-/// its version in place of the fingerprint.
+/// A pseudo codec id. A table entry with this id records that the node failed to decode an event. The entry
+/// holds the event's name, and the event's version in place of the fingerprint.
 const UNDECODABLE: u8 = 251;
 
 /// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
@@ -209,8 +210,8 @@ impl Definition {
     /// Computes the definition, and logs a warning if the type would be decoded incorrectly or its schema
     /// cannot be compared.
     ///
-    /// Senders of such an undecodable type get an error, but without the warning the receiver would not
-    /// notice.
+    /// A node that sends an undecodable type gets an error. The receiving node simply gets no events, so it
+    /// needs the warning to notice the problem.
     pub(crate) fn of(ty: &EventType) -> Definition {
         let schema = (ty.schema)();
         if let Some(fault) = schema.fault {

@@ -44,8 +44,8 @@ impl DriverWaker {
 
     /// Wakes the driver after a push to one of its queues. `first` says whether the queue was empty.
     ///
-    /// A later push normally needs no wakeup. But the first wakeup may still be deferred by a blocked thread,
-    /// so a caller on another thread has to wake the driver itself.
+    /// Only the first push normally needs a wakeup. But that wakeup may have been deferred by a thread that
+    /// is now blocked, so a later caller on another thread has to wake the driver itself.
     #[inline]
     pub(crate) fn queued(&self, first: bool) {
         if first || self.waits.load(Relaxed) {

@@ -1,4 +1,5 @@
-//! The grace period of a requested stop, during which the node works normally until its stop guards are gone.
+//! The grace period of a requested stop. The node keeps working normally until every `StopGuard` has been
+//! dropped or has timed out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +15,15 @@ struct Guard {
 
 /// The stop guards of a node.
 ///
-/// No guard can be added once the grace period has started, so the longest grace bounds the whole period.
+/// No guard can be added once the grace period has started, so the period lasts no longer than the longest
+/// timeout of the existing guards.
 #[derive(Debug, Default)]
 pub(super) struct Grace {
     guards: BTreeMap<u64, Guard>,
     next_id: u64,
     has_started: bool,
-    /// Whether the node stops as soon as the last guard is gone. `run_until` starts the grace period without
-    /// this, because a node must keep working while the guards of the other nodes are alive.
+    /// Whether the node stops as soon as its last guard is gone. `run_until` leaves this unset, because it
+    /// stops several nodes together, and each must keep working while any of the others still has a guard.
     pub(super) stops_afterwards: bool,
     /// Whether the guards of all nodes that stop together are gone, so that any of them may stop now.
     pub(super) has_ended: bool,
@@ -48,7 +50,8 @@ impl Grace {
         self.guards.iter().filter(|(_, guard)| guard.task == Some(task)).map(|(id, _)| *id).collect()
     }
 
-    /// Starts the grace period. The first call returns the id and grace of each guard that needs a timer.
+    /// Starts the grace period. The first call returns the id and timeout of each guard, so that the caller
+    /// can start a timer for it. Later calls return nothing.
     pub(super) fn start(&mut self) -> Vec<(u64, Duration)> {
         if std::mem::replace(&mut self.has_started, true) {
             return Vec::new();

@@ -21,15 +21,16 @@ pub(crate) enum Cause {
     Requested,
     /// The node called `stop_with_error`.
     Failed(String),
-    /// A turn panicked.
+    /// A handler, hook or closure panicked.
     Panicked(String),
     /// A newer process with this id is in the cluster, at this address.
     DuplicateId(SocketAddr),
     /// The other members remember an earlier process of this node whose clock was ahead.
     ClockSetBack,
-    /// This incarnation can no longer refute suspicions.
+    /// The node's incarnation number has reached its maximum, so the node can no longer refute suspicions
+    /// that it has failed.
     Exhausted,
-    /// Turns did not complete within the stop timeout and were cancelled.
+    /// Handlers did not complete within the stop timeout and were cancelled.
     Overdue,
     /// A bug in devts.
     Internal(String),
@@ -66,7 +67,8 @@ impl Core {
         }
     }
 
-    /// Passes the result of the dial-back to `join`. Later calls have no effect.
+    /// Reports to `join` whether a member was able to connect back to this node's advertised address. Later
+    /// calls have no effect.
     pub(crate) fn dialled_back(&self, result: Result<(), JoinError>) {
         let caller = lock(&self.dialled_back).take(); // release the lock before waking the caller
         if let Some(caller) = caller {
@@ -81,8 +83,8 @@ impl Core {
 
     /// Stops the node once its stop guards are dropped.
     ///
-    /// A request from a replayed turn is ignored, because it was meant for the process that originally ran
-    /// the turn.
+    /// A request from a handler that runs during journal replay is ignored, because it was meant for the
+    /// earlier process that originally handled the event.
     pub(crate) fn request_stop(self: &Arc<Core>) {
         if self.is_replay() && self.in_turn() {
             return;
@@ -115,18 +117,18 @@ impl Core {
         }
     }
 
-    /// Records that the nodes that stop together with this one no longer wait for any guard.
+    /// Records that the grace period is over for all nodes that stop together with this one.
     pub(crate) fn end_grace_period(&self) {
         lock(&self.lifecycle).grace.has_ended = true;
     }
 
-    /// Whether the node is stopping, or only waits for other nodes to stop before it.
+    /// Returns whether the node is stopping, or is only waiting for other nodes to stop before it.
     pub(crate) fn is_past_grace_period(&self) -> bool {
         let lifecycle = lock(&self.lifecycle);
         lifecycle.grace.has_ended || lifecycle.stage != Stage::Running
     }
 
-    /// Whether the node has stopped because it was asked to, without any failure.
+    /// Returns whether the node has stopped on request, without any failure.
     pub(crate) fn has_stopped_on_request(&self) -> bool {
         lock(&self.lifecycle).stage == Stage::Stopped(Cause::Requested)
     }
@@ -136,7 +138,8 @@ impl Core {
         if self.is_stopping() {
             return Some("it is stopping or has failed".into());
         }
-        // A request for a snapshot is often refused at once. Only a transfer keeps the handlers waiting.
+        // Requesting a snapshot does not make the node unready, because the request is often refused at once.
+        // Handlers are paused for long only while a snapshot is actually being transferred.
         if let Some(arriving) = self.awaited.get().filter(|arriving| arriving.len > 0) {
             return Some(format!("it is catching up, and has received {arriving}"));
         }
@@ -183,7 +186,8 @@ impl Core {
         matches!(lock(&self.lifecycle).stage, Stage::Stopped(_))
     }
 
-    /// Starts a graceful shutdown, unless one is in progress. Queued turns still run.
+    /// Starts a graceful shutdown, unless one is in progress. Messages that are already queued are still
+    /// handled.
     pub(crate) fn stop(&self, cause: Cause) {
         if !self.stopping(cause) {
             return;
@@ -191,7 +195,7 @@ impl Core {
         let woken = self.outbox().shut(Shut::Outside);
         woken.wake();
         self.command(Command::Stop);
-        self.driver.wake(); // a turn that blocks its thread may be deferring an earlier wakeup
+        self.driver.wake(); // a handler that blocks its thread may be deferring an earlier wakeup
     }
 
     fn stopping(&self, cause: Cause) -> bool {

@@ -15,7 +15,8 @@ impl Core {
         }
     }
 
-    /// Waits until the logger has received all lines, because the process may exit next.
+    /// Waits until all queued lines have been passed to the logger, so that none is lost if the process
+    /// exits.
     pub(crate) async fn flush_log(&self) {
         self.lines.flush(&*self.runtime).await;
     }

@@ -30,7 +30,7 @@ type Lookup = Shared<BoxFuture<Answer>>;
 /// The lookup state of one host name.
 #[derive(Default)]
 struct Name {
-    /// When it was first looked up, on the runtime's clock.
+    /// The time at which the name was first looked up, on the runtime's clock.
     since: Duration,
     /// The addresses from the last successful lookup. They are used while DNS is failing.
     known: Vec<SocketAddr>,
@@ -81,15 +81,16 @@ impl Lookups {
         }
     }
 
-    /// Sorts the addresses so that the most recently connected ones come last. The nodes at those addresses
-    /// may be unable to admit this node.
+    /// Sorts the addresses so that those that were connected to most recently come last. Untried addresses
+    /// get priority because the nodes that were already reached may be unable to admit this node.
     pub(crate) fn put_last(&self, name: &str, addresses: &mut [SocketAddr]) {
         if let Some(name) = lock(&self.0).get(name) {
             addresses.sort_by_key(|address| name.led_to.iter().position(|known| known == address));
         }
     }
 
-    /// Returns whether an unresolved name is still within its initial timeout.
+    /// Returns whether `name` was first looked up so recently that it is still worth waiting for it to
+    /// resolve.
     pub(crate) fn is_awaited(&self, core: &Core, name: &str) -> bool {
         let age = |name: &Name| core.runtime.now().saturating_sub(name.since);
         lock(&self.0).get(name).is_some_and(|name| age(name) < first_timeout(core))

@@ -47,7 +47,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 pub(crate) use lifecycle::Cause;
 
-/// The extra outbox capacity for turns, which get `Full` instead of waiting.
+/// The extra outbox capacity for handlers, hooks and closures, which cannot wait for capacity and get `Full`
+/// instead.
 const TURN_EXTRA: usize = 1 << 20;
 
 /// The shared state of one node.
@@ -237,7 +238,7 @@ impl Core {
         self.log.as_ref().is_some_and(|log| log.mode() == Mode::Replay)
     }
 
-    /// Spawns a task on behalf of a turn. Does nothing during replay.
+    /// Spawns a task on behalf of a handler, hook or closure. Does nothing during replay.
     pub(crate) fn spawn(self: &Arc<Core>, future: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.spawn_with(|_| future)
     }
@@ -307,7 +308,8 @@ impl Core {
         true
     }
 
-    /// Opens or closes a gate for callers outside of turns.
+    /// Opens or closes a gate of the outbox. While a gate is closed, emitters other than handlers, hooks and
+    /// closures wait.
     pub(crate) fn set_gate(&self, gate: Gate, closed: bool) {
         let woken = self.outbox().set_gate(gate, closed);
         woken.wake();
@@ -323,7 +325,8 @@ impl Core {
         self.own_requests.load(Relaxed) > 0
     }
 
-    /// Returns whether the caller is inside a turn of this node. Such a caller must never wait for capacity.
+    /// Returns whether the caller is a handler, hook or closure of this node. Such a caller must never wait
+    /// for capacity.
     #[inline]
     pub(crate) fn in_turn(&self) -> bool {
         turn::current(self).is_some()
@@ -341,7 +344,8 @@ impl Core {
         true
     }
 
-    /// Sends a report to the driver regardless of the limit. For small reports that must not be lost.
+    /// Sends a report to the driver even if the queue is full. Use this for small reports that must not be
+    /// lost.
     pub(crate) fn report_always(&self, report: Report) {
         lock(&self.reports).push(report);
         self.driver.wake();

@@ -18,7 +18,7 @@ use std::any::TypeId;
 use std::sync::MutexGuard;
 
 /// Returns the trace context to send ahead of a message of this type. Diagnostic queries carry none, because
-/// the driver responds to them without a turn.
+/// the driver responds to them without running a handler.
 #[inline]
 fn trace_context(ty: TypeId) -> Option<Box<TraceContext>> {
     traces::outgoing().filter(|_| !is_query(ty))
@@ -126,9 +126,9 @@ impl Core {
 
     /// Queues an event, and retries once if encoding it in CBOR fails.
     ///
-    /// The fast path rejects a value that omits a field, although it may be valid. The retry, like every
-    /// later event of this type, is encoded and decoded again outside of the lock to verify that peers can
-    /// read it.
+    /// The fast path rejects any value that skips a field, although such a value may be valid. The retry
+    /// takes the slow path, which decodes the encoded value outside of the lock to verify that peers can read
+    /// it. Later events of this type take the slow path too.
     #[inline]
     fn queue(
         &self,

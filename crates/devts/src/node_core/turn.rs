@@ -1,5 +1,5 @@
-//! Marks a thread while it polls a turn, catches the turn's panics, and measures how long it blocks the
-//! thread.
+//! Support for running a *turn*: one execution of a handler, hook or closure. Records in a thread-local that
+//! a turn is being polled, catches its panics, and measures how long it blocks the thread.
 
 use crate::node_core::Core;
 use crate::sync::scope::Scope;
@@ -18,9 +18,9 @@ use std::time::Duration;
 pub(crate) struct Mark {
     /// The address of the node's core, which is unique while the node exists.
     core: usize,
-    /// Whether other turns run at the same time.
+    /// Whether this is a handler that runs concurrently with the node's other handlers.
     pub(crate) concurrent: bool,
-    /// The task id, if this is a task that a turn has spawned rather than a turn.
+    /// The task id if a spawned task is running, or `None` if a handler, hook or closure is.
     pub(crate) task: Option<u64>,
 }
 
@@ -33,20 +33,21 @@ impl Mark {
         Mark { core: std::ptr::from_ref(core).addr(), concurrent: false, task: None }
     }
 
-    /// Returns the mark for a concurrent turn. Such a turn must not wait for capacity, but may send requests
-    /// to its own node.
+    /// Returns the mark for a handler that runs concurrently with others. Like any handler, it must not wait
+    /// for capacity. Unlike other handlers, it may send requests to its own node.
     pub(crate) fn concurrent(core: &Core) -> Mark {
         Mark { concurrent: true, ..Mark::new(core) }
     }
 }
 
-/// Returns the turn of this node that is running on the current thread.
+/// Returns the mark of the current thread, if it is running a handler, hook or closure of this node.
 #[inline]
 pub(crate) fn current(core: &Core) -> Option<Mark> {
     on_thread(core).filter(|mark| mark.task.is_none())
 }
 
-/// Returns the turn or spawned task of this node that is running on the current thread.
+/// Returns the mark of the current thread, if it is running a handler, hook, closure or spawned task of this
+/// node.
 #[inline]
 pub(crate) fn on_thread(core: &Core) -> Option<Mark> {
     TURN.get().filter(|mark| mark.core == std::ptr::from_ref(core).addr())
@@ -70,7 +71,8 @@ pub(crate) fn as_task(
     }
 }
 
-/// Restores the previous mark on drop, even after a panic. A turn can be polled inside another node's turn.
+/// Restores the thread's previous mark on drop, even after a panic. There can be a previous mark because one
+/// node's handler can be polled inside another's.
 struct Enter(Option<Mark>);
 
 impl Drop for Enter {
@@ -79,7 +81,7 @@ impl Drop for Enter {
     }
 }
 
-/// Runs a closure with the thread marked. Catches a panic and returns its message.
+/// Runs a closure with `mark` set on the current thread. Catches a panic and returns its message.
 pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String> {
     let _before = Enter(TURN.replace(Some(mark)));
     catch_unwind(AssertUnwindSafe(part)).map_err(|panic| text(&*panic))
@@ -91,8 +93,8 @@ pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "a panic without a message".into())
 }
 
-/// Yields once to other tasks. With `long`, also lets the runtime poll timers and sockets. Without this,
-/// consecutive turns would starve a single-threaded runtime.
+/// Yields once to other tasks. With `long`, also lets the runtime poll timers and sockets, which back-to-back
+/// handlers would otherwise starve on a single-threaded runtime.
 pub(crate) async fn yield_now(core: &Core, long: bool) {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -110,11 +112,12 @@ pub(crate) async fn yield_now(core: &Core, long: bool) {
     .await;
 }
 
-/// A turn that blocks its thread for this long is logged. Other members suspect a silent node after 2 s.
+/// A handler that blocks its thread for this long is logged. For comparison, other members suspect a silent
+/// node after 2 s.
 const BLOCKED: Duration = Duration::from_secs(1);
 
-/// Runs one poll of the turn `name` and warns if it blocked the thread. `now` must hold the start time, and
-/// is updated to the end time.
+/// Runs one poll of the handler, hook or closure called `name`, and warns if it blocked the thread. `now`
+/// must hold the start time, and is updated to the end time.
 ///
 /// The driver's watchdog normally logs this warning, but cannot if it shares the blocked thread.
 #[inline]
@@ -133,7 +136,7 @@ pub(crate) fn timed<T>(core: &Core, now: &mut Duration, name: &str, part: impl F
     result
 }
 
-/// Wraps the future of a turn. Each poll marks the thread, catches panics and is timed.
+/// Wraps the future of a handler, hook or closure. Each poll marks the thread, catches panics and is timed.
 pub(crate) struct Guarded<'a, T> {
     core: &'a Core,
     /// The cached clock, updated around each poll.
@@ -169,7 +172,8 @@ impl<T> Future for Guarded<'_, T> {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => {
                 *has_waited = true;
-                // The turn may be waiting for a peer, which sees its events only once they are durable.
+                // The handler may be waiting for a peer to respond to an event that it has emitted. Events
+                // are sent only once they are durable, so let the journal writer persist them now.
                 core.log.iter().for_each(|log| log.release());
                 Poll::Pending
             }

@@ -1,11 +1,12 @@
-//! Emitted events that the driver has not taken yet, encoded in wire format and divided into runs.
+//! Emitted events that the driver has not taken yet. They are encoded in wire format and divided into *runs*,
+//! which are size-limited groups of consecutive events.
 
 use crate::encode::{self, Encode, EncodeError};
 use devts_proto::claim::{EVENT_HEADER, RunMark};
 use devts_proto::config::MAX_RUN;
 
-/// The capacity of a buffer. The event history takes ownership of a full buffer, and copies the events out of
-/// a partly filled one.
+/// The capacity of a buffer. When the events are added to the event history, a full buffer is moved there,
+/// whereas a partly filled one is copied and reused.
 const CAPACITY: usize = 256 << 10;
 /// A buffer that has grown beyond this, because of one large event, is shrunk after use.
 const KEPT_CAPACITY: usize = 2 * CAPACITY;

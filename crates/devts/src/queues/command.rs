@@ -44,7 +44,8 @@ pub(crate) struct Request {
     /// The call id, unique within this node. Used by [`Command::Cancel`].
     pub(crate) call: u64,
     pub(crate) deadline: Instant,
-    /// Whether a turn waits for the reply.
+    /// Whether the request was made by a handler, hook or closure, which blocks dispatch until the reply
+    /// arrives.
     pub(crate) in_turn: bool,
     pub(crate) tx: Sender<Replied>,
 }
@@ -144,8 +145,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Returns whether the command may overtake events that are waiting for their fsync. This is safe if it
-    /// reveals nothing about what turns have done.
+    /// Returns whether the command may overtake events that are waiting for their fsync. This is safe for
+    /// commands that send peers no results of handlers, since those results could be lost in a crash.
     pub(crate) fn is_urgent(&self) -> bool {
         use Command::{Drained, Query, Stats, Stop, Why};
         matches!(self, Query { .. } | Stats(_) | Why { .. } | Stop | Drained)
@@ -163,7 +164,8 @@ pub(crate) struct Commands {
     pub(crate) consumed: Consumed,
 }
 
-/// The credit to return: the handled bytes of events and of calls for each peer, and their total.
+/// The flow control credit to return: for each peer, the bytes of its events and of its calls that have been
+/// handled. `sum` is the total.
 #[derive(Debug, Default)]
 pub(crate) struct Consumed {
     peers: Vec<(NodeId, usize, usize)>,
@@ -195,8 +197,8 @@ impl Commands {
     }
 }
 
-/// The bytes of calls that the engine has not accepted yet, per peer. Sorted by node id, without zero
-/// entries.
+/// For each peer, the total size of the outgoing calls that the engine has not accepted yet. Sorted by node
+/// id. Peers with nothing queued have no entry.
 #[derive(Debug, Default)]
 pub(crate) struct Queued(Vec<(NodeId, usize)>);
 

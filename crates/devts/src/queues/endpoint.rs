@@ -54,7 +54,7 @@ pub(crate) struct Early {
     pub(crate) ends: Vec<ChannelEnd>,
 }
 
-/// A channel that is being opened. Dropping it before [`Opening::opened`] closes the channel.
+/// A channel that is being opened. Dropping this value before calling [`Opening::opened`] closes the channel.
 #[derive(Debug)]
 pub(crate) struct Opening(Option<Arc<Endpoint>>);
 
@@ -112,8 +112,8 @@ impl Endpoint {
         messages.write(&kind, message).map(|schema| Command::Announce { key: kind, value: schema })
     }
 
-    /// Returns the schema mismatch, if decoding the peer's messages as `T` would give wrong results. The
-    /// check is repeated until it has succeeded against a known schema.
+    /// Returns a description of the schema mismatch, if decoding the peer's messages as `T` would give wrong
+    /// results. The check runs on every call until the peer's schema is known and has been found compatible.
     pub(crate) fn misread<T: DeserializeOwned>(&self, messages: &Messages) -> Option<String> {
         if self.compared.load(Relaxed) {
             return None;
@@ -123,7 +123,8 @@ impl Endpoint {
         compared.err()
     }
 
-    /// Returns the key under which the schema of one direction is announced.
+    /// Returns the key under which the schema of the messages in one direction of the channel is announced to
+    /// peers.
     fn kind(&self, from_opener: bool) -> Option<String> {
         Some(format!("{} {}", self.event.get()?, if from_opener { "up" } else { "down" }))
     }

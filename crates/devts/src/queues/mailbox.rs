@@ -20,7 +20,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-/// The maximum size of an item of self-addressed events. Other turns have to wait for a whole item.
+/// The maximum size of one batch of events that this node has emitted to itself. It is small because other
+/// items have to wait until the whole batch has been handled.
 const MAX_OWN: usize = 4 << 10;
 
 /// A send or request from a peer.
@@ -29,7 +30,7 @@ pub(crate) struct PeerCall {
     /// The id and deadline, if this is a request.
     pub(crate) request: Option<(RequestId, Instant)>,
     pub(crate) body: Bytes,
-    /// The credit to return to the peer after the turn, in bytes.
+    /// The flow control credit to return to the peer once the call has been handled, in bytes.
     pub(crate) cost: usize,
 }
 
@@ -45,7 +46,8 @@ pub(crate) enum Item {
     OwnTypes(Vec<TypeEntry>),
     /// The schema of a peer's state.
     StateSchema { of: Life, schema: String },
-    /// The rank of the gaps in a peer's state: see `dispatch::transfer::gaps`.
+    /// A peer's gap rank, which grows with the number of events missing from its state: see
+    /// `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
     /// The next events of an origin. `via` is the peer to return the credit to, or `None` if
     /// [`Mailbox::prepay`] has already returned it.
@@ -54,7 +56,8 @@ pub(crate) enum Item {
     OwnEvents { first: u64, last: u64, events: Vec<u8> },
     /// Events that no reachable member has any more.
     Gap { origin: Life, first: u64, last: u64 },
-    /// The cluster has forgotten this origin.
+    /// The origin has departed and the cluster no longer tracks its events, so its bookkeeping can be
+    /// dropped.
     Forgotten { origin: Life },
     /// One or more consecutive sends and requests from a peer, all of the same event type.
     Calls { from: Life, ty: u16, first: PeerCall, more: VecDeque<PeerCall> },
@@ -66,7 +69,7 @@ pub(crate) enum Item {
     Peer(PeerEvent),
     /// A notification for the `rejected` hook.
     Rejected(Rejected),
-    /// A closure to run as a turn: a type-erased `Job<N>` from `api::handle`.
+    /// A closure to run with exclusive access to the node: a type-erased `Job<N>` from `api::handle`.
     Job(Box<dyn Any + Send>),
     /// A peer requests a snapshot. The driver refuses the request at `deadline`.
     SnapshotRequested { from: Life, request_id: u64, vector: Vector, merge: bool, deadline: Instant },
@@ -74,12 +77,12 @@ pub(crate) enum Item {
     SnapshotProgress { from: NodeId, request_id: u64, received: usize, len: usize },
     /// The timer of a snapshot request has fired.
     SnapshotTimeout { request_id: u64 },
-    /// A donor's snapshot. `forgotten` lists the origins in its version vector that the cluster has
-    /// forgotten.
+    /// A donor's snapshot. `forgotten` lists the origins in its version vector that have departed and that
+    /// the cluster no longer tracks.
     SnapshotReceived { from: NodeId, request_id: u64, vector: Vector, forgotten: Vec<Life>, state: Bytes },
     /// A donor has refused a snapshot request.
     SnapshotRefused { from: NodeId, request_id: u64, why: StateRefusal },
-    /// The retry delay after all donors refused has elapsed.
+    /// All donors have refused a snapshot request, and it is time to retry them.
     RetryDonors,
     /// Wakes dispatch at the deadline of a snapshot request. Dispatch checks the requests after every item.
     CheckStateRequests,
@@ -114,7 +117,8 @@ impl Item {
         matches!(self, Item::Events { .. } | Item::Gap { .. } | Item::Forgotten { .. })
     }
 
-    /// Returns whether the item reports a member's departure. It must follow all events of that member.
+    /// Returns whether the item reports a member's departure. Such an item must not overtake the events of
+    /// that member.
     pub(crate) fn is_end(&self) -> bool {
         matches!(self, Item::Peer(PeerEvent::Left(_) | PeerEvent::Failed(_)))
     }
@@ -139,7 +143,8 @@ impl Item {
 #[derive(Debug, Default)]
 struct Waiting {
     items: VecDeque<Item>,
-    /// The bytes that dispatch held after its last swap.
+    /// The total size of the items that dispatch had taken but not yet handled, as of its last call to
+    /// `swap`.
     taken: usize,
     closed: bool,
 }
@@ -151,7 +156,7 @@ pub(crate) struct Mailbox {
     dispatch: AtomicWaker,
     /// Whether the mailbox holds items other than peer events.
     others: AtomicBool,
-    /// The bytes of events whose credit was returned before their turn.
+    /// The total size of the unhandled events whose flow control credit has already been returned.
     held: AtomicUsize,
 }
 
@@ -197,8 +202,8 @@ impl Mailbox {
         true
     }
 
-    /// Returns whether the mailbox holds items other than peer events. Dispatch then takes them early, since
-    /// they may overtake its backlog.
+    /// Returns whether the mailbox holds items other than peer events. If so, dispatch empties the mailbox
+    /// without finishing its backlog first, because such items may overtake the queued events.
     #[inline]
     pub(crate) fn has_others(&self) -> bool {
         self.others.load(Relaxed)
@@ -239,10 +244,11 @@ impl Mailbox {
         drop(items);
     }
 
-    /// Returns the credit for held-back events early, so that their emitter is not blocked as well. At most
-    /// `bound` bytes can be prepaid at a time.
+    /// Lets the caller return the flow control credit for events that dispatch is holding back, before they
+    /// are handled. This keeps their emitter from being blocked as well. At most `bound` bytes can be
+    /// credited in advance at a time.
     ///
-    /// Returns the peer and the number of bytes that the caller must credit.
+    /// Returns the peer to credit and the number of bytes.
     pub(crate) fn prepay(&self, item: &mut Item, bound: usize) -> Option<(NodeId, usize)> {
         let Item::Events { events, via, .. } = item else { return None };
         let peer = (*via)?;
@@ -253,12 +259,12 @@ impl Mailbox {
         Some((peer, len))
     }
 
-    /// Records that prepaid events have been handled.
+    /// Records that `len` bytes of events whose credit was returned in advance have now been handled.
     pub(crate) fn prepaid_handled(&self, len: usize) {
         self.held.fetch_sub(len, Relaxed);
     }
 
-    /// Returns the bytes of prepaid events that have not been handled yet.
+    /// Returns the total size of the unhandled events whose credit was returned in advance.
     pub(crate) fn held(&self) -> usize {
         self.held.load(Relaxed)
     }

@@ -18,7 +18,7 @@ const MAX_ENTRIES: usize = 4096;
 /// The maximum number of types per message kind. Beyond it, that kind is no longer checked.
 const MAX_TYPES: usize = 8;
 
-/// The types of each kind of message.
+/// The layouts of the message types that are sent for each message kind.
 type Kinds = BTreeMap<String, Vec<Layout>>;
 
 /// The known message schemas. A *message kind* is the event that opened the channel, plus a direction.
@@ -34,8 +34,8 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// Records the type of an outgoing message. If the schemas of its kind have changed, returns them, one
-    /// per line.
+    /// Records the type of an outgoing message. If this changes the set of schemas for `kind`, returns the
+    /// new set for announcing to peers, one schema per line.
     pub(crate) fn write<T: Serialize>(&self, kind: &str, message: &T) -> Option<String> {
         let layout = schema::written(message);
         let mut written = lock(&self.written);

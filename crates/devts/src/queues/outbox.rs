@@ -1,8 +1,9 @@
-//! Holds everything that callers and turns have submitted and the driver has not taken yet: the event batch,
-//! the command queue and this node's event types.
+//! Holds everything that the node's handlers and other callers have submitted and the driver has not taken
+//! yet: the event batch, the command queue and this node's event types.
 //!
-//! The outbox applies backpressure. Callers outside of turns wait for capacity. A turn gets `Full` instead,
-//! because it blocks dispatch: two nodes whose turns wait for each other's credit would deadlock.
+//! The outbox applies backpressure. Most callers wait for capacity. A *turn* (a running handler, hook or
+//! closure) gets `Full` instead, because waiting would block dispatch: two nodes whose handlers wait for each
+//! other's credit would deadlock.
 
 use crate::diagnostics::stats::{self, Unit};
 use crate::encode::{self, CodecError, Encode, EncodeError};
@@ -25,7 +26,7 @@ pub(crate) const OVERHEAD: usize = 64;
 pub(crate) enum Refused {
     /// The queue is full. The caller's waker has been registered.
     Wait,
-    /// The queue is full, and the caller is a turn, which cannot wait.
+    /// The queue is full, and the caller is a handler, hook or closure, which must not wait.
     Full,
     /// The node is stopping or has stopped.
     Stopped,
@@ -53,9 +54,9 @@ impl From<EncodeError> for Refused {
 /// The limits of the outbox.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// The per-queue limit above which callers outside of turns wait.
+    /// The size of a queue at which callers wait for capacity, unless they are handlers, hooks or closures.
     pub(crate) soft: usize,
-    /// The per-queue limit above which turns get `Full`.
+    /// The size of a queue at which handlers, hooks and closures get `Full`.
     pub(crate) hard: usize,
     /// The maximum message size.
     pub(crate) message: usize,
@@ -66,7 +67,8 @@ pub(crate) struct Bounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Shut {
     No,
-    /// The node is stopping. Only its turns and the tasks that they have spawned may submit messages.
+    /// The node is stopping. Only its own handlers, hooks and closures, and the tasks that they have spawned,
+    /// may submit messages.
     Outside,
     /// Requests to this node itself are refused, because the shutdown would have to wait for their replies.
     OwnRequests,
@@ -88,7 +90,8 @@ enum QueueKind {
     Own,
 }
 
-/// A reason to block emitters outside of turns even though there is capacity.
+/// A reason to make emitters wait even though there is capacity. Handlers, hooks and closures are exempt,
+/// because they must never wait.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Gate {
     /// This node is waiting for a snapshot to restore, which must contain all events that it has emitted.
@@ -110,9 +113,9 @@ pub(crate) enum Own {
 /// The caller that submits a message.
 #[derive(Debug)]
 pub(crate) enum Caller<'a> {
-    /// A turn of this node. It never waits.
+    /// A handler, hook or closure of this node. It never waits for capacity.
     Turn,
-    /// A task that a turn has spawned, for example to reply to a request.
+    /// A task that a handler, hook or closure has spawned, for example to reply to a request.
     Task { key: &'a mut Option<u64>, waker: &'a Waker },
     /// Any other caller.
     Outside { key: &'a mut Option<u64>, waker: &'a Waker },
@@ -150,7 +153,7 @@ pub(crate) struct Outbox {
     /// The sequence number of the last event that was emitted to peers only.
     last_plain: u64,
     waiters: Waiters,
-    /// How often a turn got `Full`, indexed by [`QueueKind`].
+    /// How often a message was refused with `Full`, indexed by [`QueueKind`].
     refused: [u64; 3],
 }
 
@@ -279,8 +282,8 @@ impl Outbox {
         list.len() == 1
     }
 
-    /// Queues credit to return to peers. Returns whether to wake the driver. Small amounts wait for its next
-    /// round.
+    /// Queues flow control credit to return to peers. Returns whether to wake the driver. Small amounts do
+    /// not wake it, and are sent when it next runs.
     pub(crate) fn return_credit(&mut self, consumed: &mut Consumed) -> bool {
         let before = self.queue.consumed.sum;
         consumed.drain().for_each(|(via, events, calls)| self.queue.consumed.add(via, events, calls));
@@ -344,7 +347,8 @@ impl Outbox {
         self.waiters.take()
     }
 
-    /// Opens or closes a gate for callers outside of turns.
+    /// Opens or closes a gate. While any gate is closed, emitters other than handlers, hooks and closures
+    /// wait.
     pub(crate) fn set_gate(&mut self, gate: Gate, closed: bool) -> Woken {
         let opened = std::mem::replace(&mut self.gates[gate as usize], closed) && !closed;
         if opened { self.waiters.take() } else { Woken::default() }
@@ -361,8 +365,8 @@ impl Outbox {
         self.shut = self.shut.max(Shut::OwnRequests);
     }
 
-    /// Refuses further self-addressed messages if none is queued, or unconditionally with `at_once`. Returns
-    /// whether any are still queued.
+    /// Starts refusing self-addressed messages, once none is queued. With `at_once`, refuses them even if
+    /// some are still queued. Returns whether any are still queued.
     pub(crate) fn refuse_own(&mut self, at_once: bool) -> bool {
         if at_once || self.own == 0 {
             self.shut = self.shut.max(Shut::Itself);
@@ -377,8 +381,9 @@ impl Outbox {
 
     /// Returns `n` if the state contains exactly this node's first `n` events.
     ///
-    /// An event for peers only is applied when it is emitted, and a self-addressed event when it is handled.
-    /// Returns `None` if the former has overtaken the latter, so that no single position describes the state.
+    /// An event for peers only is applied to the state when it is emitted, whereas a self-addressed event is
+    /// applied later, when it is handled. Returns `None` if an event for peers has overtaken a queued
+    /// self-addressed event, because the applied events are then not a prefix of the sequence.
     pub(crate) fn exact_position(&self) -> Option<u64> {
         let least = self.least_position();
         (self.own_events.is_empty() || self.last_plain <= least).then_some(least)

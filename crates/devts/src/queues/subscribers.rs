@@ -1,4 +1,4 @@
-//! The subscribers created by `follow`. Dispatch forwards each event to them at the end of its turn.
+//! The subscribers created by `follow`. Dispatch forwards each event to them after its handler has run.
 
 use crate::diagnostics::stats::{Queue, Unit};
 use crate::event::{Event, Older};
@@ -118,8 +118,8 @@ impl Subscribers {
         self.types.load(Relaxed)
     }
 
-    /// Forwards events of one type. Subscribers of the same name that cannot decode them get `Lagged`
-    /// instead.
+    /// Forwards events of one type to its subscribers. Subscribers that follow the same event name, but
+    /// cannot decode this version or schema, get `Lagged` instead.
     pub(crate) fn push(
         &self,
         ty: &TypeEntry,
@@ -161,8 +161,8 @@ impl Subscribers {
         lock(&self.followed).types.iter().any(|followed| matches(followed.name))
     }
 
-    /// Reports `count` skipped events as `Lagged` to all subscribers, since their types are unknown. The
-    /// events were either lost or covered by a snapshot.
+    /// Reports that `count` events were skipped, because they were lost or a snapshot already contained them.
+    /// The types of those events are unknown, so every subscriber gets `Lagged`.
     pub(crate) fn skip(&self, count: u64) {
         if count > 0 && self.types() > 0 {
             self.each().iter().for_each(|subscriber| subscriber.skip(count));

@@ -31,8 +31,9 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(
     Ok(is_same(&codec.decode::<T>(bytes)?, (codec, bytes), written))
 }
 
-/// Returns whether a decoded value matches the original. If re-encoding gives different bytes, their layouts
-/// are compared instead, because a `HashMap` changes its order and a type may normalize strings.
+/// Returns whether a decoded value matches the original. If re-encoding the value gives different bytes, the
+/// layouts of the two values are compared instead, because a `HashMap` may change its order and a type may
+/// normalize strings.
 fn is_same(value: &dyn AnyValue, (codec, bytes): (Codec, &[u8]), written: &dyn AnyValue) -> bool {
     value.to_vec(codec).is_ok_and(|again| again == bytes) || value.whole_layout() == written.whole_layout()
 }
@@ -46,7 +47,8 @@ pub(super) fn sample(sample: &dyn Sample, expected: &Layout) -> Option<String> {
         let bytes = sample.to_vec(Codec::Postcard).ok()?;
         let misread = sample.layout().misread_as(expected).map(|misread| misread.what);
         match sample.decode(Codec::Postcard, &bytes) {
-            // Manual implementations may use different layouts that produce the same bytes.
+            // Differing layouts are a problem only if the bytes differ too. Hand-written `Serialize` and
+            // `Deserialize` implementations may describe the same bytes in different ways.
             Ok(back) => misread.filter(|_| back.to_vec(Codec::Postcard) != Ok(bytes)),
             Err(error) => Some(misread.unwrap_or_else(|| format!("it cannot be read back: {error}"))),
         }
@@ -54,7 +56,7 @@ pub(super) fn sample(sample: &dyn Sample, expected: &Layout) -> Option<String> {
 }
 
 /// Returns whether a sample survives a round trip in a codec with field names. An encoding error counts as
-/// success, because the sender would notice it.
+/// success, because such a value fails visibly when it is sent and never reaches a peer.
 pub(super) fn is_readable(sample: &dyn Sample, codec: Codec) -> bool {
     let check = || match sample.to_vec(codec) {
         Ok(bytes) => {

@@ -28,7 +28,7 @@ const TEXTS: [&str; MAX_FULL_ATTEMPTS] = [
     "1.0.0",
     "a@b.cc",
     "0123456789abcdef0123456789abcdef",
-    // The remaining samples are used only in full tracing.
+    // The remaining samples are offered only by a tree in `full` mode.
     "UTC",
     "USD",
     "US",
@@ -318,7 +318,8 @@ fn recorded_enum<'de, V: Visitor<'de>>(
     })
 }
 
-/// Visits a variant that terminates the recursion, found by trial and error.
+/// Visits an enum inside a recursive type. To keep the sample finite, variants are tried in order until one
+/// is found that does not recurse.
 fn small_enum<'de, V: Visitor<'de>>(
     at: Tracing<'_, '_>,
     (name, variants): (&'static str, usize),

@@ -7,7 +7,8 @@ use std::fmt;
 const MAX_PARTS: usize = 1 << 14;
 /// The maximum nesting depth.
 const MAX_DEPTH: usize = 128;
-/// A name counts as one extra part per this many bytes, because repeated tuple members copy their names.
+/// A field or variant name counts against the limit on parts, as one part per this many bytes. This bounds
+/// memory use, because a repeated tuple member such as `(T*1000)` is copied along with its names.
 const LONG_NAME: usize = 64;
 
 const LEAVES: [&str; 16] = [
@@ -122,8 +123,8 @@ impl<'a> Parser<'a> {
         self.take(']').then(|| Layout::List(vec![item]))
     }
 
-    /// Returns whether the input consumed since `text` contains an untraceable type. The parts after such a
-    /// type may be missing.
+    /// Returns whether the input consumed since `text` contains a `!`, which marks a type that could not be
+    /// traced. The schema may omit the parts that follow such a type.
     fn has_untraceable(&self, text: &str) -> bool {
         text[..text.len() - self.rest.len()].contains('!')
     }

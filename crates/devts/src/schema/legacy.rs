@@ -3,9 +3,10 @@
 //! Journals of format 1 and committed lock files contain them. This module is needed for as long as those are
 //! supported, and the texts that it hashes must never change.
 //!
-//! Older releases offered fewer samples, and so hashed different texts. Most types accept the first samples
-//! and are unaffected. The table shows the texts for `{id:Id,by:Map<Key,u8>}`, newest first. Like a UUID,
-//! `Id` accepts only a later sample. `Key` accepts none.
+//! A schema is derived by deserializing sample values. Older releases offered fewer samples, and so produced
+//! and hashed different texts for types that validate their input. Most types accept the first samples and
+//! are unaffected. The table shows the texts for `{id:Id,by:Map<Key,u8>}`, newest first. Like a UUID, `Id`
+//! accepts only a later sample. `Key` accepts none.
 //!
 //! | hash | text | entry in a type table |
 //! |---|---|---|
@@ -17,8 +18,8 @@
 //! Two schemas are compared by the newest hash that both have. Accepting a match of any two hashes would be
 //! wrong: the `cut` hash of a map equals the current hash of a `Vec<String>`.
 //!
-//! `detail` and `first` are still written, although current nodes do not compare them with each other. At
-//! startup, the previous process's table is compared with older tables in the journal.
+//! Nodes still write `detail` and `first`, although two current nodes never compare them. They are needed at
+//! startup, when the type table of the previous process is compared with older tables in the journal.
 
 use super::layout::Layout;
 use super::tree::Tree;
@@ -26,7 +27,8 @@ use super::{Fingerprint, fnv1a};
 use crate::Codec;
 use devts_proto::claim::TypeEntry;
 
-/// Pseudo codec ids. Such an entry is not a type, but carries another hash of the type that follows it.
+/// Pseudo codec ids. A type table entry with one of these ids describes no type. It carries an additional
+/// hash for the type that follows it.
 const CURRENT: u8 = 253;
 const CUT: u8 = 254;
 const DETAIL: u8 = 255;
@@ -56,7 +58,8 @@ pub(super) fn is_same(ours: &Fingerprint, theirs: &Fingerprint) -> bool {
     let (LegacyHashes { source, cut, marked }, other) = (ours.legacy, theirs.legacy);
     let has_cut = cut == Some(theirs.hash);
     let [first, detail] = other.marked[0];
-    // If both hashes of a pair are equal, that side has no `detail` hash.
+    // A schema without a separate `detail` hash repeats its `first` hash instead, and is then compared by
+    // `first` alone.
     let agrees = |of: &[u64; 2]| of[0] == first && (of.contains(&detail) || of[1] == first);
     match (source, other.source) {
         (Source::Current, Source::Current) => ours.names_fields() && has_cut, // see `LegacyHashes::of_event`
@@ -75,9 +78,10 @@ pub(super) fn texts(first: &Tree, detailed: &Tree, codec: Codec) -> [String; 3] 
 impl LegacyHashes {
     /// Computes the legacy hashes of an event.
     ///
-    /// In a codec with field names, older releases wrote `cut` in the position of the current hash. A `text`
-    /// without `+` has no `cut` of its own. It gets the hash of the text with `+`, so that a field can be
-    /// changed to a type that accepts more values.
+    /// For a codec with field names, older releases used the `cut` hash where the current hash is now. If
+    /// `text` does not end with `+`, that hash equals the current one, so the hash of the text with `+` is
+    /// stored instead. The schema then still matches after a field has changed to a type that accepts more
+    /// values, such as from a UUID to a string.
     pub(super) fn of_event([first, detail, mut cut]: [String; 3], text: &str, codec: Codec) -> LegacyHashes {
         if codec.names_fields() && !text.ends_with('+') {
             cut.push('+');
@@ -93,7 +97,8 @@ impl LegacyHashes {
         LegacyHashes { source: Source::Current, cut: Some(cut), marked: [[cut; 2]; 2] }
     }
 
-    /// Describes the hash in a lock file line. Only current lines include the text that was hashed.
+    /// Creates the legacy hashes for a line of a lock file. `has_text` says whether the line includes the
+    /// text that was hashed, which only lines written by current releases do.
     pub(super) fn of_line(hash: u64, has_text: bool) -> LegacyHashes {
         LegacyHashes {
             source: if has_text { Source::Current } else { Source::Lock },
@@ -144,8 +149,9 @@ impl TableReader {
 
 // ---- State schemas ----
 
-/// Combines both schemas of a state with aliases as `!<T#>:U`. Older releases parse this as `U`, in which
-/// aliases count as separate variants.
+/// Combines the two schema texts of a state type that has aliases into `!<T#>:U`. `T` is the current text,
+/// which records aliases, and `U` is the legacy text, which treats them as separate variants. Older releases
+/// parse the result as just `U`.
 pub(super) fn with_aliases(by_name: &str, earlier: &str) -> String {
     format!("!<{by_name}#>:{earlier}")
 }
@@ -155,10 +161,11 @@ pub(super) fn state_texts(schema: &str) -> (&str, &str) {
     schema.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((schema, schema))
 }
 
-/// Returns the layouts by which two state schemas should be compared.
+/// Parses the schema that a state was written with and the schema that it is restored with, choosing the
+/// variant of each text that makes them comparable.
 ///
-/// A state from an older release may match only the legacy text. In that text, most variants with an alias
-/// have left a `!` mark.
+/// A state written by an older release may match only the legacy text, which does not record aliases. Such a
+/// state is recognized by its `!` marks, because older releases failed to trace most enums with aliases.
 pub(super) fn comparable(written: &str, taken: &str) -> (Layout, Layout) {
     let ((written, written_legacy), (taken, earlier)) = (state_texts(written), state_texts(taken));
     let agree = |(written, taken): &(Layout, Layout)| written.misread_as(taken).is_none();

@@ -10,8 +10,8 @@ const MAX_NAMES: usize = 64;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Misread {
     pub(crate) what: String,
-    /// `false` if the encodings might still match, because a manual `Serialize` can use a different layout
-    /// for the same bytes.
+    /// Whether the mismatch is certain. It is `false` if the bytes might still be compatible, because a
+    /// hand-written `Serialize` can describe the same bytes with a different layout.
     pub(crate) is_sure: bool,
 }
 
@@ -30,8 +30,9 @@ impl Misread {
 }
 
 impl Layout {
-    /// Finds the first part that would be misread if a value with this layout were decoded as `read`.
-    /// Differences that make decoding fail may go unreported, because they cannot produce a wrong value.
+    /// Finds the first part that would be decoded incorrectly if a value with this layout were decoded with
+    /// the layout `read`. Differences that make decoding fail may go unreported, because they cannot produce
+    /// a wrong value.
     pub(crate) fn misread_as(&self, read: &Layout) -> Option<Misread> {
         self.part_misread(read).or_else(|| self.moved(read))
     }
@@ -121,8 +122,8 @@ impl Layout {
         }
     }
 
-    /// Flattens the layout into its named parts, in encoding order. Returns `None` if a part is unknown,
-    /// since it may stand for several.
+    /// Flattens nested structs into a list of named fields, in encoding order. Returns `None` if the type of
+    /// a field is unknown, because it might be a struct with any number of fields.
     fn parts(&self) -> Option<Vec<(&str, &Layout)>> {
         let mut parts = Vec::new();
         self.add_parts("", &mut parts);
@@ -292,8 +293,8 @@ mod tests {
         }
     }
 
-    /// Member infos and channel messages are rejected only for certain mismatches, so this one must be
-    /// certain.
+    /// Member infos and channel messages are rejected only if `is_sure` is set, so it must be set for this
+    /// mismatch.
     #[test]
     fn adding_or_removing_an_option_is_a_certain_mismatch() {
         for (written, read) in [("{weight:?u32}", "{weight:u32}"), ("{weight:u32}", "{weight:?u32}")] {

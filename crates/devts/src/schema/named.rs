@@ -24,7 +24,8 @@ pub(super) fn visit<'de, V: Visitor<'de>>(
     })
 }
 
-/// Visits the fields of a struct that can be constructed. The struct itself fails if any other field cannot.
+/// Visits a struct by name, supplying only the fields for which a sample can be constructed. If any field has
+/// to be omitted, the struct itself cannot be constructed, but the supplied fields are still traced.
 pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
     (node_id, sample): (Id, usize),
@@ -43,9 +44,11 @@ pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     Err(Refused::RECORDED)
 }
 
-/// Deserializes a field or variant name, and also returns an id of the field or variant that it refers to.
-/// Only derived implementations have aliases, and they parse names into an enum, whose discriminant serves as
-/// the id.
+/// Deserializes a field or variant name, and also returns an id of the field or variant that the name refers
+/// to. Names with the same id are aliases.
+///
+/// Only derived implementations have aliases. They parse names into an enum, whose discriminant serves as the
+/// id.
 pub(super) fn part<'de, S: DeserializeSeed<'de>>(
     seed: S,
     name: &'static str,

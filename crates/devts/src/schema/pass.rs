@@ -1,9 +1,12 @@
 //! Runs the passes that trace a type.
 //!
-//! A *pass* deserializes one sample of the type. It sees only one variant of each enum, so passes are
-//! repeated until they find nothing new. The inner values of a recursive type are not recorded (`node_id` is
-//! `None`), and are kept as small as possible. When a pass fails, the innermost node gets a different sample
-//! in the next one.
+//! Tracing derives a type's schema by deserializing sample values and recording the result in a tree. A
+//! *pass* deserializes one sample of the type. It sees only one variant of each enum, so passes are repeated
+//! until they find nothing new. When a pass fails, the innermost tree node that rejected its sample gets a
+//! different one in the next pass.
+//!
+//! Where a type contains itself, the inner values are not recorded again (`node_id` is `None`), and are kept
+//! as small as possible.
 
 use super::de::Tracing;
 use super::tree::{Id, Kind, MAX_DEPTH, MAX_FULL_ATTEMPTS, MAX_NODES, ROOT, Tree};
@@ -17,7 +20,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The maximum number of passes over one type, and of values in all passes together.
 const LIMITS: Limits = Limits { passes: 4096, steps: 1 << 20 };
-/// The limits for full tracing, high enough for thousands of nodes that reject every sample.
+/// The limits for a tree in `full` mode, which tries every sample. They are high enough for thousands of
+/// fields that reject all samples.
 const FULL_LIMITS: Limits = Limits { passes: MAX_NODES * MAX_FULL_ATTEMPTS, steps: 1 << 23 };
 
 #[derive(Clone, Copy)]
@@ -121,11 +125,12 @@ pub(super) struct Tracer<'t> {
     pub(super) tree: &'t mut Tree,
     /// The enclosing types, outermost first, and whether each has brackets in the schema text.
     pub(super) outer: Vec<(&'static str, bool)>,
-    /// The innermost node and its type name, for attributing a panic.
+    /// The tree node that is being deserialized, and its type name. A panic is attributed to this node.
     innermost: (Id, &'static str),
-    /// The enclosing enums that have to terminate a recursion, with their variant counts.
+    /// The enclosing enums inside a recursive type, with their variant counts. Each needs a variant that does
+    /// not recurse, so that the sample is finite.
     pub(super) small: Vec<(&'static str, usize)>,
-    /// The variant currently chosen for each such enum. The default is the first.
+    /// The variant currently chosen for each enum in `small`. The default is the first variant.
     pub(super) choices: BTreeMap<&'static str, usize>,
     steps: usize,
     limits: Limits,
@@ -184,8 +189,8 @@ impl<'t> Tracer<'t> {
         (if self.named { Kind::Named } else { Kind::Struct }, fields)
     }
 
-    /// Backtracks to the innermost recursion-terminating enum that has an untried variant, and selects that
-    /// variant.
+    /// Backtracks after a variant has failed or recursed: selects the next variant of the innermost enum in
+    /// `small` that still has an untried one.
     pub(super) fn choose_next(&mut self) -> Refused {
         for (name, variants) in self.small.iter().rev() {
             let choice = self.choices.entry(name).or_default();

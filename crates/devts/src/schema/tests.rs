@@ -305,8 +305,8 @@ fn the_reply_is_part_of_the_schema() {
     assert_eq!(super::of::<Asked>(), schema);
 }
 
-/// If this fails, nodes of this version would reject those of the previous one. Raise the wire version
-/// instead.
+/// If this test fails, nodes of this version would reject the events of the previous version. Do not just
+/// update the hashes: such a change requires a new wire version.
 #[test]
 fn hashes_never_change() {
     let golden = |text: String, hash: u64| assert_eq!(fnv1a(text.as_bytes()), hash, "{text}");
@@ -418,7 +418,7 @@ fn type_that_consumes_no_input_does_not_block_tracing() {
     assert_eq!(super::of_restored::<(Marker, Picky<27>)>().hidden, None);
 }
 
-/// Examples are time zones, currency codes and ULIDs.
+/// Types such as time zones, currency codes and ULIDs accept only strings in a specific format.
 #[test]
 fn common_string_formats_have_a_sample() {
     assert_eq!(full::<(Picky<3>, u8)>(), "(str,u8)");

@@ -1,5 +1,6 @@
-//! The result of tracing: a tree with one node for each field, element and variant in the type. All passes
-//! add to it, and it decides which variants and parts the next pass visits.
+//! The result of tracing a type, which means deserializing sample values to discover its schema. The tree has
+//! one node for each field, element and variant. Each pass (one deserialized sample) adds to the tree, and
+//! the tree decides which variants and parts the next pass visits.
 
 mod text;
 
@@ -183,8 +184,8 @@ impl Tree {
     /// Returns the index and name of the first constructible field at or after `from`.
     pub(super) fn possible_field(&self, id: Id, from: usize) -> Option<(usize, &'static str)> {
         let node = &self.nodes[id];
-        // Outside of by-name mode, an alias that has been visited stays eligible. The fingerprints of other
-        // releases depend on this.
+        // Unless the tree is in by-name mode, an alias that has already been visited is still offered as a
+        // field. Changing this would change fingerprints that other releases depend on.
         let is_alias = |child: &Node| if self.by_name { child.is_alias } else { child.kind == Kind::Unseen };
         let is_impossible = |child: &Node| child.done && (child.broken || is_alias(child));
         let possible = |number: &usize| {
@@ -285,8 +286,9 @@ impl Tree {
         !self.is_complete() || self.nodes.len() >= MAX_NODES || self.nodes.iter().any(is_too_deep)
     }
 
-    /// Finds a type that rejects every sample and thereby prevents tracing of what follows it in a tuple, a
-    /// map or a [`Kind::Named`] struct. `by_name` supplies the aliases for such structs.
+    /// Returns the name of a type that rejects every sample, and so prevents the parts after it from being
+    /// traced. This can happen in a tuple, a map or a [`Kind::Named`] struct. `by_name` is a by-name trace of
+    /// the same type, which identifies the aliases in such structs.
     pub(super) fn hides_others(&self, by_name: &Tree) -> Option<&'static str> {
         let is_hidden = |id: &Id| self.nodes[*id].kind == Kind::Unseen && !self.nodes[*id].done;
         self.nodes.iter().find_map(|node| match node.kind {
@@ -310,8 +312,9 @@ impl Tree {
         of.required.last().is_some_and(|field| of.names[first..].contains(field))
     }
 
-    /// Returns the first type that rejects every sample and makes one of these nodes unconstructible. A type
-    /// inside an option, for example, does not.
+    /// Returns the name of the first type that rejects every sample and thereby makes it impossible to
+    /// construct one of the nodes in `list`. A type inside an option does not count, for example, because the
+    /// option can be `None`.
     fn refuses_among(&self, list: &[Id]) -> Option<&'static str> {
         let nodes = distinct_nodes(list).map(|same| &self.nodes[same[0]]);
         nodes
@@ -372,8 +375,8 @@ impl Tree {
         self.nodes[id].done |= complete || ends;
     }
 
-    /// Records that a value was constructed for this node. In full tracing, a type that reads no input is
-    /// then done.
+    /// Records that a value was constructed for this node. In `full` mode, this also completes a node whose
+    /// type reads no input, since there is nothing to record for it.
     pub(super) fn made(&mut self, id: Id) {
         let node = &mut self.nodes[id];
         node.done |= self.full && node.kind == Kind::Unseen;
@@ -421,8 +424,8 @@ impl Tree {
     }
 }
 
-/// Groups consecutive identical ids. Array elements can share a node, and visiting each would take
-/// exponential time in nested arrays.
+/// Groups consecutive identical ids, so that each node is visited once. The elements of an array can share a
+/// node, and visiting every element would take exponential time in nested arrays.
 fn distinct_nodes(list: &[Id]) -> impl Iterator<Item = &[Id]> {
     list.chunk_by(|one, next| one == next)
 }

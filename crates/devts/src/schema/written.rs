@@ -17,8 +17,8 @@ pub(super) fn layout<T: Serialize + ?Sized>(value: &T) -> Layout {
     value.serialize(Recorder { inspected: MAX_ITEMS }).unwrap_or(Layout::Unknown)
 }
 
-/// A layout that covers all list items, and the number of fields skipped inside [`crate::Cbor`] values, which
-/// the layout shows only as bytes.
+/// The layout of a value, inferred from all items of its lists, and the number of fields that were skipped
+/// inside [`crate::Cbor`] values. The count is separate because a layout shows such values only as bytes.
 pub(crate) type Whole = (Layout, usize);
 
 pub(super) fn whole_layout<T: Serialize + ?Sized>(value: &T) -> Whole {

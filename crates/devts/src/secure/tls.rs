@@ -18,7 +18,8 @@ use std::time::Duration;
 /// The maximum size of an incomplete handshake message. The largest valid message is a node's certificate
 /// chain.
 const MAX_HANDSHAKE: usize = 16 * 1024;
-/// The lengths of a plaintext and an encrypted alert record. No other handshake record has either length.
+/// The lengths of a plaintext and an encrypted alert record. No other record in a handshake has either
+/// length, so the length identifies an alert.
 const ALERTS: [usize; 2] = [7, 24];
 
 pub(super) enum Connection {
@@ -42,10 +43,11 @@ impl Connection {
     }
 }
 
-/// Records when a link was opened, so that its peer can be verified again after the credentials change.
+/// Records the circumstances in which a link was opened, so that its peer can be verified again after the
+/// credentials change.
 pub(super) struct Start {
-    /// The generation of the keys or certificates at that time.
-    /// `None` if another node started the link, since each node counts changes separately.
+    /// The version of this node's keys or certificates when the link was opened. `None` if another node of
+    /// the process accepted the link, since each node numbers its versions separately.
     pub(super) generation: Option<u64>,
     pub(super) at: UnixTime,
 }
@@ -161,8 +163,8 @@ impl Tls {
                 (Ok(true), None) => {}
                 (Ok(false), None) => return Ok((used, work.len)),
                 // After an error, keep calling rustls to collect the records that are still queued. The alert
-                // for the peer comes last, and rustls must not be called after it, so stop once a record of
-                // that length appears.
+                // for the peer comes last, and rustls must not be called after it, so stop once a record with
+                // the length of an alert appears.
                 (Err(error), None) => failure = Some(fault(&error)),
                 (Ok(true), Some(_)) if !ALERTS.contains(&(work.output.len - before)) => {}
                 (_, Some(failure)) => return Err(failure.clone()),

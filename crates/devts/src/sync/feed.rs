@@ -104,8 +104,8 @@ impl<T> FeedQueue<T> {
         lock(&self.waiting).bytes
     }
 
-    /// Polls for the next entry, up to entry number `last`. If all queued entries come after that, returns
-    /// `Err` with the number of the newest one.
+    /// Polls for the next entry, but only among the first `last` entries that were ever queued. If those have
+    /// all been taken and later ones are waiting, returns `Err` with the number of the newest entry.
     pub(crate) fn poll_next(&self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> {
         let mut waiting = lock(&self.waiting);
         if !waiting.entries.is_empty() {

@@ -1,4 +1,4 @@
-//! Disk I/O outside of turns.
+//! Disk I/O that does not block the node's handlers.
 
 use crate::Cluster;
 use crate::data::DataError;
@@ -7,8 +7,8 @@ use std::path::PathBuf;
 /// Runs blocking disk I/O on the runtime's disk threads, and returns its result.
 ///
 /// Unlike [`Context::unblock`](crate::Context::unblock), the work does not queue behind other blocking work,
-/// so a long computation cannot delay an fsync. The future does not borrow `cluster`: a turn can pass it to
-/// [`Context::then`](crate::Context::then).
+/// so a long computation cannot delay an fsync. The future does not borrow `cluster`, so a handler can pass
+/// it to [`Context::then`](crate::Context::then).
 ///
 /// # Panics
 ///

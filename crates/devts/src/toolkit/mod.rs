@@ -1,7 +1,7 @@
 //! Building blocks for implementing reusable nodes. `Kv` and `Store` of `devts-nodes` are built from these.
 //!
-//! A turn must not block, and most of this module exists to keep slow work out of turns, such as a stalled
-//! logger, a slow disk or a subscriber that does not read.
+//! A handler must not block, and most of this module exists to keep handlers from waiting for something slow,
+//! such as a stalled logger, a slow disk or a subscriber that does not read.
 //!
 //! | task | use |
 //! |---|---|

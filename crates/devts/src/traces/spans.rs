@@ -54,8 +54,8 @@ pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option
     }
 }
 
-/// Creates the span `turn` without consulting the subscriber's filter, which the macros of `tracing` cannot
-/// do.
+/// Creates a handler's span (named `turn`) without consulting the subscriber's filter. The macros of
+/// `tracing` cannot do that.
 ///
 /// This span is the only link between the remote parent and the spans of the handler. If a filter such as
 /// `warn,myapp=info` disabled it, each handler would start a new trace.

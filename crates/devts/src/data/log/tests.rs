@@ -32,7 +32,7 @@ fn log_is_idle_only_after_all_checkpoints_complete() {
     assert!(log.is_idle());
 }
 
-/// Without the wakeup, no turn would run until the disk has free space again.
+/// Without the wakeup, no handler would run until the disk has free space again.
 #[test]
 fn dispatch_is_woken_after_each_write_to_a_full_disk() {
     struct Woken(AtomicBool);

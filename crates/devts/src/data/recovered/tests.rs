@@ -33,10 +33,11 @@ struct Process {
     peers: [Life; 2],
     state: BTreeSet<Event>,
     event_set: EventSet,
-    /// The number of events emitted. `waiting` holds those that it emitted to itself and has not handled yet.
+    /// The number of events that the process has emitted. `waiting` holds those that it emitted to itself and
+    /// has not handled yet.
     emitted: u64,
     waiting: Vec<u64>,
-    /// The reaction to each event.
+    /// For each handled event, the sequence number of the event that its handler emitted, if any.
     reactions: BTreeMap<Event, u64>,
     checkpoint: Option<Bytes>,
     log: Records,

@@ -1,4 +1,7 @@
-//! Donor selection: what this node knows about the states of other members, and which of them to request.
+//! Donor selection: what this node knows about the states of other members, and which members to request a
+//! snapshot from.
+//!
+//! A member's *gap rank* is a number that grows with the number of events missing from its state.
 
 use crate::event_set::EventSet;
 use crate::members::info::make_room;
@@ -12,17 +15,18 @@ use std::sync::Arc;
 
 /// After a gap the node tries up to this many donors.
 const MAX_DONORS: usize = 64;
-/// The number of donors to try if there are more than [`MAX_DONORS`]. Turns wait until all have refused, and
-/// each may take `donor_timeout`.
+/// The number of donors to try if there are more than [`MAX_DONORS`]. It is small because handlers are
+/// blocked until every donor has been tried, and each donor may take `donor_timeout`.
 const DONORS_OF_MANY: usize = 4;
-/// The number of recorded schema mismatches above which those of non-members are pruned. It is twice the
-/// maximum cluster size.
+/// Once this many schema mismatches are recorded, the entries of nodes that have left are pruned. The value
+/// is twice the maximum cluster size.
 const MAX_MISMATCHES: usize = 4096;
 
-/// What is known about possible donors. It outlives a single search.
+/// What this node knows about possible donors. It is kept from one state transfer to the next.
 pub(super) struct Candidates {
     core: Arc<Core>,
-    /// The gap rank that each member has announced, until this node has requested its state.
+    /// The gap rank that each member has announced. An entry is removed once this node has tried that
+    /// member's snapshot.
     ranks: BTreeMap<NodeId, u64>,
     /// Members that have responded that they have no state.
     stateless: BTreeSet<Life>,
@@ -64,7 +68,8 @@ impl Candidates {
         donors
     }
 
-    /// Returns the members that have announced a lower gap rank than ours and have not been tried since.
+    /// Returns the members that have announced a lower gap rank than ours, and whose snapshot has not been
+    /// tried since that announcement.
     pub(super) fn with_fewer_gaps(&self, view: &View, event_set: &EventSet) -> Vec<Life> {
         let local_rank = event_set.gaps.rank();
         let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < local_rank);
@@ -72,7 +77,8 @@ impl Candidates {
         donors.filter(|life| !self.mismatches.contains_key(life)).collect()
     }
 
-    /// Removes the donors whose state has another schema. Returns the mismatch if one of them is ready.
+    /// Removes from `donors` the members whose state has an incompatible schema. If one of those members is
+    /// ready, returns the description of its mismatch.
     pub(super) fn remove_mismatched(&self, view: &View, donors: &mut Vec<Life>) -> Option<String> {
         let mut found = None;
         donors.retain(|donor| {

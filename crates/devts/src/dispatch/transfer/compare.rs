@@ -8,6 +8,10 @@
 //!   up to that origin's *position*, except for ranges that were given up as lost.
 //! - *Missed* events are those that normal replication will never deliver to this node: they were emitted
 //!   before it joined, or no member retains them any more. Only a snapshot can supply them.
+//! - The *join baseline* is the version vector of the events that were emitted before this node joined.
+//!   Replication to this node starts after the baseline.
+//! - A *search* is one attempt to obtain missed events, started by a join or by a gap. The node requests a
+//!   snapshot from one donor after another, and may restore several in turn if later ones are more complete.
 
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
@@ -22,8 +26,8 @@ impl Dispatch {
         local
     }
 
-    /// Returns the missed events beyond this node's positions: those up to the join baseline, and those of
-    /// the gap that started the current search.
+    /// Returns the missed events that this node has not yet applied or skipped: those emitted before it
+    /// joined (up to the join baseline), and those in the gap for which it is currently requesting snapshots.
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {
         let unapplied = |origin: Life, last: u64| Gap::between(origin, self.event_set.last(origin), last);
         let baseline = self.transfer.join.baseline.iter();
@@ -32,20 +36,22 @@ impl Dispatch {
         before_join.chain(search_gap.and_then(|gap| unapplied(gap.origin, gap.last)))
     }
 
-    /// Returns whether this node has a state, and its positions have passed all missed events.
+    /// Returns whether this node has a state, and has either applied or skipped all missed events.
     pub(in crate::dispatch) fn has_events_before_join(&self) -> bool {
         self.has_state() && self.missed_events().next().is_none()
     }
 
-    /// Returns whether the state has neither missed events nor gaps. Gaps of forgotten origins are ignored.
+    /// Returns whether the state has neither missed events nor gaps. Gaps of departed origins that the
+    /// cluster no longer tracks are ignored.
     pub(super) fn is_complete(&self) -> bool {
         self.has_events_before_join() && !self.event_set.gaps.iter().any(|gap| self.event_set.is_recent(&gap))
     }
 
-    /// Returns whether `donor` is still worth querying after this search has restored a snapshot.
+    /// Returns whether it is still worth requesting a snapshot from `donor`, after another donor's snapshot
+    /// has been restored.
     ///
-    /// A search for a `gap` continues while any part of that gap is missing. During a join (`None`), only a
-    /// donor that itself emitted some of the missing events is queried.
+    /// When filling a `gap`, every donor is worth trying while any part of that gap is missing. During a join
+    /// (`gap` is `None`), a donor is tried only if it emitted some of the missing events itself.
     pub(super) fn may_have_more(&self, donor: Life, gap: Option<Gap>) -> bool {
         match gap {
             Some(gap) => {
@@ -72,7 +78,8 @@ impl Dispatch {
     /// | A: 1 to 5, and newer events of a live member B | not useful |
     /// | A: 1 to 9, with a gap at 3 | not safe |
     ///
-    /// If the current search has already restored a snapshot, [`Self::improves_on_restored`] decides instead.
+    /// If a snapshot has already been restored during the current join or gap repair,
+    /// [`Self::improves_on_restored`] decides instead.
     pub(super) fn is_better(&self, snapshot: &EventSet) -> bool {
         if let Some(original) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
             return self.improves_on_restored(snapshot, original);
@@ -83,13 +90,14 @@ impl Dispatch {
         is_safe && is_useful
     }
 
-    /// Returns whether `snapshot` should replace another snapshot that the current search has restored.
+    /// Returns whether `snapshot` should replace a snapshot that was just restored from another donor.
     ///
-    /// `original` is what this node's own state contained before the first restore. No turn has run since, so
-    /// the current state is only a copy of another member's. Overwriting the copy cannot destroy data, and
-    /// safety is therefore checked against `original`.
+    /// `original` is the set of events that this node's own state contained before the first restore. No
+    /// handler has run since, so the current state is only a copy of another member's. Overwriting the copy
+    /// cannot destroy data, so `snapshot` only has to contain the events in `original` to be safe.
     fn improves_on_restored(&self, snapshot: &EventSet, original: &EventSet) -> bool {
         let restored = &self.event_set;
+        // `count` is the total number of missing events, not the number of ranges.
         let has_fewer_gaps = snapshot.gaps.count() < restored.gaps.count();
         // A late response can be older than the restored snapshot, and have fewer gaps only for that reason.
         // Positions must never move backwards, because the engine already discards the events below them.
@@ -99,15 +107,17 @@ impl Dispatch {
 
     /// Returns `snapshot` without the events that normal replication will still deliver to this node.
     ///
-    /// Each position is capped at the last missed event of that origin, or at the `local` position if none
-    /// was missed. What remains, and is not in `local`, is either a missed event or fills a local gap.
+    /// The position of each origin is capped at its last missed event, or at its position in `local` if none
+    /// of its events were missed. Any remaining event that is not in `local` is therefore either a missed
+    /// event or lies in a local gap.
     fn without_events_in_flight(&self, snapshot: &EventSet, local: &EventSet) -> EventSet {
         let view = self.core.views.view();
         let last_missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
         let mut capped = snapshot.clone();
         for (origin, position) in &mut capped.listed {
-            // While this node is joining, an origin that is no longer a member is not capped. The cluster may
-            // have forgotten it, and then its events are neither in the baseline nor ever sent.
+            // During a join, the position of an origin that is no longer a member is not capped. The cluster
+            // may have stopped tracking that origin, in which case its events are not in the join baseline
+            // and will never be sent.
             let is_member = || view.member(origin.node).is_some_and(|member| member.life() == *origin);
             if self.joined || is_member() {
                 let cap = last_missed.get(origin).copied().unwrap_or(local.last(*origin));

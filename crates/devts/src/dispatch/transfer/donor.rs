@@ -1,4 +1,5 @@
-//! The donor's side: serves snapshots of this node's state to other members, between two turns.
+//! The donor's side of state transfer: serves snapshots of this node's state to other members. Snapshots are
+//! taken while no handler is running.
 //!
 //! A request waits until the state contains every event that the requester already has. Otherwise the
 //! requester would lose events by restoring the snapshot.
@@ -59,8 +60,8 @@ impl Dispatch {
         } else if !self.has_state() {
             StateRefusal::NotReady
         } else if request.merge {
-            // The position must be exact. If the state contained an event beyond it, the requester would
-            // apply that event twice.
+            // The snapshot must state exactly which of this node's own events it contains. If it contained an
+            // event beyond the stated sequence number, the requester would apply that event twice.
             let Some(own_position) = self.core.outbox().exact_position() else { return Some(request) };
             self.send_snapshot(&request, own_position);
             return None;
@@ -84,8 +85,8 @@ impl Dispatch {
         None
     }
 
-    /// Returns whether the state's positions dominate `vector`, given that it contains this node's own events
-    /// up to `own_position`.
+    /// Returns whether the state's version vector dominates `vector`. `own_position` is used as the version
+    /// vector's entry for this node's own events.
     fn contains(&self, vector: &Vector, own_position: u64) -> bool {
         vector.iter().all(|(origin, last)| {
             let have = if self.life == Some(*origin) { own_position } else { self.event_set.last(*origin) };

@@ -1,9 +1,10 @@
-//! Gaps: events that no event history holds any more. The node searches for a snapshot that contains them,
-//! and reports the gap if there is none.
+//! Handles gaps: ranges of events that this node has missed and that no member's event history holds any
+//! more. The node starts a *search*, in which it requests snapshots from other members until one contains the
+//! events. If none does, it reports the gap to the `gap` hook.
 //!
-//! A reported gap can still be closed later. Members announce the rank of their gaps, which is lower when
-//! fewer events are missing. A node requests the state of each member with a lower rank, once per new link or
-//! rank, so a gap that all members share causes no transfers.
+//! A reported gap can still be filled later. Each member announces a *gap rank*, which is lower when fewer
+//! events are missing from its state. A node requests a snapshot from each member whose rank is lower than
+//! its own, once per new link or new rank. A gap that all members share therefore causes no transfers.
 
 use super::search::Search;
 use crate::diagnostics::awaited::GAPS;
@@ -13,7 +14,8 @@ use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use devts_proto::NodeId;
 
-/// How often one search retries donors that have not reached a gap yet. Each retry costs a snapshot.
+/// How many times one search may retry donors whose snapshot ends before one of our gaps. Each retry costs a
+/// snapshot.
 const MAX_EARLY_ANSWERS: u32 = 5;
 
 impl Dispatch {
@@ -29,8 +31,8 @@ impl Dispatch {
             self.report_gap(gap).await;
             return self.announce_rank();
         }
-        // Stop emitting during the search. A snapshot to restore must contain all of our events, so donors
-        // would otherwise never catch up. A merge has no such requirement.
+        // Stop emitting during the search. A snapshot can be restored only if it contains all of our events,
+        // and donors would never catch up if we kept emitting. A merge has no such requirement.
         self.core.set_gate(Gate::Restoring, restores);
         self.transfer.search =
             Some(Search { gap: Some(gap), donors, merging: !restores, ..Search::default() });
@@ -45,8 +47,8 @@ impl Dispatch {
         }
     }
 
-    /// Reports the gaps of a restored or merged snapshot. Forgotten origins are skipped, because every
-    /// restart would report them again.
+    /// Reports the gaps of a restored or merged snapshot. Gaps of departed origins that the cluster no longer
+    /// tracks are skipped, because every restart would report them again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
         gaps.retain(|gap| self.event_set.is_recent(gap));
         for gap in gaps {
@@ -105,11 +107,12 @@ impl Dispatch {
         self.transfer.search = Some(search);
     }
 
-    /// Notes that a donor has sent a mergeable state, so that it is not queried again until it announces a
-    /// new rank.
+    /// Records that a donor has sent a snapshot for merging, so that the donor is not queried again until it
+    /// announces a new rank.
     ///
-    /// The exception is a donor whose position has not reached one of our gaps yet. The missing events may be
-    /// in its queue, and handling them will not change its rank.
+    /// The exception is a donor whose snapshot ends before one of our gaps does. The missing events may still
+    /// be in the donor's queue, and handling them will not change its rank, so it remains eligible for a
+    /// retry.
     pub(super) fn note_answer(&mut self, donor: NodeId, snapshot: &EventSet) {
         let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
         let mut gaps =

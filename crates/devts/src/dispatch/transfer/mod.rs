@@ -1,7 +1,10 @@
-//! State transfer: fetches a snapshot from another member after a join or a gap, and serves its own.
+//! State transfer: fetches a snapshot from another member (the *donor*) after a join or a gap, and serves
+//! this node's snapshots to others. One attempt to fetch a snapshot, in which donors are tried one after
+//! another, is called a *search*.
 //!
 //! [`StateTransfer`] owns the state of the protocol, and its fields are private to this module. The steps are
-//! methods of [`Dispatch`](super::Dispatch), because they run the node's hooks and hold or release its turns.
+//! methods of [`Dispatch`](super::Dispatch), because they run the node's hooks and pause or resume its
+//! handlers.
 //!
 //! | module | job |
 //! |---|---|
@@ -56,11 +59,11 @@ pub(super) struct StateTransfer {
 pub(super) struct JoinPoint {
     /// The events emitted before the join, which are not sent to this node. Cleared when the join completes.
     pub(super) baseline: Vector,
-    /// Whether a node of this kind has ever had a state. If so, and this node cannot obtain it, the events
-    /// before the join are recorded as a gap.
+    /// Whether any node of this kind has ever had a state. If so, and this node cannot obtain a snapshot, the
+    /// events before the join are recorded as a gap.
     pub(super) state_existed: bool,
-    /// Whether this node was absent for so long that origins may have emitted events and been forgotten in
-    /// the meantime.
+    /// Whether this node was offline for so long that other processes may have emitted events, left, and been
+    /// dropped from the cluster's version vectors in the meantime. `baseline` does not list such events.
     pub(super) was_away: bool,
 }
 
@@ -78,7 +81,7 @@ impl StateTransfer {
         }
     }
 
-    /// Returns whether turns are held back until a snapshot arrives.
+    /// Returns whether handlers are paused until a snapshot arrives.
     pub(super) fn awaits_snapshot(&self) -> bool {
         self.search.as_ref().is_some_and(|search| !search.is_in_background())
     }
@@ -91,13 +94,13 @@ impl StateTransfer {
     /// Returns whether the node has joined without a donor and is exchanging stored events with the other
     /// members.
     ///
-    /// The exchange lasts until it has the events from the disks of a majority of the expected nodes, or for
-    /// `donor_timeout`. Until then, only the events that complete its state are handled.
+    /// The exchange lasts until this node has received the stored events of a majority of the expected nodes,
+    /// or until `donor_timeout` expires. In the meantime, only events are handled: calls and closures wait.
     pub(super) fn is_exchanging(&self) -> bool {
         self.is_exchanging
     }
 
-    /// Drops what is known about the state of a process that the cluster has forgotten.
+    /// Discards what is known about a departed process as a donor.
     pub(super) fn forget(&mut self, life: Life) {
         self.candidates.forget(life);
     }

@@ -15,7 +15,8 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 const LOGGED: usize = 1 << 20;
 
 impl Dispatch {
-    /// Starts the timeout for a request. It restarts whenever a part of the snapshot arrives.
+    /// Starts the timeout for a snapshot request. The timeout restarts whenever a part of the snapshot
+    /// arrives.
     pub(super) fn await_state(&mut self, request_id: u64, donor: NodeId, timeout: Duration) {
         self.core.awaited.begin(donor, self.core.runtime.now());
         self.push_after(timeout, Item::SnapshotTimeout { request_id });
@@ -64,8 +65,8 @@ impl Dispatch {
     /// Handles the timer of a snapshot request.
     ///
     /// After `donor_timeout` without progress, the next donor is tried. A late response is still accepted
-    /// until nothing has arrived for `join_timeout`. If none of the donors is ready, the search is abandoned
-    /// instead.
+    /// until nothing has arrived for `join_timeout`. If a running node is waiting only for donors that are
+    /// not ready, it gives up on the transfer instead.
     pub(in crate::dispatch) async fn on_snapshot_timeout(&mut self, request_id: u64) {
         let Some(search) = &self.transfer.search else { return };
         let Some((donor, timed_out)) = search.requests.get(&request_id).copied() else { return };

@@ -1,8 +1,8 @@
-//! Protects queued events from the gaps in another member's state.
+//! Prevents the loss of queued events that are missing from a donor's snapshot.
 //!
-//! Taking a state advances this node to the donor's positions, and queued events below those positions are
-//! skipped. That is right for events that the state contains. Events in the donor's gaps would be lost,
-//! although this node has received them.
+//! Restoring or merging a snapshot advances this node to the donor's version vector, and queued events that
+//! the vector covers are then skipped. That is correct for events that the snapshot contains. But events that
+//! fall into the snapshot's gaps would be lost, although this node has received them.
 
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap, Gaps};
@@ -29,11 +29,12 @@ impl Dispatch {
         queued
     }
 
-    /// Lowers the positions of a donor's snapshot where a trailing gap overlaps our queued events, so that
-    /// those events are still handled.
+    /// Makes sure that queued events are still handled if they fall into a gap of `snapshot`.
     ///
-    /// That is not possible for a gap in the middle of the snapshot. Queued events in such a gap are
-    /// returned: to preserve their origin's order, they have to be handled before the snapshot is applied.
+    /// If the gap is at the end of an origin's events, the snapshot's version vector is lowered so that it no
+    /// longer covers the queued events. That is not possible if the snapshot has later events of the same
+    /// origin. In that case the queued events are returned: to preserve their order, they have to be handled
+    /// before the snapshot is applied.
     pub(super) fn spare_queued_events(&self, snapshot: &mut EventSet) -> Option<Gap> {
         snapshot.gaps.iter().next()?;
         let queued = self.queued_events();
@@ -54,16 +55,18 @@ impl Dispatch {
                 self.requeue_gap_behind(gap, queued.origin.node);
             }
             _ => {
-                // Either turns are already running, or the events are queued behind a gap that has to be
-                // reported first. `try_fill_gaps` then requests this state again in the background.
+                // Either handlers are already running, or the events are queued behind a gap that has to be
+                // reported first. In both cases, `try_fill_gaps` requests this donor's snapshot again in the
+                // background.
                 self.transfer.candidates.request_again(donor);
                 self.advance().await;
             }
         }
     }
 
-    /// Ends the search for `gap` without reporting it, and starts it again after the held items of `emitter`.
-    /// Events of different emitters have no common order, so they may overtake the gap.
+    /// Cancels the snapshot requests for a gap without reporting the gap, and requeues the gap behind the
+    /// held items of `emitter`. Events of different emitters are not ordered, so the events of `emitter` may
+    /// overtake it.
     fn requeue_gap_behind(&mut self, Gap { origin, first, last }: Gap, emitter: NodeId) {
         let is_of_emitter = |item: &Item| item.life().is_some_and(|life| life.node == emitter);
         let (mut reordered, others): (VecDeque<Item>, VecDeque<Item>) =

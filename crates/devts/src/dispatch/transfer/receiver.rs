@@ -1,9 +1,12 @@
-//! The receiver's side: fetches a snapshot from another member, after a join or a gap.
+//! The receiver's side of state transfer: fetches a snapshot from another member, after a join or a gap.
 //!
-//! The node tries one donor after another. No turn runs until it has a snapshot that contains missing events
-//! and all events of its own state. If there is none, it merges the states of all donors, or reports a gap.
-//! While it merges, closures and the node's messages to itself still run. A search for a gap that has already
-//! been reported blocks no turns if the node can merge: see [`super::gaps`].
+//! The node tries one donor after another, which is called a *search*. Handlers are paused until a snapshot
+//! arrives that contains some of the missing events, as well as every event that the node has already
+//! applied. If no donor has such a snapshot, the node merges the states of all donors, or reports a gap.
+//! While it merges, closures and the node's messages to itself still run.
+//!
+//! If the gap has already been reported and the node has a `merge` hook, the search runs in the background
+//! and pauses nothing: see [`super::gaps`].
 
 use super::JoinPoint;
 use super::search::Search;
@@ -33,8 +36,8 @@ const BACKGROUND_RETRY: Duration = Duration::from_secs(1);
 const UNREADY_DONOR_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Dispatch {
-    /// Starts state transfer once the node is a member. A persistent node that expects peers but has no donor
-    /// first exchanges stored events with them.
+    /// Starts state transfer once the node is a member. If the node has a data directory, expects peers and
+    /// finds no donor, it first exchanges the events in its journal with those peers.
     pub(in crate::dispatch) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, join: JoinPoint) {
         let JoinPoint { baseline, state_existed, was_away } = join;
         self.life = Some(life);
@@ -60,8 +63,9 @@ impl Dispatch {
         self.complete(donors).await;
     }
 
-    /// Announces whether `pick_node` may choose this node. A node with stored data is ready before it is
-    /// available.
+    /// Announces whether `pick_node` may choose this node. This is separate from readiness: a node that has
+    /// recovered a state from disk is marked as ready early, but becomes available only when its join
+    /// completes.
     pub(in crate::dispatch) fn announce_availability(&self, is_available: bool) {
         let value = if is_available { "" } else { "yes" };
         self.core.command(Command::Announce { key: UNAVAILABLE.into(), value: value.into() });
@@ -88,8 +92,9 @@ impl Dispatch {
         }
     }
 
-    /// Searches for a snapshot with the events before the join, unless the recovered state is known to be
-    /// complete. The previous process may have stopped before it received some of them.
+    /// Searches for a snapshot that contains the events emitted before the join, unless the state recovered
+    /// from disk is known to be complete. A recovered state can be incomplete because the previous process
+    /// may have stopped before it received all events.
     async fn complete(&mut self, donors: Vec<Life>) {
         if donors.is_empty() || !self.hooks.restore || (self.is_complete() && !self.transfer.join.was_away) {
             return self.finish(None, false).await;
@@ -140,7 +145,8 @@ impl Dispatch {
             gap if search.has_restored() && (gap.is_none() || search.donors.is_empty()) => {
                 return self.finish(gap, true).await;
             }
-            // A node without a state must not give up while donors exist, and a background search need not.
+            // Keep retrying while there are donors: a node without a state cannot run without one, and a
+            // background search blocks nothing.
             _ if (!has_state || search.is_in_background()) && !search.donors.is_empty() => {
                 self.core.awaited.end();
                 self.retry_later(&mut search);
@@ -150,7 +156,8 @@ impl Dispatch {
             // No snapshot could replace our state, so query all donors again and merge their states.
             _ if has_state && !search.merging && self.hooks.merge => {
                 search.merging = true;
-                // Closures run during a merge and may wait for other callers, so unblock those.
+                // Closures run during a merge and may wait for other tasks that emit, so allow emitting
+                // again.
                 self.core.set_gate(Gate::Restoring, false);
                 self.release_own_items();
                 search.tried.clear();
@@ -168,8 +175,8 @@ impl Dispatch {
     pub(super) fn request_state(&mut self, donor: NodeId, search: &mut Search) {
         self.transfer.last_request += 1;
         search.requests.insert(self.transfer.last_request, (donor, false));
-        // The donor responds only once its state covers this vector: our events, plus those that we have
-        // missed.
+        // The donor responds only once its state covers this version vector, which consists of the events
+        // that we have applied and the events that we have missed.
         let mut vector = self.local_events().listed;
         vector.extend(self.missed_events().chain(search.gap).map(|gap| (gap.origin, gap.last)));
         let merge = search.merging;
@@ -180,8 +187,9 @@ impl Dispatch {
             merge,
         });
         if !search.is_in_background() {
-            // Each member may block our turns only once. With a `merge` hook, a member that does not respond
-            // in time is retried in the background.
+            // A member may pause our handlers only once per announced rank, so clear its rank. With a `merge`
+            // hook the rank is kept, so that a member that does not respond in time is retried in the
+            // background.
             if !self.hooks.merge {
                 self.transfer.candidates.clear_rank(donor);
             }
@@ -194,8 +202,9 @@ impl Dispatch {
         if self.uses_short_timeout(search) { UNREADY_DONOR_TIMEOUT } else { self.core.config.donor_timeout }
     }
 
-    /// Returns whether a running node is blocked only on donors that are not ready, and may never become
-    /// ready. A short timeout applies then, since their states can still fill the gap later.
+    /// Returns whether this node has already joined and is waiting only for donors that are not ready. Such
+    /// donors may never become ready, so a short timeout applies. Their snapshots can still fill the gap
+    /// later.
     pub(super) fn uses_short_timeout(&self, search: &Search) -> bool {
         let view = self.core.views.view();
         let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
@@ -267,7 +276,7 @@ impl Dispatch {
             return self.advance().await;
         };
         self.note_answer(from, &snapshot);
-        // This may lower the snapshot's positions, so it has to precede the comparison.
+        // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
         if !merging && had_state && !self.is_better(&snapshot) {
             return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
@@ -288,7 +297,8 @@ impl Dispatch {
             Some(Ok(())) if merging => {
                 self.merged(snapshot, forgotten).await;
                 match in_background {
-                    // Turns keep running, and their records cannot be replayed without the merged events.
+                    // Handlers keep running, and their journal records cannot be replayed correctly without
+                    // the merged state, so persist it now.
                     true => self.checkpoint(),
                     false => self.transfer.has_unstored_merge = true,
                 }
@@ -326,8 +336,9 @@ impl Dispatch {
         self.report_state_gaps(gaps).await;
     }
 
-    /// Passes the new positions to the engine, so that it drops the covered events if they still arrive.
-    /// Origins are marked as forgotten only afterwards, so that the engine gets their positions too.
+    /// Passes the new version vector to the engine, so that the engine drops late events that the snapshot
+    /// already contained. The origins in `forgotten` are removed from the vector only afterwards, so that the
+    /// engine learns their sequence numbers too.
     fn note_restored(&mut self, forgotten: &[Life]) {
         self.core.monitor.restored(&self.event_set.listed);
         self.core.command(Command::Restored(self.event_set.listed.clone()));
@@ -353,8 +364,7 @@ impl Dispatch {
         self.ended.get_or_insert(crate::node_core::Cause::Requested);
     }
 
-    /// Stops waiting for a snapshot and releases the held turns. Returns whether a blocking search was in
-    /// progress.
+    /// Stops waiting for a snapshot and resumes the paused handlers. Returns whether the node was waiting.
     pub(in crate::dispatch) async fn give_up_transfer(&mut self) -> bool {
         let Some(search) = self.transfer.search.as_ref().filter(|search| !search.is_in_background()) else {
             return false;
@@ -363,7 +373,8 @@ impl Dispatch {
         true
     }
 
-    /// Cancels a search that has restored nothing, without reporting its gap, and releases the held turns.
+    /// Cancels a search in which no snapshot was restored, and resumes the paused handlers. The gap is not
+    /// reported.
     pub(super) fn abandon_transfer(&mut self) {
         self.transfer.search = None;
         self.core.awaited.end();
@@ -375,14 +386,15 @@ impl Dispatch {
         self.announce_rank();
     }
 
-    /// Completes the search and releases the held turns. `gap` is `None` for the search of a join.
+    /// Completes the search and resumes the paused handlers. `gap` is `None` if the search was started by a
+    /// join.
     async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
         self.transfer.search = None;
         self.core.awaited.end();
         let skipped = gap.is_none() && self.skip_events_before_join(restored);
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
-        // The journal does not contain the snapshot's events, so take a checkpoint before any turn is
-        // recorded on top of them.
+        // The journal does not contain the snapshot's events, so take a checkpoint before any further events
+        // are recorded on top of them.
         if restored || merged {
             self.checkpoint();
         }
@@ -413,8 +425,8 @@ impl Dispatch {
         self.try_fill_gaps();
     }
 
-    /// Advances past the events before the join, which will never arrive. They are recorded as gaps if a
-    /// state existed but no member supplied it. Returns whether any events were skipped.
+    /// Skips the events that were emitted before the join, because they will never arrive. They are recorded
+    /// as gaps if the cluster had a state but no member supplied it. Returns whether any events were skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
         self.transfer.join.baseline = Vector::new();

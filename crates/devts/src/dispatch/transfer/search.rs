@@ -1,4 +1,4 @@
-//! One search for a snapshot: its reason, the remaining donors, and the pending requests.
+//! The state of a *search*: one attempt to fetch a snapshot, in which donors are tried one after another.
 
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One search for a snapshot, from its first request until the node has a state or gives up.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The events that no event history holds any more. `None` during a join.
+    /// The missed events that the snapshot should supply. `None` if the search was started by a join.
     pub(super) gap: Option<Gap>,
     /// The possible donors, in request order. They are identified by incarnation, because a restart may lose
     /// the state.
@@ -19,13 +19,15 @@ pub(super) struct Search {
     /// The donor of each pending request, and whether it has timed out. After a timeout the node tries the
     /// next donor, but still accepts a late response for `join_timeout`.
     pub(super) requests: BTreeMap<u64, (NodeId, bool)>,
-    /// What the node's own state contained before a snapshot replaced it. No turn has run since.
+    /// The events that the node's own state contained before a snapshot first replaced it, or `None` if
+    /// nothing has been restored. No handler has run since the restore.
     pub(super) replaced: Option<EventSet>,
     /// Whether the node merges the donors' states instead of restoring one of them.
     pub(super) merging: bool,
     /// Whether the gap has already been reported: see [`super::gaps`].
     pub(super) is_reported: bool,
-    /// How many snapshots came from donors that had not reached a gap yet. Each doubles the retry delay.
+    /// How many received snapshots ended before one of our gaps, because their donors were still catching up.
+    /// Each one doubles the retry delay.
     pub(super) early_answers: u32,
     /// Whether a retry is scheduled.
     pub(super) retry_scheduled: bool,
@@ -54,7 +56,7 @@ impl Search {
         self.replaced.is_some()
     }
 
-    /// Returns whether turns keep running during this search.
+    /// Returns whether handlers keep running during this search.
     pub(super) fn is_in_background(&self) -> bool {
         self.is_reported && self.merging
     }
@@ -71,7 +73,8 @@ impl Search {
 }
 
 impl Dispatch {
-    /// Updates the search's donors for the current view and for any snapshot restored so far.
+    /// Updates the list of donors to match the current membership view. If a snapshot has already been
+    /// restored, keeps only the donors that may have more events.
     pub(super) fn update_donors(&self, view: &View, search: &mut Search) {
         let candidates = &self.transfer.candidates;
         match search.gap {

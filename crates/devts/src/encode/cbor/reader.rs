@@ -342,18 +342,19 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor.visit_unit()
     }
 
-    /// Types such as `IpAddr` may arrive in their compact or their human-readable encoding. A string
-    /// indicates the latter.
+    /// Types such as `IpAddr` may arrive in their compact or their human-readable encoding. If the next item
+    /// is a string, the encoding is taken to be human-readable.
     fn is_human_readable(&self) -> bool {
         self.bytes.first().is_some_and(|byte| if_major(*byte) == major::STRING)
     }
 }
 
-/// A variant that was encoded without content. The local version of the variant may have gained optional
-/// fields.
+/// The name of an enum variant that was encoded without content. It may still be decoded as a variant with
+/// content, because the receiver's version of the enum may have added optional fields.
 struct Name<'de>(Cow<'de, str>);
 
-/// Returns a reader that yields `null`, as the content of such a variant.
+/// Returns a reader that yields `null`. It stands in for the content of a variant that was encoded without
+/// any.
 fn nothing<'de>() -> Reader<'de> {
     Reader::new(&[marker::NULL], 0)
 }

@@ -1,4 +1,4 @@
-//! Tests of the outbox's limits and of the positions that it reports.
+//! Tests of the outbox's limits, and of how it tracks which of the node's own events have been applied.
 
 use super::{Bounds, CREDIT, Caller, Gate, OVERHEAD, Outbox, Own, Refused, Shut};
 use crate::queues::command::{CallKind, Command, Commands, Consumed};

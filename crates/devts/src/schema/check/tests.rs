@@ -1,4 +1,4 @@
-//! Tests that exactly those types are rejected whose `Serialize` and `Deserialize` disagree.
+//! Tests that a type is rejected if, and only if, its `Serialize` and `Deserialize` disagree.
 
 #![expect(clippy::disallowed_types, reason = "user types may contain them")]
 
@@ -264,7 +264,7 @@ types! {
     struct Coded<T> { code: Code, inner: Option<(Code, T)>, after: T }
 }
 
-/// Fields are still compared after one that rejects some or all samples.
+/// A field whose type rejects some or all sample values must not prevent the later fields from being checked.
 #[test]
 fn fields_after_a_type_that_rejects_samples_are_checked() {
     assert_eq!(fault::<(Uuid, Code, u8)>(), None);
@@ -337,7 +337,7 @@ fn in_cbor<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value:
     Ok(())
 }
 
-/// serde buffers the content of such types before it knows the target type.
+/// serde buffers the content of tagged, untagged and flattened types before it knows the target type.
 #[test]
 fn tagged_enum_values_round_trip_or_are_rejected() {
     let seen = || Seen::At { ip: [10, 0, 0, 7].into(), by: crate::NodeId::new(42).unwrap(), mark: () };
@@ -350,7 +350,7 @@ fn tagged_enum_values_round_trip_or_are_rejected() {
     assert!(in_cbor(Number::Wide(0.1)).unwrap_err().contains("read back as another value"));
 }
 
-/// All other types need a round trip only for values that skip a field.
+/// Types whose samples all survive a round trip are checked again only for values that skip a field.
 #[test]
 fn only_types_that_may_be_misread_are_checked_value_by_value() {
     fn is_sure<T: Serialize + DeserializeOwned>() -> bool {

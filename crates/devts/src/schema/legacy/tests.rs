@@ -65,8 +65,8 @@ fn legacy_hash_of_a_map_does_not_match_a_list() {
     assert!(!map.reads(&read(&[(CURRENT, "[str]"), (0, "[!Picky<16>:str]")])));
 }
 
-/// Comparing two tables, as an emit-only node does, must give the same result as comparing with a handler's
-/// schema.
+/// A node that emits a type without handling it compares two type tables. That must give the same result as
+/// comparing a table with a handler's schema.
 #[test]
 fn id_and_string_types_are_compatible_in_type_tables() {
     let id = read(&[(CURRENT, "str"), (DETAIL, "str"), (0, "!Picky<16>:str")]);

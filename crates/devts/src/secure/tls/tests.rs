@@ -169,7 +169,8 @@ fn adding_ca_does_not_break_pending_handshake() {
     fs::remove_dir_all(other_directory).unwrap();
 }
 
-/// Removes the client's CA from the server after each record of the client's final flight in turn.
+/// Makes the server distrust the client's CA in the middle of the handshake. The test is repeated for each
+/// record of the client's final flight.
 #[test]
 fn removed_ca_is_distrusted_at_any_point_of_handshake() {
     let (dialling, dialling_files) = certificates("dialling");
