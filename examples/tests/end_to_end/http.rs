@@ -135,7 +135,7 @@ fn all_processes_serve_the_same_map() {
 /// metric.
 fn metric(text: &str, name: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix("{node=\""))?;
-    let (node, value) = line.split_once("\"} ")?;
+    let (node, value) = line.split_once("\",kind=\"kv\"} ")?;
     assert_eq!(node.len(), 16, "{line}");
     value.parse().ok()
 }

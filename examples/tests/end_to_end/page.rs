@@ -136,7 +136,9 @@ fn live_page_shows_store_leader_and_lease_holders() {
             TIMEOUT,
             "/invoices.*failed1n2the database is down/.test(document.querySelector('#raft').textContent)",
         );
-        first.stop().await?;
+        // A graceful stop would hand the only vote to the learner.
+        first.stop_with_error("simulated failure");
+        first.stopped().await.unwrap_err();
         browser.wait(
             TIMEOUT,
             "document.querySelector('#raft p.bad')?.textContent.startsWith('There is no leader')",

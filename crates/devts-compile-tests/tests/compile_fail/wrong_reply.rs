@@ -1,5 +1,4 @@
-//! A handler's return type must match the event's `reply`, whether it is sync, async, fallible or returns
-//! `()`.
+//! A handler's return type must match the event's `reply`, whether it is sync, async, fallible or `()`.
 
 use devts::{Context, Event, Node, Result};
 use serde::{Deserialize, Serialize};
