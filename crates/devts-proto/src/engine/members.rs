@@ -56,7 +56,8 @@ impl Engine {
         if self.env.peers.get(&life.node).is_some_and(|peer| peer.life == life)
             && !self.detector.may_return(&self.env, life.node)
         {
-            // The peer failed again between its `Hello` and its claim.
+            // The peer was removed from the view again, after its `Hello` and before its membership record
+            // arrived.
             return handshake::refuse(&mut self.env, id, Refusal::Unsteady);
         }
         if self.join.rule_refuses(&mut self.env, id, &claim) {

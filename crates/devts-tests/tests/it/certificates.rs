@@ -62,7 +62,7 @@ async fn expired_certificate_is_reported_at_both_ends(runtime: ArcRuntime) {
     assert!(error.contains("its certificate expired at 2025-06-01 00:00:00 UTC"), "{error}");
     let error = join(valid.address(), &expired()).await.unwrap_err().to_string();
     assert!(error.contains("refuses this node's certificate as expired"), "{error}");
-    assert!(error.contains("ends at 2025-06-01 00:00:00 UTC, and this node's clock shows 20"), "{error}");
+    assert!(error.contains("expires at 2025-06-01 00:00:00 UTC, and this node's clock shows 20"), "{error}");
     stop([valid, outdated]).await;
 }
 

@@ -94,7 +94,8 @@ impl BroadcastTree {
         self.detached.reattach(node, origin, seq, position);
     }
 
-    /// Extends the deadlines after this node was suspended for `late`, since no receiver could reconnect.
+    /// Extends the deadlines by `late`, the time for which this process was suspended. No receiver could
+    /// reconnect during that time.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
         self.detached.0.values_mut().flatten().for_each(|receiver| receiver.until = receiver.until + late);
     }
