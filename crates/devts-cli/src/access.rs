@@ -1,10 +1,13 @@
 //! Connects a command to a cluster. The command joins as a guest and leaves when it is done.
 
 use crate::failure::Failure;
+use crate::instances::list_kinds;
 use crate::output::Lines;
+use devts::process::{security_from_env, variable};
+use devts::remote::KnownNode;
 use devts::stats::{PeerStats, Way};
 use devts::{
-    App, AppNode, Certificates, Cluster, JoinError, Keyring, NodeHandle, NodeId, Protection, Refusal, ToSeeds,
+    App, AppNode, Certificates, Cluster, JoinError, Keyring, NodeHandle, Protection, Refusal, ToSeeds,
 };
 use futures_util::future::{Either, select};
 use std::collections::BTreeMap;
@@ -21,9 +24,11 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 /// The maximum number of resolved addresses to try for one host name.
 const MAX_ADDRESSES: usize = 32;
 
-/// The environment variables for the cluster key, the path of a key file, and the cluster name.
+/// The environment variables for the cluster key, the paths of a key file and a certificate, and the cluster
+/// name.
 const KEYS: &str = "DEVTS_KEYS";
 const KEY_FILE: &str = "DEVTS_KEY_FILE";
+const CERT_FILE: &str = "DEVTS_CERT_FILE";
 const CLUSTER: &str = "DEVTS_CLUSTER";
 
 /// The arguments shared by all commands that join a cluster.
@@ -37,12 +42,17 @@ pub(crate) struct Access {
     /// DEVTS_KEY_FILE
     #[arg(long = "key", value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// For a cluster that uses certificates: the CA file, a certificate for this command, and its private key
+    /// For a cluster that uses certificates: the CA file, a certificate for this command, and its private
+    /// key. Without a cluster key, defaults to DEVTS_CA_FILE, DEVTS_CERT_FILE and DEVTS_CERT_KEY_FILE
     #[arg(long, num_args = 3, value_names = ["CA", "CERT", "CERT_KEY"], conflicts_with = "key_file")]
     certificates: Vec<PathBuf>,
     /// Name of the cluster, if it has one. Defaults to DEVTS_CLUSTER
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    /// If the instance at ADDR runs several nodes, use its node of this kind, for example to select one of
+    /// two stores
+    #[arg(long, value_name = "KIND")]
+    via: Option<String>,
     /// Timeout for joining the cluster and for each request
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
@@ -62,8 +72,11 @@ fn address(text: &str) -> Result<String, String> {
 /// This command's guest node, joined to a cluster.
 pub(crate) struct Guest<S = ()> {
     node: NodeHandle<AppNode<S>>,
-    /// The member that the address on the command line reached, directly or through a tunnel.
-    pub(crate) host: NodeId,
+    /// The members that the address on the command line reached, directly or through a tunnel: all nodes of
+    /// that instance, or those selected by `--via`. Never empty.
+    pub(crate) hosts: Vec<KnownNode>,
+    /// The node kind given with `--via`.
+    pub(crate) via: Option<String>,
     /// The IP address by which the cluster knows this machine.
     pub(crate) local_ip: IpAddr,
 }
@@ -111,7 +124,7 @@ impl Access {
         config.join_timeout = timeout;
         config.request_timeout = timeout;
         let mut joining = app.join(self.address.as_str()).guest().config(config);
-        if let Some(name) = self.cluster.clone().or_else(|| env_var(CLUSTER)) {
+        if let Some(name) = self.cluster_name()? {
             joining = joining.cluster(name);
         }
         if let Some(protection) = self.protection()? {
@@ -120,20 +133,47 @@ impl Access {
             joining = joining.security(protection).bind(local);
         }
         let node = joining.await.map_err(|error| self.join_failure(&error))?;
-        let view = node.view();
-        let is_full_member = |member: &&devts::Member| member.id != node.id() && member.kind != devts::GUEST;
-        let at_address = node.joined_through().and_then(|id| view.member(id)).filter(is_full_member);
-        match at_address.or_else(|| view.iter().find(is_full_member)) {
-            Some(host) => {
+        match self.hosts(&node) {
+            Ok(hosts) => {
                 // A loopback address means that the member runs on this machine or behind a tunnel. In both
                 // cases "localhost" should refer to the member's machine.
-                let local_ip = if local.ip().is_loopback() { host.address.ip() } else { local.ip() };
-                Ok(Guest { host: host.id, local_ip, node })
+                let local_ip = if local.ip().is_loopback() { hosts[0].address.ip() } else { local.ip() };
+                Ok(Guest { hosts, via: self.via.clone(), local_ip, node })
             }
-            None => {
+            Err(failure) => {
                 node.stop().await?;
-                Err(Failure::no_cluster(format!("the cluster at {} has no members left", self.address)))
+                Err(failure)
             }
+        }
+    }
+
+    /// Returns the value for [`Guest::hosts`], sorted by kind.
+    fn hosts(&self, guest: &Cluster) -> Result<Vec<KnownNode>, Failure> {
+        let view = guest.view();
+        let members = || view.iter().filter(|member| !member.is_guest());
+        let sponsor = members().find(|member| Some(member.id) == guest.joined_through());
+        let Some(sponsor) = sponsor.or_else(|| members().next()) else {
+            return Err(Failure::no_cluster(format!("the cluster at {} has no members left", self.address)));
+        };
+        let instance = members().filter(|member| member.address == sponsor.address);
+        let selected =
+            instance.clone().filter(|member| self.via.as_ref().is_none_or(|via| *via == member.kind));
+        let mut hosts: Vec<KnownNode> = selected.map(KnownNode::from).collect();
+        if hosts.is_empty() {
+            return Err(Failure::not_found(format!(
+                "`--via` matches no node of the instance at {}; its node kinds are: {}",
+                sponsor.address,
+                list_kinds(instance.map(|member| &*member.kind))
+            )));
+        }
+        hosts.sort_by(|a, b| a.kind.cmp(&b.kind));
+        Ok(hosts)
+    }
+
+    fn cluster_name(&self) -> Result<Option<String>, Failure> {
+        match &self.cluster {
+            Some(name) => Ok(Some(name.clone())),
+            None => Ok(variable(CLUSTER)?),
         }
     }
 
@@ -141,11 +181,10 @@ impl Access {
         if let [authorities, certificate, key] = &self.certificates[..] {
             return Ok(Some(Certificates::from_files(authorities, certificate, key)?.into()));
         }
-        if self.key_file.is_none() && env_var(KEYS).is_some() {
-            return Ok(Some(Keyring::from_env(KEYS)?.into()));
+        match &self.key_file {
+            Some(file) => Ok(Some(Keyring::from_file(file)?.into())),
+            None => protection_from_env(),
         }
-        let file = self.key_file.clone().or_else(|| env_var(KEY_FILE).map(PathBuf::from));
-        Ok(file.map(Keyring::from_file).transpose()?.map(Protection::from))
     }
 
     /// Converts a join error into a failure that names the option or environment variable to check.
@@ -161,8 +200,9 @@ impl Access {
         if let JoinError::Untrusted { why, .. } = error {
             let why = why.replace("this node", "this command");
             let has_option = self.key_file.is_some() || !self.certificates.is_empty();
-            let from = [KEYS, KEY_FILE].into_iter().find(|name| !has_option && env_var(name).is_some());
+            let from = [KEYS, KEY_FILE, CERT_FILE].into_iter().find(|name| !has_option && is_set(name));
             let hint = match from {
+                Some(CERT_FILE) => format!("the certificate was read from {CERT_FILE}"),
                 Some(name) => format!("the key was read from {name}"),
                 None => "see `--key FILE` and `--certificates`".into(),
             };
@@ -175,7 +215,7 @@ impl Access {
             return Failure::other(error); // a local error: no cluster was contacted
         }
         let hint = match error {
-            JoinError::Refused { .. } if self.cluster.is_none() && env_var(CLUSTER).is_some() => {
+            JoinError::Refused { .. } if self.cluster.is_none() && is_set(CLUSTER) => {
                 "; the cluster name was read from DEVTS_CLUSTER"
             }
             JoinError::Refused { refusal: Refusal::NotThatNode, .. } => {
@@ -187,11 +227,24 @@ impl Access {
     }
 }
 
-/// Reads an environment variable and trims it, since a value copied from a file often ends with a newline. An
-/// empty value counts as unset.
-fn env_var(name: &str) -> Option<String> {
-    let value = std::env::var_os(name)?.to_string_lossy().trim().to_owned();
-    Some(value).filter(|value| !value.is_empty())
+/// Reads the key or the certificates from the environment.
+///
+/// A service refuses to start if several methods are configured. This command takes the first one that is
+/// set, so that `DEVTS_KEYS=.. devts ..` works in a shell that already has the variables of another cluster.
+fn protection_from_env() -> Result<Option<Protection>, Failure> {
+    let (name, keyring) = if let Some(keys) = variable(KEYS)? {
+        (KEYS, keys.parse())
+    } else if let Some(file) = variable(KEY_FILE)? {
+        (KEY_FILE, Keyring::from_file(file))
+    } else {
+        return Ok(security_from_env()?);
+    };
+    let keyring = keyring.map_err(|error| Failure::from(error).context(format!("{name} cannot be used")))?;
+    Ok(Some(keyring.into()))
+}
+
+fn is_set(name: &str) -> bool {
+    matches!(variable(name), Ok(Some(_)))
 }
 
 /// Probes the seed addresses, and returns the local address (including its IPv6 scope) of the first

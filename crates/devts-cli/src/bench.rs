@@ -23,7 +23,7 @@ const PARALLEL: usize = 16;
 pub(crate) struct Bench {
     #[command(flatten)]
     access: Access,
-    /// Measure only this node, named as in `devts members`
+    /// Measure only this node or instance, named as in `devts members`
     #[arg(value_name = "NODE")]
     node: Option<String>,
     /// How long to measure each member
@@ -68,7 +68,7 @@ impl Bench {
     async fn measure_all(&self, guest: &Guest) -> Result<(), Failure> {
         let nodes = Nodes::of(guest).await?;
         let members = match &self.node {
-            Some(node) => vec![nodes.find_member(guest, node)?],
+            Some(name) => nodes.find_members(guest, name)?.iter().map(|node| node.id).collect(),
             None => guest.members(),
         };
         let mut measured = Vec::new();

@@ -4,7 +4,8 @@ use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::json_value::JsonValue;
 use crate::output::{json, line, printable};
-use devts::{Named, RequestError};
+use devts::remote::KnownNode;
+use devts::{Named, NodeId, RequestError};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -92,7 +93,8 @@ pub(crate) struct Request {
     access: Access,
     #[command(flatten)]
     event: Event,
-    /// Target node, named as in `devts members`. Defaults to the node at ADDR
+    /// Target node or instance, named as in `devts members`. Defaults to ADDR. In an instance with several
+    /// nodes, the request goes to the node that handles the event
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
 }
@@ -100,9 +102,10 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let Request { access, event, to } = self;
+        let name = event.name.clone();
         let event = event.named::<JsonValue>()?;
         let send_request = async |guest: &Guest| {
-            let member = guest.member(to.as_deref()).await?;
+            let member = select_target(guest, &guest.resolve(to.as_deref()).await?, &name).await?;
             match guest.request(member, event).await {
                 Ok(reply) if access.json => json(&reply),
                 Ok(JsonValue(reply)) => line(printable(&format!("{reply:#}"))),
@@ -114,5 +117,31 @@ impl Request {
             }
         };
         access.run_as_guest(send_request).await
+    }
+}
+
+/// Selects the node of an instance that has a handler for the event `name`.
+///
+/// The version and codec are ignored, because that node's response explains a mismatch best.
+async fn select_target(guest: &Guest, nodes: &[KnownNode], name: &str) -> Result<NodeId, Failure> {
+    if let [node] = nodes {
+        return Ok(node.id);
+    }
+    let mut handlers = Vec::new();
+    for node in nodes {
+        let events = guest.events_of(node.id).await.map_err(|error| guest.unanswered(error))?;
+        if events.iter().any(|event| event.name == name) {
+            handlers.push(node);
+        }
+    }
+    let address = nodes[0].address;
+    let describe = |node: &&KnownNode| format!("{} ({})", guest.name(node.id), node.kind);
+    match handlers[..] {
+        [node] => Ok(node.id),
+        [] => Err(Failure::other(format!("no node at {address} handles event `{name}`"))),
+        _ => Err(Failure::not_found(format!(
+            "several nodes at {address} handle event `{name}`; select one with `--to`: {}",
+            handlers.iter().map(describe).collect::<Vec<_>>().join(", ")
+        ))),
     }
 }

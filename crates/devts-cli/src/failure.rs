@@ -68,6 +68,11 @@ impl Failure {
         )
     }
 
+    /// Puts `context` in front of the message.
+    pub(crate) fn context(self, context: impl Display) -> Failure {
+        Failure { text: format!("{context}: {}", self.text), ..self }
+    }
+
     /// Prints the error, and returns the exit code.
     pub(crate) fn report(self) -> ExitCode {
         if self.closed {

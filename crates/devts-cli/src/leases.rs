@@ -74,6 +74,8 @@ struct CurrentJson {
     attempt: u32,
     node: Option<String>,
     awaits_retry: bool,
+    /// Whether the attempt's node is down or has restarted, and no node has taken over yet.
+    awaits_takeover: bool,
     /// Why the last attempt did not complete.
     cause: Option<String>,
 }
@@ -171,7 +173,7 @@ fn show_runs(leases: &[LeaseInfo], nodes: &Nodes) -> Result<(), Failure> {
     let mut problems = Vec::new();
     for lease in leases {
         let Some(runs) = &lease.runs else { continue };
-        let current = runs.current.as_ref().map(|run| describe(run, nodes)).unwrap_or_default();
+        let current = runs.current.as_ref().map(|run| describe(lease, run, nodes)).unwrap_or_default();
         let [completed, failed, interrupted, skipped] =
             [runs.completed, runs.failed, runs.interrupted, runs.skipped].map(Cell::from);
         totals.push([(&lease.name).into(), completed, failed, interrupted, skipped, current.into()]);
@@ -188,15 +190,34 @@ fn show_runs(leases: &[LeaseInfo], nodes: &Nodes) -> Result<(), Failure> {
     Ok(())
 }
 
-fn describe(run: &CurrentRun, nodes: &Nodes) -> String {
+fn describe(lease: &LeaseInfo, run: &CurrentRun, nodes: &Nodes) -> String {
     let CurrentRun { due, attempt, .. } = run;
     let node = run.node.map(|node| format!(" on {}", nodes.name(node))).unwrap_or_default();
-    match &run.awaits_retry {
-        None => format!("due {due}, attempt {attempt} is running{node}"),
-        Some((outcome, cause)) => {
+    match (&run.awaits_retry, lost_node(lease, nodes)) {
+        (Some((outcome, cause)), _) => {
             format!("due {due}, awaits a retry; attempt {attempt}{node} {outcome}: {cause}")
         }
+        (None, Some(state)) => {
+            format!("due {due}, awaits a takeover; attempt {attempt} started{node}, which {state}")
+        }
+        (None, None) => format!("due {due}, attempt {attempt} is running{node}"),
     }
+}
+
+/// Describes what happened to the node of a lease's unfinished attempt, if that node is no longer running.
+///
+/// The store records the interruption only when the next holder takes over. Until then the outcome is unknown,
+/// because a node that is down for its peers may be partitioned and still working.
+fn lost_node(lease: &LeaseInfo, nodes: &Nodes) -> Option<String> {
+    let run = lease.runs.as_ref()?.current.as_ref().filter(|run| run.awaits_retry.is_none())?;
+    let Some(node) = nodes.get(run.node?) else { return Some("is not a member".into()) };
+    if !Nodes::is_member(node) {
+        return Some(format!("is {}", nodes.state(node)));
+    }
+    // A node with a fixed id is a member again right after a restart. Its boot number is its start time in
+    // microseconds, on the same clock as `since`.
+    let has_restarted = lease.node == run.node && node.boot / 1000 > lease.since.millis();
+    has_restarted.then(|| "has restarted".into())
 }
 
 fn problem_row(name: &str, record: &RunRecord, nodes: &Nodes) -> [Cell; 5] {
@@ -235,6 +256,7 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
 impl Lease {
     fn new(lease: LeaseInfo, nodes: &Nodes) -> Lease {
         let owner = lease.node.map(|node| nodes.get(node));
+        let awaits_takeover = lost_node(&lease, nodes).is_some();
         let since = lease.since.millis();
         let until = lease.until.millis();
         Lease {
@@ -248,19 +270,20 @@ impl Lease {
             next_run: lease.next_run.map(Stamp::millis),
             since,
             until,
-            runs: lease.runs.map(RunsJson::from),
+            runs: lease.runs.map(|runs| RunsJson::new(runs, awaits_takeover)),
         }
     }
 }
 
-impl From<Runs> for RunsJson {
-    fn from(runs: Runs) -> RunsJson {
+impl RunsJson {
+    fn new(runs: Runs, awaits_takeover: bool) -> RunsJson {
         let Runs { completed, failed, interrupted, skipped, current, recent, .. } = runs;
         let current = current.map(|run| CurrentJson {
             due: run.due.millis(),
             attempt: run.attempt,
             node: run.node.map(|node| node.to_string()),
             awaits_retry: run.awaits_retry.is_some(),
+            awaits_takeover,
             cause: run.awaits_retry.map(|(_, cause)| cause),
         });
         let recent = recent.into_iter().map(|record| RecordJson {

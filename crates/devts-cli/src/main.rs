@@ -9,6 +9,7 @@ mod changes;
 mod completions;
 mod failure;
 mod files;
+mod instances;
 mod json_value;
 mod keygen;
 mod kv;

@@ -23,6 +23,7 @@ impl Kind {
     /// Selects `Store` if the user asked for it or if the cluster has no `Kv` node. A `Kv` node that is down
     /// still counts, because it may be restarting.
     pub(crate) async fn of(guest: &Guest, wants_store: bool) -> Result<Kind, Failure> {
+        let wants_store = wants_store || guest.via.as_deref().is_some_and(Store::is_kind);
         let nodes = Nodes::of(guest).await?;
         let has = |kind: &Kind| nodes.list.iter().any(|node| kind.has(&node.kind));
         let kinds = if wants_store { &[Kind::Store][..] } else { &[Kind::Kv, Kind::Store] };
@@ -44,7 +45,7 @@ impl Kind {
         }
     }
 
-    /// Returns a ready node that serves the map, preferring the member at ADDR. Waits up to `time` for a node
+    /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a node
     /// to become ready.
     async fn node(self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
         let until = guest.now() + time;
@@ -65,10 +66,13 @@ impl Kind {
     /// Returns the node kind to send requests to, considering nodes that are down too. A cluster can contain
     /// several stores, each with its own kind.
     pub(crate) async fn target_kind(self, guest: &Guest) -> Result<String, Failure> {
+        if let Some(via) = guest.via.as_ref().filter(|via| !self.has(via)) {
+            return Err(Failure::other(format!("cannot use `--via {via}`: that is not a `{self:?}` node")));
+        }
         let nodes = Nodes::of(guest).await?;
-        let host = guest.members().first().and_then(|host| nodes.get(*host)).map(|host| &*host.kind);
+        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.has(kind));
         let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.has(kind));
-        select_store(self.name(), host, kinds).map_err(Failure::other)
+        select_store(self.name(), at_address.collect(), kinds.collect()).map_err(Failure::other)
     }
 
     /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
@@ -85,21 +89,20 @@ impl Kind {
     }
 }
 
-/// Selects a store among `kinds`: that of the member at ADDR, or else the store without a state machine
+/// Selects a store among `kinds`: the one that runs at ADDR, or else the store without a state machine
 /// (`plain`), or else the only store. Fails if the choice is ambiguous.
-fn select_store<'a>(
-    plain: &'a str,
-    host: Option<&'a str>,
-    kinds: impl Iterator<Item = &'a str>,
-) -> Result<String, String> {
-    let kinds: BTreeSet<&str> = kinds.collect();
-    let preferred = [host, Some(plain)].into_iter().flatten().find(|kind| kinds.contains(kind));
-    match (preferred, kinds.len()) {
-        (None, 2..) => Err(format!(
+fn select_store(plain: &str, at_address: BTreeSet<&str>, kinds: BTreeSet<&str>) -> Result<String, String> {
+    match (&Vec::from_iter(at_address)[..], &Vec::from_iter(kinds)[..]) {
+        ([kind], _) | ([], [kind]) => Ok((*kind).to_owned()),
+        ([], kinds) if kinds.is_empty() || kinds.contains(&plain) => Ok(plain.to_owned()),
+        ([], kinds) => Err(format!(
             "the cluster has several stores (node kinds `{}`); pass the address of a node of the store that you want",
-            Vec::from_iter(kinds).join("`, `")
+            kinds.join("`, `")
         )),
-        _ => Ok(preferred.or(kinds.first().copied()).unwrap_or(plain).to_owned()),
+        (kinds, _) => Err(format!(
+            "the instance at this address has several stores (node kinds `{}`); select one with `--via KIND`",
+            kinds.join("`, `")
+        )),
     }
 }
 
@@ -247,15 +250,19 @@ mod tests {
 
     #[test]
     fn store_selection_rejects_ambiguous_choice() {
-        let store = |host, kinds: &[&'static str]| select_store("raft-store", host, kinds.iter().copied());
+        let store = |at_address: &[&str], kinds: &[&str]| {
+            select_store("raft-store", at_address.iter().copied().collect(), kinds.iter().copied().collect())
+        };
         let plain = "raft-store";
         let bank = "raft-store/bank";
         let shop = "raft-store/shop";
-        assert_eq!(store(Some(bank), &[plain, bank]).as_deref(), Ok(bank));
-        assert_eq!(store(Some("guard"), &[bank, plain]).as_deref(), Ok(plain));
-        assert_eq!(store(None, &[bank, bank]).as_deref(), Ok(bank));
-        assert_eq!(store(None, &[]).as_deref(), Ok(plain));
-        let error = store(Some("guard"), &[shop, bank]).unwrap_err();
+        assert_eq!(store(&[bank], &[plain, bank]).as_deref(), Ok(bank));
+        assert_eq!(store(&[], &[bank, plain]).as_deref(), Ok(plain));
+        assert_eq!(store(&[], &[bank, bank]).as_deref(), Ok(bank));
+        assert_eq!(store(&[], &[]).as_deref(), Ok(plain));
+        let error = store(&[], &[shop, bank]).unwrap_err();
         assert!(error.contains("`raft-store/bank`, `raft-store/shop`"), "{error}");
+        let error = store(&[plain, bank], &[plain, bank]).unwrap_err();
+        assert!(error.contains("`--via KIND`"), "{error}");
     }
 }

@@ -1,8 +1,9 @@
-//! `devts members`: lists the nodes of a cluster, and optionally follows membership changes.
+//! `devts members`: lists the instances or nodes of a cluster, and optionally follows membership changes.
 
 use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
+use crate::instances::{Health, Instance};
 use crate::nodes::Nodes;
 use crate::output::{BAD, GOOD, Lines, WARNING, json, line};
 use crate::table::{Cell, table};
@@ -10,6 +11,8 @@ use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
 
 /// List the members and the nodes that are down
+///
+/// Nodes that share an address are listed as one instance, with the worst of their states.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
@@ -17,6 +20,9 @@ pub(crate) struct Members {
     /// Also list nodes that have left
     #[arg(long)]
     all: bool,
+    /// List each node of an instance separately, as `--json` always does
+    #[arg(long)]
+    nodes: bool,
     /// Keep running and print membership changes, until Ctrl-C
     #[arg(long)]
     watch: bool,
@@ -29,30 +35,55 @@ impl Members {
 
     async fn show(&self, guest: &Guest) -> Result<(), Failure> {
         let changes = guest.membership();
-        let mut nodes = Nodes::of(guest).await?;
-        nodes.list.retain(|node| self.all || node.state != NodeState::Left);
-        match self.access.json {
-            true => json(&nodes.list)?,
-            false => line(table(
-                ["node", "kind", "address", "state"],
-                nodes.list.iter().map(|node| row(&nodes, node)),
-            ))?,
+        let known = Nodes::of(guest).await?;
+        let listed = known.list.iter().filter(|node| self.is_listed(node));
+        let instances = self.instances(&known);
+        if self.access.json {
+            json(&listed.collect::<Vec<_>>())?;
+        } else if self.nodes || !instances.iter().any(Instance::is_shared) {
+            line(table(["node", "kind", "address", "state"], listed.map(|node| node_row(&known, node))))?;
+        } else {
+            let rows = instances.iter().map(|instance| instance_row(&known, instance));
+            line(table(["instance", "kinds", "state"], rows))?;
         }
         if !self.watch {
             return Ok(());
         }
         let lines = Lines::new(self.access.json);
-        guest.until_stopped(Some(&lines), changes::follow(guest, changes, &lines)).await
+        let by_node = self.nodes || self.access.json;
+        guest.until_stopped(Some(&lines), changes::follow(guest, changes, &lines, by_node)).await
+    }
+
+    fn is_listed(&self, node: &KnownNode) -> bool {
+        self.all || node.state != NodeState::Left
+    }
+
+    /// Groups before it filters, because a node that has left still replaces its failed predecessor.
+    fn instances<'a>(&self, known: &'a Nodes) -> Vec<Instance<'a>> {
+        let mut instances = Instance::group(&known.list);
+        instances.retain_mut(|instance| {
+            instance.nodes.retain(|node| self.is_listed(node));
+            !instance.nodes.is_empty()
+        });
+        instances
     }
 }
 
-fn row(nodes: &Nodes, node: &KnownNode) -> [Cell; 4] {
-    let style = match node.state {
-        NodeState::Member if node.ready || node.kind == devts::GUEST => GOOD,
-        NodeState::Member | NodeState::Suspected => WARNING,
-        NodeState::Down => BAD,
-        _ => Style::new(),
-    };
-    let state = Cell::styled(nodes.state(node), style);
-    [nodes.name(node.id).into(), (&node.kind).into(), node.address.into(), state]
+fn node_row(known: &Nodes, node: &KnownNode) -> [Cell; 4] {
+    let state = Cell::styled(known.state(node), style(Health::of(node)));
+    [known.name(node.id).into(), (&node.kind).into(), node.address.into(), state]
+}
+
+fn instance_row(known: &Nodes, instance: &Instance) -> [Cell; 3] {
+    let state = Cell::styled(instance.state(known), style(instance.health()));
+    [instance.address.into(), instance.kinds().into(), state]
+}
+
+fn style(health: Health) -> Style {
+    match health {
+        Health::Ready => GOOD,
+        Health::Gone => Style::new(),
+        Health::Joining | Health::Suspected => WARNING,
+        Health::Down => BAD,
+    }
 }

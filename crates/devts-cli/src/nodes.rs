@@ -2,6 +2,7 @@
 
 use crate::access::Guest;
 use crate::failure::Failure;
+use crate::instances::is_replaced;
 use crate::output::{format_duration, note};
 use devts::RequestError::{self, NoHandler, NotMember, PeerDown, Timeout, Unreachable};
 use devts::remote::{KnownNode, Name, Names, NodeState};
@@ -83,38 +84,42 @@ impl Nodes {
         matches!(node.state, NodeState::Member | NodeState::Suspected)
     }
 
-    /// Finds a node by number (`n4` or `4`), id prefix, address, host name or port.
+    /// Finds a node by number (`n4` or `4`) or id prefix, or the nodes of an instance by address, host name
+    /// or port.
     ///
-    /// If several processes have used the same address, this selects the current member, or else the most
-    /// recent process.
-    pub(crate) fn find(&self, text: &str) -> Result<&KnownNode, Failure> {
+    /// If several processes have used the same address, this selects the current members, or else the most
+    /// recent node of each kind.
+    pub(crate) fn find(&self, text: &str) -> Result<Vec<&KnownNode>, Failure> {
         let found = self.matching(text)?;
-        let age = |node: &KnownNode| (Nodes::is_member(node), node.boot);
-        let is_last = |node: &KnownNode| {
-            !found.iter().any(|other| other.address == node.address && age(other) > age(node))
-        };
-        let is_selected = |node: &&KnownNode| is_last(node) || is_id(node.id, &normalize(text));
+        let is_selected = |node: &&KnownNode| !is_replaced(node, &found) || is_id(node.id, &normalize(text));
         let (selected, earlier): (Vec<_>, Vec<_>) = found.iter().copied().partition(is_selected);
-        let node = self.exactly_one(text, selected)?;
+        self.check_unambiguous(text, &selected)?;
         if !earlier.is_empty() {
             note(format!("previous processes at this address: {}", self.list(&earlier)));
         }
-        Ok(node)
+        Ok(selected)
     }
 
-    /// Like [`Nodes::find`], but fails unless the node is a current member.
+    /// Like [`Nodes::find`], but returns only current members, sorted by kind, and fails if there is none.
     ///
     /// A process that restarts on the same port is a new node, so a match by address prefers members. A match
     /// by id is never discarded, even if that node is down.
-    pub(crate) fn find_member<S>(&self, guest: &Guest<S>, text: &str) -> Result<NodeId, Failure> {
+    pub(crate) fn find_members<S>(&self, guest: &Guest<S>, text: &str) -> Result<Vec<&KnownNode>, Failure> {
         let view = guest.view();
         let mut found = self.matching(text)?;
         let is_member = |node: &&KnownNode| view.member(node.id).is_some();
         if found.iter().any(is_member) {
             found.retain(|node| is_member(node) || is_id(node.id, &normalize(text)));
         }
-        let node = self.exactly_one(text, found)?;
-        if is_member(&node) { Ok(node.id) } else { Err(guest.down(node.id)) }
+        self.check_unambiguous(text, &found)?;
+        found.sort_by_key(|node| &node.kind);
+        match found[..] {
+            [first, ..] if is_member(&first) => Ok(found),
+            [node] => Err(guest.down(node.id)),
+            _ => {
+                Err(Failure::not_found(format!("{} is down; run `devts why` for details", found[0].address)))
+            }
+        }
     }
 
     /// Returns all nodes that match `text`. Ids and ports take precedence over addresses and host names.
@@ -131,18 +136,21 @@ impl Nodes {
         nodes.iter().take(MAX_LISTED).map(describe).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns the single node in `found`, or an error if `text` matched no node or several.
-    fn exactly_one<'a>(&'a self, text: &str, found: Vec<&'a KnownNode>) -> Result<&'a KnownNode, Failure> {
-        match found.as_slice() {
-            [node] => Ok(node),
-            [] => {
-                let all: Vec<&KnownNode> = self.list.iter().collect();
-                Err(Failure::not_found(format!("no node matches {text:?}. Known nodes: {}", self.list(&all))))
-            }
-            several => {
-                Err(Failure::not_found(format!("{text:?} matches several nodes: {}", self.list(several))))
-            }
+    /// Checks that `text` has matched either one node by its id, or the nodes at one address.
+    fn check_unambiguous(&self, text: &str, found: &[&KnownNode]) -> Result<(), Failure> {
+        let Some(first) = found.first() else {
+            let all: Vec<&KnownNode> = self.list.iter().collect();
+            return Err(Failure::not_found(format!(
+                "no node matches {text:?}. Known nodes: {}",
+                self.list(&all)
+            )));
+        };
+        let is_matched_by_address =
+            |node: &&KnownNode| node.address == first.address && !is_id(node.id, &normalize(text));
+        if found.len() == 1 || found.iter().all(is_matched_by_address) {
+            return Ok(());
         }
+        Err(Failure::not_found(format!("{text:?} matches several nodes: {}", self.list(found))))
     }
 
     /// Returns the nodes at `host:port`, or all nodes on a host if there is no port.
@@ -201,11 +209,11 @@ fn is_id(id: NodeId, text: &str) -> bool {
 }
 
 impl<S> Guest<S> {
-    /// Resolves a node name to a member. Defaults to the member at ADDR.
-    pub(crate) async fn member(&self, name: Option<&str>) -> Result<NodeId, Failure> {
+    /// Resolves the name of a node or instance to at least one member. Defaults to the members at ADDR.
+    pub(crate) async fn resolve(&self, name: Option<&str>) -> Result<Vec<KnownNode>, Failure> {
         match name {
-            Some(name) => Nodes::of(self).await?.find_member(self, name),
-            None => Ok(self.host),
+            Some(name) => Ok(Nodes::of(self).await?.find_members(self, name)?.into_iter().cloned().collect()),
+            None => Ok(self.hosts.clone()),
         }
     }
 
@@ -237,15 +245,17 @@ impl<S> Guest<S> {
         }
     }
 
-    fn name(&self, node: NodeId) -> Name {
+    /// Returns the short name of a node among the current members.
+    pub(crate) fn name(&self, node: NodeId) -> Name {
         Names::among(self.view().iter().map(|member| member.id).chain([node])).of(node)
     }
 
-    /// Returns all members except guests, starting with the member at ADDR.
+    /// Returns all members except guests, starting with the members at ADDR.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         let view = self.view();
-        let others = view.iter().filter(|member| !member.is_guest() && member.id != self.host);
-        let host = view.member(self.host).map(|member| member.id);
-        host.into_iter().chain(others.map(|member| member.id)).collect()
+        let members = view.iter().filter(|member| !member.is_guest());
+        let mut ids: Vec<NodeId> = members.map(|member| member.id).collect();
+        ids.sort_by_key(|id| !self.hosts.iter().any(|host| host.id == *id));
+        ids
     }
 }

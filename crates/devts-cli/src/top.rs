@@ -2,6 +2,7 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
+use crate::instances::{has_shared_address, list_kinds};
 use crate::nodes::Nodes;
 use crate::output::{BAD, bytes, json, line};
 use crate::table::{Cell, truncated_table};
@@ -12,6 +13,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The maximum number of members to query concurrently.
@@ -20,6 +22,9 @@ const MAX_CONCURRENT_QUERIES: usize = 64;
 const RESERVED_LINES: usize = 2;
 
 /// Show the activity of all members, refreshed every second, until Ctrl-C
+///
+/// Nodes that share an address are shown as one instance. Its figures are the sums over its nodes, except for
+/// received events and the slowest peer, which are the maximum.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Top {
     #[command(flatten)]
@@ -27,6 +32,9 @@ pub(crate) struct Top {
     /// Exit after this many refreshes
     #[arg(long, value_name = "NUMBER")]
     count: Option<u64>,
+    /// Show each node of an instance separately, as `--json` always does
+    #[arg(long)]
+    nodes: bool,
 }
 
 /// The statistics of one member. Rates are averaged over the time since the previous refresh.
@@ -35,6 +43,8 @@ struct Row {
     node: String,
     #[serde(skip)]
     name: String,
+    #[serde(skip)]
+    address: Option<SocketAddr>,
     kind: String,
     /// The reason why the statistics could not be fetched.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,6 +57,11 @@ struct Row {
     /// The number of events that this member's slowest peer is missing.
     lag: u64,
 }
+
+/// The headers of the first two columns, depending on what a row describes.
+type Subject = [&'static str; 2];
+const NODE: Subject = ["node", "kind"];
+const INSTANCE: Subject = ["instance", "kinds"];
 
 /// Each member's counters at the previous refresh, with the time at which they were received.
 type Counters = BTreeMap<NodeId, (Instant, StatsFrom)>;
@@ -65,9 +80,12 @@ impl Top {
             while self.count != Some(printed) {
                 guest.sleep(Duration::from_secs(1)).await;
                 let rows = self.rows(guest, &nodes, &mut before).await;
-                match self.access.json {
-                    true => json(&rows)?,
-                    false => print(&rows, printed == 0)?,
+                if self.access.json {
+                    json(&rows)?;
+                } else if self.nodes || !has_shared_address(&guest.view()) {
+                    print(NODE, &rows, printed == 0)?;
+                } else {
+                    print(INSTANCE, &by_instance(&rows), printed == 0)?;
                 }
                 printed += 1;
             }
@@ -78,14 +96,20 @@ impl Top {
 
     async fn rows(&self, guest: &Guest, nodes: &Nodes, before: &mut Counters) -> Vec<Row> {
         let members = guest.members();
+        let view = guest.view(); // before the queries, during which a member can fail
         let query = |member| guest.stats_of(member).map(|response| (response, Instant::now()));
         let responses = query_all(&members, query).await;
-        let view = guest.view();
         let mut after = Counters::new();
         let mut rows = Vec::new();
         for (node, (response, now)) in members.into_iter().zip(responses) {
-            let kind = view.member(node).map(|member| member.kind.clone()).unwrap_or_default();
-            let mut row = Row { node: node.to_string(), name: nodes.name(node), kind, ..Row::default() };
+            let member = view.member(node);
+            let mut row = Row {
+                node: node.to_string(),
+                name: nodes.name(node),
+                address: member.map(|member| member.address),
+                kind: member.map(|member| member.kind.clone()).unwrap_or_default(),
+                ..Row::default()
+            };
             match response {
                 Ok(stats) => {
                     row.fill(now, &stats, before.get(&node), guest.id());
@@ -130,19 +154,45 @@ impl Row {
     }
 }
 
+/// Combines the rows of the nodes at each address.
+fn by_instance(rows: &[Row]) -> Vec<Row> {
+    let mut by_address: BTreeMap<SocketAddr, Vec<&Row>> = BTreeMap::new();
+    for row in rows {
+        let Some(address) = row.address else { continue }; // no longer a member
+        by_address.entry(address).or_default().push(row);
+    }
+    let combine = |(address, rows): (SocketAddr, Vec<&Row>)| Row {
+        name: address.to_string(),
+        kind: list_kinds(rows.iter().map(|row| &*row.kind)),
+        error: rows.iter().find_map(|row| row.error.clone()),
+        emitted_per_second: rows.iter().map(|row| row.emitted_per_second).sum(),
+        // Every node receives every event, so a sum would count each event several times.
+        received_per_second: rows.iter().map(|row| row.received_per_second).fold(0.0, f64::max),
+        calls_per_second: rows.iter().map(|row| row.calls_per_second).sum(),
+        unhandled: rows.iter().map(|row| row.unhandled).sum(),
+        lag: rows.iter().map(|row| row.lag).max().unwrap_or(0),
+        ..Row::default()
+    };
+    by_address.into_iter().map(combine).collect()
+}
+
 /// Prints the table. On a terminal, it replaces the previous table and is truncated to fit the screen.
-fn print(rows: &[Row], is_first: bool) -> Result<(), Failure> {
-    let Some(screen) = terminal::screen() else { return line(render_rows(rows, usize::MAX) + "\n") };
+fn print(subject: Subject, rows: &[Row], is_first: bool) -> Result<(), Failure> {
+    let Some(screen) = terminal::screen() else { return line(render_rows(subject, rows, usize::MAX) + "\n") };
     let capacity = screen.height.saturating_sub(RESERVED_LINES);
     if rows.len() <= capacity {
-        return terminal::replace(&render_rows(rows, screen.width), is_first);
+        return terminal::replace(&render_rows(subject, rows, screen.width), is_first);
     }
     let visible = capacity.saturating_sub(1);
-    let text = format!("{}\nand {} more", render_rows(&rows[..visible], screen.width), rows.len() - visible);
+    let text = format!(
+        "{}\nand {} more",
+        render_rows(subject, &rows[..visible], screen.width),
+        rows.len() - visible
+    );
     terminal::replace(&text, is_first)
 }
 
-fn render_rows(rows: &[Row], width: usize) -> String {
+fn render_rows([name, kind]: Subject, rows: &[Row], width: usize) -> String {
     let cells = |row: &Row| {
         let figures = [
             format!("{:.0}", row.emitted_per_second),
@@ -157,17 +207,31 @@ fn render_rows(rows: &[Row], width: usize) -> String {
         };
         [(&row.name).into(), (&row.kind).into(), emitted, received, calls, unhandled, lag]
     };
-    let head = ["node", "kind", "emitted/s", "received/s", "calls/s", "unhandled", "slowest peer lacks"];
+    let head = [name, kind, "emitted/s", "received/s", "calls/s", "unhandled", "slowest peer lacks"];
     truncated_table(width, head, rows.iter().map(cells))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_CONCURRENT_QUERIES, query_all};
+    use super::{MAX_CONCURRENT_QUERIES, Row, by_instance, query_all};
     use devts::NodeId;
     use std::cell::Cell;
     use std::future::poll_fn;
     use std::task::Poll;
+
+    #[test]
+    fn instance_sums_emitted_events_but_counts_received_events_once() {
+        let row = |kind: &str, emitted_per_second, received_per_second| Row {
+            address: Some(([127, 0, 0, 1], 2233).into()),
+            kind: kind.into(),
+            emitted_per_second,
+            received_per_second,
+            ..Row::default()
+        };
+        let [instance] = &by_instance(&[row("kv", 1.0, 12.0), row("chat", 2.0, 11.0)])[..] else { panic!() };
+        assert_eq!((&*instance.name, &*instance.kind), ("127.0.0.1:2233", "chat, kv"));
+        assert_eq!((instance.emitted_per_second, instance.received_per_second), (3.0, 12.0));
+    }
 
     /// The first member responds last, which must neither stall the other queries nor reorder the results.
     #[test]

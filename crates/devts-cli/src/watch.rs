@@ -20,6 +20,9 @@ pub(crate) struct Watch {
     /// events in hex
     #[arg(long, value_name = "NAME", num_args = 1..)]
     events: Vec<String>,
+    /// Print the changes of an instance's nodes separately, as `--json` always does
+    #[arg(long)]
+    nodes: bool,
 }
 
 /// An event that a node emitted.
@@ -69,7 +72,7 @@ impl Watch {
             });
         }
         let follow = async |guest: &Guest| {
-            let changes = changes::follow(guest, guest.membership(), &lines);
+            let changes = changes::follow(guest, guest.membership(), &lines, self.nodes || self.access.json);
             guest.until_stopped(Some(&lines), changes).await
         };
         self.access.run_as_guest_with(app, follow).await

@@ -48,6 +48,11 @@ impl<N: Node> Member<N> {
         Member { runtime, node }
     }
 
+    /// Starts another node on this member's runtime, so that killing the member kills that node too.
+    pub(crate) fn add<M: Node>(&self, builder: Builder<M>) -> NodeHandle<M> {
+        self.runtime.block_on(builder.into_future()).unwrap()
+    }
+
     pub(crate) fn port(&self) -> String {
         self.address().port().to_string()
     }
@@ -156,7 +161,8 @@ impl Drop for Running {
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_devts"));
     command.args(arguments);
-    for setting in ["DEVTS_KEYS", "DEVTS_KEY_FILE", "DEVTS_CLUSTER"] {
+    let certificates = ["DEVTS_CA_FILE", "DEVTS_CERT_FILE", "DEVTS_CERT_KEY_FILE"];
+    for setting in ["DEVTS_KEYS", "DEVTS_KEY_FILE", "DEVTS_CLUSTER"].into_iter().chain(certificates) {
         command.env_remove(setting);
     }
     command

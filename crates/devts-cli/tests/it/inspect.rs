@@ -327,10 +327,31 @@ fn key_and_cluster_name_are_read_from_environment() {
     };
     let (code, list) = run("store\r", &[]);
     assert_eq!((code, list.contains("quiet")), (Some(0), true), "{list}");
+    assert_eq!(run("\"store\"", &[]).0, Some(0), "`docker run --env-file` leaves the quotes in");
     let (code, error) = run("orders", &[]);
     assert_eq!((code, error.contains("read from DEVTS_CLUSTER")), (Some(3), true), "{error}");
     assert_eq!(run("orders", &["--cluster", "store"]), (Some(0), list), "options override the environment");
     std::fs::remove_file(&file).unwrap();
+}
+
+#[test]
+fn key_in_environment_takes_precedence_over_other_variables() {
+    let key = Keyring::generate().unwrap();
+    let member = Member::of(devts::join((), Quiet).security(key.parse::<Keyring>().unwrap()));
+    let run = |keys: &str| {
+        let mut command = command(&["members", &member.port()]);
+        command
+            .env("DEVTS_KEYS", keys)
+            .env("DEVTS_KEY_FILE", "missing.keys")
+            .env("DEVTS_CA_FILE", "missing.pem");
+        let output = command.output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(run(&format!("'{key}'\r")), (Some(0), String::new()));
+    for (keys, variable) in [("nonsense", "DEVTS_KEYS"), ("\"\"", "DEVTS_KEY_FILE")] {
+        let (code, error) = run(keys);
+        assert_eq!((code, error.contains(&format!("{variable} cannot be used"))), (Some(1), true), "{error}");
+    }
 }
 
 #[cfg(target_os = "linux")]

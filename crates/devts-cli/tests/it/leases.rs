@@ -1,6 +1,6 @@
 //! Tests for `devts leases`, and for restoring the output of `devts backup`.
 
-use crate::cluster::{Member, devts, failure, json, text};
+use crate::cluster::{Member, Quiet, devts, failure, json, text};
 use crate::kv::store_node;
 use devts_nodes::store::{Leases, Store, StoreHandle, leases};
 use std::time::{Duration, Instant};
@@ -137,4 +137,38 @@ fn leases_and_backup_report_missing_store() {
         let (code, error) = failure(arguments);
         assert_eq!((code, error.contains("no `Store` node")), (4, true), "{error}");
     }
+}
+
+/// The store records the interruption only at the takeover, which waits for the lease to expire.
+#[test]
+fn run_of_a_dead_node_is_not_shown_as_running() {
+    let directory = std::env::temp_dir().join(format!("devts-cli-takeover-{}", std::process::id()));
+    let voter = store_node(&directory, 1, None);
+    voter.block_on(StoreHandle::from(voter.node.clone()).get("limit")).unwrap(); // wait for the bootstrap
+    let worker = store_node(&directory, 2, Some(voter.address()));
+    let (started, has_started) = std::sync::mpsc::channel();
+    let schedule = StoreHandle::from(worker.node.clone()).lease("report").schedule("* * * * * *", "UTC");
+    schedule.unwrap().spawn(async move |_lease, _due| {
+        started.send(())?;
+        std::future::pending().await
+    });
+    has_started.recv().unwrap();
+    let port = &voter.port();
+    let assert_shown = |expected: &str, awaits_takeover: bool| {
+        let shown = text(&["leases", port]);
+        assert!(shown.contains(expected), "{shown}");
+        assert_eq!(json(&["leases", port])[0]["runs"]["current"]["awaits_takeover"], awaits_takeover);
+    };
+    assert_shown("attempt 1 is running on n2", false);
+
+    worker.kill();
+    voter.wait_for(1);
+    assert_shown("awaits a takeover; attempt 1 started on n2, which is down for ", true);
+
+    let restarted = Member::run(2, Some(voter.address()), Quiet);
+    voter.wait_for(2);
+    assert_shown("awaits a takeover; attempt 1 started on n2, which has restarted", true);
+    restarted.kill();
+    voter.kill();
+    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -7,6 +7,7 @@ mod backup;
 mod calls;
 mod cluster;
 mod inspect;
+mod instances;
 mod keygen;
 mod kv;
 mod leases;
