@@ -3,11 +3,14 @@
 use crate::browser::Browser;
 use crate::http::Site;
 use crate::process::{Directory, Runtime, TIMEOUT, free_port};
-use devts::{Node, NodeId};
+use devts::{Node, NodeHandle, NodeId};
+use devts_nodes::Kv;
+use devts_nodes::page::Page;
 use devts_nodes::store::{Store, StoreHandle};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 
 #[test]
 fn the_live_page_follows_the_cluster() {
@@ -389,4 +392,69 @@ fn live_page_reconnects_after_a_proxy_error() {
     browser.wait(TIMEOUT, "document.querySelector('#status.bad')");
     let _again = Site::start_at(site.port, Runtime::Tokio, "1", &directory);
     browser.wait(TIMEOUT, "!document.querySelector('#status.bad')");
+}
+
+/// A `Process` with three nodes. It has a runtime of its own, so that dropping it kills all of them.
+struct Instance {
+    runtime: tokio::runtime::Runtime,
+    node: NodeHandle<Visitor>,
+    kv: NodeHandle<Kv>,
+}
+
+impl Instance {
+    fn start(seed: Option<SocketAddr>, port: u16, store: &Path) -> Instance {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let process = devts::Process::new(seed);
+        let node = runtime.block_on(process.join(Visitor).bind(port).into_future()).unwrap();
+        let kv = runtime.block_on(process.join(Kv::default()).into_future()).unwrap();
+        runtime.block_on(process.join(Store::open(store).unwrap()).expect(1).into_future()).unwrap();
+        Instance { runtime, node, kv }
+    }
+
+    /// Serves the live page, and returns its URL.
+    fn serve_page(&self) -> String {
+        let listener = self.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        self.runtime.spawn(axum::serve(listener, Page::new(&self.node).router()).into_future());
+        url
+    }
+}
+
+#[test]
+fn live_page_groups_the_nodes_of_a_process_into_an_instance() {
+    let Some(browser) = Browser::start() else { return };
+    let directory = Directory::new("page-instances");
+    let start = |seed, store: &str, port| Instance::start(seed, port, &directory.path().join(store));
+    let first = start(None, "1", free_port());
+    let seed = Some(first.node.address());
+    let second = start(seed, "2", free_port());
+    let third = start(seed, "3", free_port());
+    let address = third.node.address();
+    browser.open(&first.serve_page());
+    let status = |text: &str| {
+        browser.wait(TIMEOUT, &format!("document.querySelector('#status').textContent.startsWith('{text}')"))
+    };
+    let count = |selector: &str, count: usize| {
+        browser.wait(TIMEOUT, &format!("document.querySelectorAll('{selector}').length === {count}"))
+    };
+    status("3 instances with 9 nodes, seen");
+    count(".instance.alive", 3);
+    count(".instance .node", 9);
+    count(".link", 2);
+
+    drop(third);
+    status("2 instances with 6 nodes, seen");
+    count(".instance.failed", 1);
+    let change = format!("instance {address} (kv, raft-store, visitor) failed");
+    browser.wait(TIMEOUT, &format!("document.querySelector('#changes').textContent.includes('{change}')"));
+
+    // The new nodes take the place of the failed ones, and one node that stops leaves its instance running.
+    let _restarted = start(seed, "4", address.port());
+    second.runtime.block_on(second.kv.stop()).unwrap();
+    status("3 instances with 8 nodes, seen");
+    count(".instance.alive", 3);
+    count(".instance .node", 9);
+    count(".node.left", 1);
+    assert_eq!(browser.console(), json!([]));
 }

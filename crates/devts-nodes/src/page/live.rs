@@ -15,7 +15,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use devts::remote::{KnownNode, NodeState};
 use devts::stats::{PeerStats, Way};
-use devts::{Cluster, GUEST, Member, Membership, MembershipEvent, PeerEvent, RequestError};
+use devts::{Cluster, GUEST, Member, Membership, MembershipEvent, NodeId, PeerEvent, RequestError};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use futures_util::stream;
@@ -206,7 +206,8 @@ struct Nodes {
     peers: Vec<Peer>,
     /// Nodes that failed and have not returned, as `devts members` lists them.
     failed: Vec<MemberJson>,
-    /// Failed nodes whose address now belongs to another member, which means that they were restarted.
+    /// Failed nodes whose address now has another member of the same kind, which means that they were
+    /// restarted. A member of another kind can be part of the process in which the node has failed.
     replaced: Vec<MemberJson>,
 }
 
@@ -228,7 +229,9 @@ async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, Failed
         .into_iter()
         .filter(|node| node.state != NodeState::Left && node.kind != GUEST)
         .partition(|node| node.state != NodeState::Down);
-    let is_replaced = |gone: &KnownNode| members.iter().any(|member| member.address == gone.address);
+    let is_replaced = |gone: &KnownNode| {
+        members.iter().any(|member| member.address == gone.address && member.kind == gone.kind)
+    };
     let (replaced, failed): (Vec<_>, Vec<_>) = gone.into_iter().partition(is_replaced);
     let nodes = Nodes {
         peers: stats.peers.iter().filter(|peer| peer.is_member).map(Peer::from).collect(),
@@ -295,19 +298,26 @@ struct Notable {
     cause: String,
 }
 
-impl From<Runs> for Outcomes {
-    fn from(runs: Runs) -> Outcomes {
+impl Outcomes {
+    fn new(runs: Runs, members: &[NodeId]) -> Outcomes {
         let Runs { completed, failed, interrupted, skipped, current, recent } = runs;
-        // A first attempt is routine, and a row for each would make the table flicker.
-        let current =
-            current.filter(|run| run.attempt > 1 || run.awaits_retry.is_some()).map(|run| Notable {
+        let current = current.and_then(|run| {
+            let state = match (&run.awaits_retry, run.node) {
+                (Some(_), _) => "awaits a retry",
+                (None, Some(node)) if !members.contains(&node) => "awaits a takeover",
+                _ if run.attempt > 1 => "retrying",
+                // A first attempt is routine, and a row for each would make the table flicker.
+                _ => return None,
+            };
+            Some(Notable {
                 due: run.due.millis(),
-                state: if run.awaits_retry.is_some() { "awaits a retry" } else { "retrying" }.into(),
+                state: state.into(),
                 count: 1,
                 attempts: run.attempt,
                 node: run.node.map(|node| node.to_string()),
                 cause: run.awaits_retry.map(|(_, cause)| cause).unwrap_or_default(),
-            });
+            })
+        });
         let problems = recent.into_iter().rev().filter(|record| record.outcome != RunOutcome::Completed);
         let problems = problems.map(|record| Notable {
             due: record.due.millis(),
@@ -345,23 +355,24 @@ impl StoreJson {
         known.sort_by_key(|(_, status)| status.rank());
         let leases: BTreeMap<String, Vec<LeaseInfo>> =
             known.into_iter().map(|(kind, status)| (kind, std::mem::take(&mut status.leases))).collect();
+        let members: Vec<NodeId> = responses.iter().map(|(node, _)| node.id).collect();
         let shown = |(node, status): (Member, Result<Status, _>)| Replica {
             id: node.id.to_string(),
             knows: status.ok(),
         };
         StoreJson {
             nodes: responses.into_iter().map(shown).collect(),
-            leases: leases.into_values().flatten().map(LeaseJson::from).collect(),
+            leases: leases.into_values().flatten().map(|lease| LeaseJson::new(lease, &members)).collect(),
         }
     }
 }
 
-impl From<LeaseInfo> for LeaseJson {
-    fn from(lease: LeaseInfo) -> LeaseJson {
+impl LeaseJson {
+    fn new(lease: LeaseInfo, members: &[NodeId]) -> LeaseJson {
         let LeaseInfo { name, node, since, until, last_run, next_run, runs, .. } = lease;
         let node = node.map(|node| node.to_string());
         let [last_run, next_run] = [last_run, next_run].map(|run| run.map(Stamp::millis));
-        let runs = runs.map(Outcomes::from);
+        let runs = runs.map(|runs| Outcomes::new(runs, members));
         LeaseJson {
             lease: name,
             node,

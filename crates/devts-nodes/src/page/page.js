@@ -70,6 +70,32 @@ function stateOf(member) {
   return member.state !== "alive" ? member.state : peers.get(member.id)?.suspected ? "suspected" : isReady(member) ? "alive" : "not ready";
 }
 
+/**
+ * Groups the nodes into instances by address, and leaves out nodes that a newer one of their kind has replaced.
+ * Returns `null` if no instance has nodes of several kinds, in which case the page shows plain nodes.
+ */
+function instancesOf(nodes) {
+  const byAddress = new Map();
+  for (const node of nodes) byAddress.set(node.address, [...(byAddress.get(node.address) ?? []), node]);
+  const isCurrent = (node, _, all) => node.state === "alive" || !all.some((other) => other.kind === node.kind && (other.state === "alive" || other.boot > node.boot));
+  const instances = [...byAddress].map(([address, all]) => ({ address, nodes: all.filter(isCurrent).sort((a, b) => a.kind.localeCompare(b.kind)) }));
+  const isShared = ({ nodes }) => nodes.some((node) => node.kind !== nodes[0].kind);
+  return instances.some(isShared) ? instances.sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true })) : null;
+}
+
+/** Returns the worst state among the nodes of an instance. It has left only when all of them have. */
+function worstState({ nodes }) {
+  const states = nodes.map(stateOf);
+  return ["failed", "suspected", "not ready", "alive"].find((state) => states.includes(state)) ?? states[0];
+}
+
+/** Returns the short id, followed by the address if the node shares it with nodes of other kinds. */
+function located(id) {
+  const member = members.get(id);
+  const isShared = member && [...members.values()].some((other) => other.address === member.address && other.kind !== member.kind);
+  return isShared ? `${short(id)} at ${member.address}` : short(id);
+}
+
 /** Handles the full member list, sent initially and whenever a different process responds, as behind a load balancer. */
 function onMembers(data) {
   const alive = [...members.values()].filter((member) => member.state === "alive");
@@ -98,9 +124,26 @@ function onChange({ what, member, text }) {
   if (!(old && old.boot > member.boot)) members.set(member.id, { ...member, state: isGone ? what : "alive", since: Date.now() });
   const neverLeft = what === "joined" && before.get(member.id) === member.boot;
   before.delete(member.id);
-  if (what !== "updated" && !neverLeft) log(`${nameOf(member)} at ${member.address} ${what}`);
+  if (what !== "updated" && !neverLeft) logChange(what, member);
   draw();
   if (member.id === chosen) describe();
+}
+
+const MERGE_WINDOW = 3000; // how long the other nodes of an instance can join an entry of the change list, in ms
+const lastChanges = new Map(); // address -> its latest entry in the change list
+
+/** Lists a change. If it happens to several nodes of an instance, they share one entry. */
+function logChange(what, member) {
+  for (const [address, { time }] of lastChanges) if (Date.now() - time > MERGE_WINDOW) lastChanges.delete(address);
+  const entry = lastChanges.get(member.address);
+  if (entry?.what === what && !entry.kinds.includes(member.kind)) {
+    entry.kinds = [...entry.kinds, member.kind].sort();
+    entry.text.data = `instance ${member.address} (${entry.kinds.join(", ")}) ${what}`;
+    return;
+  }
+  const text = document.createTextNode(`${nameOf(member)} at ${member.address} ${what}`);
+  lastChanges.set(member.address, { what, kinds: [member.kind], text, time: Date.now() });
+  log(text);
 }
 
 function log(text) {
@@ -129,9 +172,9 @@ function settle() {
 
 // ---- the picture --------------------------------------------------------------------------------
 
-/** Places the nodes on an ellipse in a picture of this size, in pixels. The labels are outside it and the links inside. */
-function place(ids, width, height) {
-  const across = width / 2 - 70, down = height / 2 - 60, step = (2 * Math.PI) / ids.length;
+/** Places nodes or instances on an ellipse in a picture of this size, in pixels. The labels are outside it and the links inside. */
+function place(ids, width, height, margin = 0) {
+  const across = width / 2 - 70 - margin, down = height / 2 - 60 - margin, step = (2 * Math.PI) / ids.length;
   const places = new Map(ids.map((id, at) => {
     const angle = at * step - Math.PI / (ids.length === 2 ? 1 : 2);
     const inner = ids.length === 1 ? 0 : ids.length > 40 && at % 2 ? 0.78 : 1; // large clusters are drawn in two rings
@@ -139,7 +182,7 @@ function place(ids, width, height) {
     return [id, { x: width / 2 + across * inner * x, y: height / 2 + down * inner * y, outwards: [x, y] }];
   }));
   const room = step * Math.min(across, down);
-  return { places, radius: Math.max(4, Math.min(18, room * 0.27)), isLabelled: room > 14 && step * across > 27, hasAddresses: room > 85 };
+  return { places, room, radius: Math.max(4, Math.min(18, room * 0.27)), isLabelled: room > 14 && step * across > 27, hasAddresses: room > 85 };
 }
 
 /** Creates a node's label on the outer side of the ellipse. A label with an address goes above or below the node. */
@@ -150,46 +193,91 @@ function label(id, address, radius, [right, below]) {
   return make("text", { x, y, "text-anchor": anchor }, id, make("tspan", { x, dy: 14 }, end));
 }
 
+/** Creates the button for a node. */
+function drawNode(member, { x, y }, radius, ...labels) {
+  const id = member.id, state = stateOf(member);
+  const title = `${nameOf(member)} at ${member.address}${id === me ? ", this node" : ""}${state === "alive" ? "" : ", " + state}`;
+  return make("g", {
+    class: `node ${state} ${id === me ? "me" : ""} ${id === chosen ? "chosen" : ""}`, role: "button", tabindex: 0, "data-id": id,
+    "aria-label": title, "aria-expanded": String(id === chosen), transform: `translate(${x} ${y})`,
+    onclick: () => choose(id),
+    onkeydown: (event) => ["Enter", " "].includes(event.key) && (event.preventDefault(), choose(id)),
+  },
+  make("title", {}, title),
+  make("circle", { class: "mark", r: radius + 8 }),
+  make("circle", { class: "ring", r: radius + 3 }),
+  make("circle", { class: "body", r: radius, fill: colour(member.kind) }),
+  ...labels);
+}
+
+/** Lays out one circle per node. Returns the shapes, and the position of each node. */
+function drawNodes(shown, width, height) {
+  const { places, radius, isLabelled, hasAddresses } = place(shown.map((member) => member.id).sort(), width, height);
+  const placeOf = whereabouts(shown);
+  const shapes = [...places].map(([id, position]) => {
+    const member = members.get(id);
+    const labels = isLabelled || id === chosen ? [label(short(id), hasAddresses ? placeOf(member) : "", radius, position.outwards)] : [];
+    return drawNode(member, position, radius, ...labels);
+  });
+  return { shapes, places };
+}
+
+/** Lays out one circle per instance, with its nodes inside. All nodes of an instance get the position of that circle. */
+function drawInstances(instances, width, height) {
+  const { places, room } = place(instances, width, height, 24);
+  const radius = Math.max(10, Math.min(44, room * 0.42)), placeOf = whereabouts(instances);
+  const shapes = [...places].map(([instance, { x, y, outwards }]) => {
+    const { address, nodes } = instance, state = worstState(instance);
+    // The largest circles that fit side by side along the inside of the instance's circle.
+    const sine = Math.sin(Math.PI / Math.max(2, nodes.length)), slot = ((radius - 2) * sine) / (1 + sine);
+    const orbit = nodes.length === 1 ? 0 : radius - 2 - slot;
+    const inside = nodes.map((node, at) => {
+      const angle = (2 * Math.PI * at) / nodes.length - Math.PI / 2;
+      return drawNode(node, { x: orbit * Math.cos(angle), y: orbit * Math.sin(angle) }, Math.max(3, Math.min(14, slot - 5)));
+    });
+    const note = state === "alive" ? "" : state;
+    const isAbove = outwards[1] < 0, top = isAbove ? -radius - (note ? 26 : 12) : radius + 14;
+    const name = room > 130 && address.length <= 21 ? address : placeOf(instance).slice(-15);
+    const text = room > 85 ? make("text", { y: top, "text-anchor": "middle" }, name, make("tspan", { x: 0, dy: 14 }, note)) : label(name.slice(-8), "", radius, outwards);
+    return make("g", { class: `instance ${state}`, role: "group", "aria-label": `instance ${address}${note && ", " + note}`, transform: `translate(${x} ${y})` },
+      make("circle", { r: radius }), ...inside, ...(room > 27 ? [text] : []));
+  });
+  return { shapes, places: new Map([...places].flatMap(([{ nodes }, position]) => nodes.map((node) => [node.id, position]))) };
+}
+
+/** Creates the links of this node. Links that take the same way to one instance are drawn once. */
+function drawLinks(places, width, height) {
+  const bend = (from, to) => `Q${(from.x + to.x + width) / 4} ${(from.y + to.y + height) / 4} ${to.x} ${to.y}`; // curve around other nodes
+  const links = new Map();
+  for (const [id, peer] of peers) {
+    if (!peer.via || !places.has(id) || !places.has(me) || members.get(id).state !== "alive") continue;
+    const way = [me, ...peer.via, id].map((node) => places.get(node)).filter((position, at, all) => position && position !== all[at - 1]);
+    const path = way.map((to, at) => (at ? bend(way[at - 1], to) : `M${to.x} ${to.y}`)).join(" ");
+    const style = peer.via.length ? "link relayed" : "link";
+    if (way.length > 1) links.set(style + path, make("path", { class: style, d: path }));
+  }
+  return [...links.values()];
+}
+
 function draw() {
   if (!me) return;
   settle();
   const shown = [...members.values()].filter((member) => member.kind !== GUEST || member.id === me);
-  const width = $("#picture").clientWidth, height = Math.round(Math.max(300, Math.min(0.48 * width, 0.6 * innerHeight)));
-  const { places, radius, isLabelled, hasAddresses } = place(shown.map((member) => member.id).sort(), width, height);
-  const links = [], nodes = [], placeOf = whereabouts(shown);
-  for (const [id, peer] of peers) {
-    if (!peer.via || !places.has(id) || !places.has(me) || members.get(id).state !== "alive") continue;
-    const way = [me, ...peer.via, id].map((node) => places.get(node)).filter((at) => at);
-    const bend = (from, to) => `Q${(from.x + to.x + width) / 4} ${(from.y + to.y + height) / 4} ${to.x} ${to.y}`; // curve around other nodes
-    const path = way.map((to, at) => (at ? bend(way[at - 1], to) : `M${to.x} ${to.y}`));
-    links.push(make("path", { class: peer.via.length ? "link relayed" : "link", d: path.join(" ") }));
-  }
-  for (const [id, { x, y, outwards }] of places) {
-    const member = members.get(id), state = stateOf(member);
-    const title = `${nameOf(member)} at ${member.address}${id === me ? ", this node" : ""}${state === "alive" ? "" : ", " + state}`;
-    nodes.push(make("g", {
-      class: `node ${state} ${id === me ? "me" : ""} ${id === chosen ? "chosen" : ""}`, role: "button", tabindex: 0, "data-id": id,
-      "aria-label": title, "aria-expanded": String(id === chosen), transform: `translate(${x} ${y})`,
-      onclick: () => choose(id),
-      onkeydown: (event) => ["Enter", " "].includes(event.key) && (event.preventDefault(), choose(id)),
-    },
-    make("title", {}, title),
-    make("circle", { class: "mark", r: radius + 8 }),
-    make("circle", { class: "ring", r: radius + 3 }),
-    make("circle", { class: "body", r: radius, fill: colour(member.kind) }),
-    ...(isLabelled || id === chosen ? [label(short(id), hasAddresses ? placeOf(member) : "", radius, outwards)] : [])));
-  }
-  const picture = make("svg", { viewBox: `0 0 ${width} ${height}`, "aria-label": "members and the links of this node" }, ...links, ...nodes);
+  const instances = instancesOf(shown);
+  const width = $("#picture").clientWidth, height = Math.round(Math.max(instances ? 360 : 300, Math.min(0.48 * width, 0.6 * innerHeight)));
+  const { shapes, places } = instances ? drawInstances(instances, width, height) : drawNodes(shown, width, height);
+  const picture = make("svg", { viewBox: `0 0 ${width} ${height}`, "aria-label": "members and the links of this node" }, ...drawLinks(places, width, height), ...shapes);
   if (!$("#picture").firstElementChild.isEqualNode(picture)) {
     const focused = document.activeElement?.dataset?.id;
     $("#picture").replaceChildren(picture);
     if (focused) [...picture.querySelectorAll(".node")].find((node) => node.dataset.id === focused)?.focus();
   }
-  $("#legend").replaceChildren(...legend(shown));
-  const alive = shown.filter((member) => member.state === "alive" && member.kind !== GUEST).length;
+  $("#legend").replaceChildren(...legend(shown.filter((member) => places.has(member.id))));
+  const alive = shown.filter((member) => member.state === "alive" && member.kind !== GUEST);
   const guests = [...members.values()].filter((member) => member.kind === GUEST && member.id !== me).length;
   const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
-  status(`${count(alive, "member")}, ${guests ? count(guests, "guest") + ", " : ""}seen from ${short(me)}`);
+  const running = instances ? `${count(new Set(alive.map((member) => member.address)).size, "instance")} with ${count(alive.length, "node")}` : count(alive.length, "member");
+  status(`${running}, ${guests ? count(guests, "guest") + ", " : ""}seen from ${located(me)}`);
 }
 
 /** Builds the legend for the colours and lines that appear in the picture. */
@@ -294,13 +382,13 @@ function onStore({ nodes, leases }) {
   const role = (knows) => !knows ? "not responding" : leads(knows) ? "leader" : knows.votes ? "voter" : knows.voters ? "learner" : "has no data yet";
   const leader = nodes.find((node) => leads(node.knows)), text = $("#raft p");
   const voters = Math.max(0, ...known.map((knows) => knows.voters)), there = known.filter((knows) => knows.votes).length;
-  const state = leader ? `${short(leader.id)} is the leader.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
+  const state = leader ? `${located(leader.id)} is the leader.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
   text.textContent = voters ? `${state} ${there} of ${voters} voters are responding.` : state;
   text.className = leader ? "" : "bad";
-  const rows = nodes.map(({ id, knows }) => [short(id), role(knows), ...(knows ? [knows.applied, newest - knows.applied, knows.waiting] : ["", "", ""])]);
+  const rows = nodes.map(({ id, knows }) => [located(id), role(knows), ...(knows ? [knows.applied, newest - knows.applied, knows.waiting] : ["", "", ""])]);
   const date = (time) => time ? new Date(time).toLocaleString() : "";
   const held = leases.map(({ lease, node, since, until, last_run, next_run }) => [
-    lease, ...(node ? [short(node), date(since), new Date(until).toLocaleTimeString()] : ["none", "", ""]), date(last_run), date(next_run)]);
+    lease, ...(node ? [located(node), date(since), new Date(until).toLocaleTimeString()] : ["none", "", ""]), date(last_run), date(next_run)]);
   const scheduled = leases.filter(({ runs }) => runs);
   const totals = scheduled.map(({ lease, runs }) => [lease, runs.completed, runs.failed, runs.interrupted, runs.skipped]);
   const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
