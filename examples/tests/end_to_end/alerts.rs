@@ -23,9 +23,16 @@ fn alerts() -> Vec<String> {
     alerts.filter(|alert| !alert.is_empty()).map(whole).collect()
 }
 
-/// The series that a healthy node exports, in `promtool` notation, with one sample every 15 s.
-const HEALTHY: [(&str, &str); 13] = [
-    ("devts_members", "3x80"),
+/// The series that a healthy instance exports, in `promtool` notation, with one sample every 15 s.
+const HEALTHY: &[(&str, &str)] = &[
+    ("devts_instances{kind=\"chat\"}", "3x80"),
+    ("devts_instances{kind=\"kv\"}", "3x80"),
+    ("devts_ready{kind=\"chat\"}", "1x80"),
+    ("devts_ready{kind=\"kv\"}", "1x80"),
+    // A node that the program has stopped and replaced. Its gauges remain 0.
+    ("devts_instances{kind=\"kv\",node=\"stopped\"}", "0x80"),
+    ("devts_ready{kind=\"kv\",node=\"stopped\"}", "0x80"),
+    ("devts_members", "9x80"),
     ("devts_members_suspected", "0x80"),
     ("devts_members_excluded", "0x80"),
     ("devts_members_relayed", "0x80"),
@@ -44,13 +51,13 @@ const HEALTHY: [(&str, &str); 13] = [
 fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, String> {
     let is_of = |series: &str, name: &str| match series.strip_suffix('*') {
         Some(start) => name.starts_with(start),
-        None => name.split('{').next() == Some(series),
+        None => name == series || name.split('{').next() == Some(series),
     };
     let values = |(name, healthy): (&str, &str)| {
         let fault = faults.iter().find(|(series, _)| is_of(series, name));
         json!({ "series": name, "values": fault.map_or(healthy, |(_, values)| values) })
     };
-    let series: Vec<Value> = HEALTHY.map(values).into();
+    let series: Vec<Value> = HEALTHY.iter().copied().map(values).collect();
     // Expect no samples from any alert, so that `promtool` reports each firing alert as a failed test.
     let silent = |alert: &String| json!({ "expr": alert, "eval_time": "15m", "exp_samples": [] });
     let tests: Vec<Value> = alerts.iter().map(silent).collect();
@@ -70,7 +77,7 @@ fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, Str
 #[test]
 fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
     let alerts = alerts();
-    assert!(alerts.len() >= 13, "{alerts:?}");
+    assert!(alerts.len() >= 14, "{alerts:?}");
     let none: &[(&str, &str)] = &[];
     match firing(&alerts, none) {
         Err(error) => return skipped("the alerts", &error),
@@ -78,8 +85,9 @@ fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
     }
     let mut silent = alerts.clone();
     for (what, series, values) in [
-        ("a node is down", "devts_members", "3x40 2x40"),
-        ("all nodes are down", "devts_*", "3x40 stale"),
+        ("an instance is down", "devts_instances", "3x40 2x40"),
+        ("one node of an instance is not ready", "devts_ready{kind=\"kv\"}", "1x40 0x40"),
+        ("all instances are down", "devts_*", "3x40 stale"),
         ("a member is silent", "devts_members_suspected", "0x40 1x40"),
         ("a member is slow", "devts_queue_fill_ratio", "0.1x40 0.9x40"),
         ("a member is excluded", "devts_members_excluded", "0x40 1x40"),
