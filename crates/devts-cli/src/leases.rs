@@ -206,8 +206,8 @@ fn describe(lease: &LeaseInfo, run: &CurrentRun, nodes: &Nodes) -> String {
 
 /// Describes what happened to the node of a lease's unfinished attempt, if that node is no longer running.
 ///
-/// The store records the interruption only when the next holder takes over. Until then the outcome is unknown,
-/// because a node that is down for its peers may be partitioned and still working.
+/// The store records the interruption only when the next holder takes over. Until then the outcome is
+/// unknown, because a node that is down for its peers may be partitioned and still working.
 fn lost_node(lease: &LeaseInfo, nodes: &Nodes) -> Option<String> {
     let run = lease.runs.as_ref()?.current.as_ref().filter(|run| run.awaits_retry.is_none())?;
     let Some(node) = nodes.get(run.node?) else { return Some("is not a member".into()) };

@@ -45,8 +45,8 @@ impl Kind {
         }
     }
 
-    /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a node
-    /// to become ready.
+    /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a
+    /// node to become ready.
     async fn node(self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
         let until = guest.now() + time;
         let kind = self.target_kind(guest).await?;
