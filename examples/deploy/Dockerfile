@@ -12,7 +12,7 @@ COPY --from=build /store /usr/local/bin/store
 # A new volume inherits this mode, so the container can run as any user.
 RUN install --directory --mode=1777 /var/lib/store
 USER 65532
-# 2233 is the cluster port, 8080 the HTTP port.
+# 2233 is the cluster port of all nodes in the process, 8080 the HTTP port.
 EXPOSE 2233 8080
 # Exec form, so that the service receives SIGTERM directly instead of through a shell.
 ENTRYPOINT ["/usr/local/bin/store"]

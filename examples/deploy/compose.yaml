@@ -16,7 +16,16 @@ x-store: &store
     - cluster.keys
   user: "${STORE_USER:-1000}" # must be the owner of cluster.keys, which no other user can read: see `id -u`
   restart: unless-stopped # also restarts the container after a reboot
-  stop_grace_period: 45s # 5 s to drain requests, 24 s if you add a scheduled job, and 10 s to leave
+  stop_grace_period: 60s # 5 s to drain requests, 24 s if you add a scheduled job, and 10 s for each node to leave
+  healthcheck: # requests `/ready` with bash, because the image has no curl
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/8080 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3 && grep -q '^HTTP/1.. 200' <&3
+    interval: 5s
+    timeout: 2s
+    start_period: 60s
 services:
   store-0:
     <<: *store

@@ -35,7 +35,7 @@ metadata:
   name: store
 spec:
   serviceName: store
-  replicas: 3
+  replicas: 3 # the store needs a quorum, so two replicas are less available than one
   # A pod is not ready until its peers run, so OrderedReady would never start the second pod. With Parallel,
   # Kubernetes before 1.37 may replace a pod while another is down: start an update only when all are ready.
   podManagementPolicy: Parallel
@@ -47,8 +47,8 @@ spec:
       labels:
         app: store
     spec:
-      # STOP_DELAY, plus 5 s to drain requests, 24 s if you add a scheduled job, and 10 s to leave.
-      terminationGracePeriodSeconds: 45
+      # STOP_DELAY, plus 5 s to drain requests, 24 s if you add a scheduled job, and 10 s for each node to leave.
+      terminationGracePeriodSeconds: 60
       enableServiceLinks: false # service links would set variables such as HTTP_PORT
       securityContext:
         fsGroup: 65532 # lets the image's user write to the volume
@@ -90,10 +90,12 @@ spec:
             - name: STOP_DELAY
               value: "5" # Kubernetes keeps routing requests to a pod for a while after SIGTERM
           ports:
-            - name: cluster
+            - name: cluster # shared by all nodes of the process
               containerPort: 2233
             - name: http
               containerPort: 8080
+          # `/ready` fails while the store has no quorum. Do not use it for a liveness or startup probe: a
+          # restart does not restore a quorum.
           readinessProbe:
             httpGet:
               path: /ready
@@ -116,9 +118,9 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 2Gi # up to three checkpoints of the map (256 MiB by default), plus the write-ahead log
+            storage: 2Gi # up to three checkpoints of the map (256 MiB by default), plus the write-ahead log and the store
 ---
-# Evict one pod at a time when hosts are drained.
+# Evict one pod at a time when hosts are drained, so that the store keeps its quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

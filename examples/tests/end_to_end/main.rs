@@ -23,10 +23,14 @@ mod membership;
 mod page;
 #[cfg(target_os = "linux")]
 mod partition;
+#[cfg(target_os = "linux")]
+mod pods;
 mod process;
 mod register;
 #[cfg(target_os = "linux")]
 mod secured;
+#[cfg(target_os = "linux")]
+mod service;
 mod signals;
 #[cfg(target_os = "linux")]
 mod silent_log;

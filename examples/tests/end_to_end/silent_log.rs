@@ -1,8 +1,8 @@
 //! Tests a node whose log output blocks, as it does in a terminal after ctrl-s.
 
-use crate::deploy::alone;
 use crate::http::Site;
 use crate::process::{Directory, Process, Runtime, free_port};
+use crate::service::alone;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::process::Command;

@@ -1,13 +1,22 @@
 //! Tests the service's systemd unit and its readiness notification.
 
-use crate::deploy::{SYSTEMD, alone};
+use crate::deploy::SYSTEMD;
 use crate::partition::skipped;
-use crate::process::{Directory, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
+use crate::service::alone;
 use devts::Keyring;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
+
+/// Waits for the next message that a service sends to its `NOTIFY_SOCKET`.
+pub(crate) fn next_notification(socket: &UnixDatagram) -> String {
+    let mut message = [0; 64];
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let length = socket.recv(&mut message).unwrap();
+    String::from_utf8_lossy(&message[..length]).into_owned()
+}
 
 /// The service reads the key file directly, so that it picks up rotated keys.
 #[test]
@@ -74,14 +83,16 @@ fn service_notifies_systemd_and_tolerates_a_missing_socket() {
     for (socket, address) in sockets.iter().zip([path.display().to_string(), format!("@{name}")]) {
         let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
         command.env("NOTIFY_SOCKET", &address);
-        let _service = Process::run(Runtime::Tokio, command, &address);
-        let mut notice = [0; 16];
-        let length = socket.recv(&mut notice).unwrap();
-        assert_eq!(&notice[..length], b"READY=1", "{address}");
+        let mut service = Process::run(Runtime::Tokio, command, &address);
+        assert_eq!(next_notification(socket), "READY=1", "{address}");
+        assert!(service.terminate().success());
+        // A process repeats `READY=1` when its startup time is over.
+        let next = std::iter::repeat_with(|| next_notification(socket)).find(|state| state != "READY=1");
+        assert_eq!(next.unwrap(), "STOPPING=1", "{address}");
     }
     let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
     command.env("NOTIFY_SOCKET", directory.path().join("nobody"));
     let mut service = Process::run(Runtime::Tokio, command, "without systemd");
-    service.wait_log("cannot notify systemd");
+    service.wait_log("cannot send READY=1 to systemd");
     assert!(service.terminate().success(), "the service should run until it is stopped");
 }
