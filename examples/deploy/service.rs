@@ -31,6 +31,7 @@ mod routes;
 
 use axum::Router;
 use devts::process::variable;
+use devts::toolkit::log_line;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_nodes::Kv;
 use devts_nodes::store::Store;
@@ -71,7 +72,9 @@ async fn start_nodes(process: &Process) -> Result<Router> {
     let store = match data {
         Ok(_) => Some(process.join(Store::open(process.path("store")?)?).await?.into()),
         Err(error) => {
-            log::warn!("running without a store, and keeping the map in memory only: {error}");
+            // Unlike `log::warn!`, this cannot block the start if the log output is blocked.
+            let text = format!("running without a store, and keeping the map in memory only: {error}");
+            log_line(&kv, log::Level::Warn, module_path!(), text);
             None
         }
     };

@@ -1,5 +1,5 @@
-//! Runs the `service` example as PID 1 on three emulated hosts, with exactly the environment that the files in
-//! `examples/deploy` define. The tests need root and are skipped without it.
+//! Runs the `service` example as PID 1 on three emulated hosts, with exactly the environment that the files
+//! in `examples/deploy` define. The tests need root and are skipped without it.
 
 use crate::deploy::{COMPOSE, environment_of_pods, text};
 use crate::machines::Machines;
@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use yaml_rust2::YamlLoader;
 
-/// The environment variable that makes this binary inspect the cluster as a guest. It holds the listen address.
+/// The environment variable that makes this binary join as a guest. It holds the listen address.
 const GUEST: &str = "DEVTS_TEST_GUEST";
 
 /// Three hosts, `store-0` to `store-2`, that stand in for pods or containers. The name `store` resolves to
