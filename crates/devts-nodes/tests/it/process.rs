@@ -59,7 +59,7 @@ async fn start(process: Process, is_store_first: bool) -> Result<Builder<Chat>> 
     Ok(process.join(chat))
 }
 
-/// Runs `scenario` without random faults. After `lasting`, the simulator restarts the processes that are down.
+/// Runs `scenario` without random faults. After `lasting`, the simulator restarts killed processes.
 fn simulate<F>(lasting: Duration, scenario: fn(Run<Chat>) -> F)
 where
     F: Future<Output = Result> + Send + 'static,

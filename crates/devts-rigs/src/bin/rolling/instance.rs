@@ -38,7 +38,7 @@ impl Instance {
         Ok(Instance { name, child, lines })
     }
 
-    /// Requests a report, and adds the writes that the instance has acknowledged until then to `acknowledged`.
+    /// Requests a report, and adds the instance's writes up to that report to `acknowledged`.
     pub(crate) fn report(&mut self, acknowledged: &mut BTreeSet<String>) -> Result<Report> {
         // A failed write means that the process has exited, which the end of its output reports below.
         let _ = writeln!(self.child.stdin.as_ref().expect("only `stop` closes stdin"));

@@ -1,8 +1,9 @@
 //! `rolling [OLD_BINARY]`: a rolling upgrade from three ports per instance to one, and the rollback.
 //!
-//! Three instances each run a `Store`, a `Kv` and a third node, and write to both maps all the time. One after
-//! another they are replaced by a `Process` with the same directories, and then replaced again by the old
-//! binary. The exit code is 0 if, after every step, all instances can write and have every acknowledged write.
+//! Three instances each run a `Store`, a `Kv` and a third node, and write to both maps all the time. One
+//! after another they are replaced by a `Process` with the same directories, and then replaced again by the
+//! old binary. The exit code is 0 if, after every step, all instances can write and have every acknowledged
+//! write.
 //!
 //! ```sh
 //! cargo run -p devts-rigs --bin rolling   # this version with three ports stands in for the old binary

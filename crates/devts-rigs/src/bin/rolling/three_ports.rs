@@ -44,7 +44,7 @@ pub(crate) fn main() -> Result {
 
 /// Writes new keys to both maps until stdin closes, and prints `wrote KEY` for each acknowledged write.
 ///
-/// For each line on stdin, it prints `has MEMBERS PORTS KEY..`: the size of its view and the keys of both maps.
+/// For each line on stdin, it prints `has MEMBERS PORTS KEY..`: its view and the keys of both maps.
 pub(crate) async fn work(store: NodeHandle<Store>, kv: NodeHandle<Kv>) {
     let prefix = var("ROLLING_PREFIX").expect("the rig sets ROLLING_PREFIX");
     let store = StoreHandle::from(store);
