@@ -1,6 +1,7 @@
 //! A replicated write: its value, its version, and its causal context (the earlier writes that its writer had
 //! seen).
 
+use super::revision::Revision;
 use crate::clock::Stamp;
 use crate::hash::hash_bytes;
 use bytes::Bytes;
@@ -8,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The node id in *derived* versions: those of TTL renewals and expiry tombstones. They derive from an
-/// earlier write and belong to no node. Real node ids are never 0.
+/// The node id in *derived* versions: those of updates, TTL renewals and expiry tombstones. They derive from
+/// an earlier write and belong to no node. Real node ids are never 0.
 const DERIVED: u64 = 0;
 
 /// Identifies a write: its timestamp, node and boot number. Versions are ordered by these fields, in this
@@ -18,7 +19,8 @@ const DERIVED: u64 = 0;
 pub struct Version {
     /// The timestamp: see [`KvMap::stamp`](crate::KvMap::stamp).
     pub stamp: Stamp,
-    /// The writer's node id, which is never 0. A version with 0 marks the renewal or expiry of a TTL.
+    /// The writer's node id, which is never 0. A version with 0 marks an
+    /// [update](crate::KvHandle::update), or the renewal or expiry of a TTL.
     pub node: u64,
     /// The writer's boot number. It is needed because a restarted node may not remember its earlier writes.
     pub boot: u64,
@@ -29,7 +31,7 @@ impl Version {
         (self.node, self.boot) == (other.node, other.boot)
     }
 
-    /// Returns whether this is the version of a TTL renewal or an expiry tombstone.
+    /// Returns whether this is the version of an update, a TTL renewal or an expiry tombstone.
     pub(crate) fn is_derived(self) -> bool {
         self.node == DERIVED
     }
@@ -43,6 +45,11 @@ impl Version {
             true => Version { boot: millis.max(self.boot.saturating_add(1)), ..self },
             false => Version { stamp: self.stamp.next(), node: DERIVED, boot: millis },
         }
+    }
+
+    /// Returns the revision, if this is the version of an update or is derived from one.
+    fn revision(self) -> Option<Revision> {
+        Revision::of(self.boot).filter(|_| self.is_derived())
     }
 }
 
@@ -148,8 +155,20 @@ impl Entry {
 
     /// Returns a renewal of this entry: the same value, with a TTL that starts at `wall`.
     pub(crate) fn renewed(&self, lifetime: Duration, wall: Duration) -> Entry {
-        let version = self.version.derived(Stamp::at(wall).millis());
-        Entry::new(version, self.value.clone(), &self.known(), Some(lifetime))
+        let boot = match self.version.revision() {
+            Some(revision) => revision.renewed(wall, lifetime).get(),
+            None => Stamp::at(wall).millis(),
+        };
+        Entry::new(self.version.derived(boot), self.value.clone(), &self.known(), Some(lifetime))
+    }
+
+    /// Returns an update of this entry, or `None` if its revisions are exhausted.
+    ///
+    /// The version of an update is derived, so the update loses to every put and delete that supersedes the
+    /// original write. Its [`Revision`] makes it win over the renewals and the expiry of this entry.
+    pub(crate) fn updated(&self, value: Bytes, lifetime: Option<Duration>, wall: Duration) -> Option<Entry> {
+        let revision = Revision::after(self.version.revision(), wall, lifetime.unwrap_or_default())?;
+        Some(Entry::new(self.version.derived(revision.get()), Some(value), &self.known(), lifetime))
     }
 
     /// Returns the tombstone that expires this entry. Every node computes the same tombstone, and it loses to
@@ -160,6 +179,9 @@ impl Entry {
 
     /// Returns the wall-clock time at which the TTL started, on the node that wrote or renewed the entry.
     pub(crate) fn ttl_start(&self) -> Duration {
+        if let Some(revision) = self.version.revision() {
+            return revision.deadline().saturating_sub(self.lifetime().unwrap_or_default());
+        }
         let millis = if self.version.is_derived() { self.version.boot } else { self.version.stamp.millis() };
         Duration::from_millis(millis)
     }
@@ -172,8 +194,8 @@ impl Entry {
         known
     }
 
-    /// Returns the version of the original write: this entry's own version, or the one that it renews or
-    /// expires.
+    /// Returns the version of the original write: this entry's own version, or the one that it updates,
+    /// renews or expires.
     pub(crate) fn origin(&self) -> Version {
         let derived = self.saw.writes().next().filter(|_| self.version.is_derived());
         derived.unwrap_or(self.version)

@@ -1,10 +1,10 @@
 //! `KvHandle`: async access to a `Kv` node, with backpressure when the node's outgoing buffer is full.
 
-use super::job::Job;
+use super::job::{Condition, Job};
 use super::map::Change;
 use super::node::{Kv, KvError, Written};
 use super::notice::Notice;
-use super::writing::Writing;
+use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
 use devts::{Feed, NodeHandle};
 use std::time::Duration;
@@ -102,6 +102,72 @@ impl KvHandle {
     {
         let values = values.into_iter().map(|(key, value)| (key.into(), Some(value.into())));
         Writing::new(self, Job::Write(values.collect(), None), |_| ())
+    }
+
+    /// Sets a key that has no value on this node. Returns `false`, and writes nothing, if it has one.
+    ///
+    /// Unlike a put, the write loses against a concurrent put or delete, even if the other node's clock is
+    /// behind. Use it with [`update`](KvHandle::update) for keys that must stay deleted.
+    ///
+    /// The check is local, so this is not a lock. If two nodes create a key concurrently, both calls return
+    /// `true` and one value is kept.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// use std::time::Duration;
+    ///
+    /// let is_new = kv.create("token/7", "read").ttl(Duration::from_secs(3600)).everywhere().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::put`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
+    pub fn create(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
+        self.write_if(Condition::Absent, key.into(), value.into())
+    }
+
+    /// Replaces the value of a key. Returns `false`, and writes nothing, if the key has no value on this
+    /// node.
+    ///
+    /// An update never undoes a delete. If another node deletes or puts the key concurrently, that write wins
+    /// on every node, regardless of which happened first and of clock skew. An update wins over a concurrent
+    /// [`touch`](KvHandle::touch) or expiry. Among concurrent updates, one is kept, normally the latest. A
+    /// lost update is not reported as a [`Notice`].
+    ///
+    /// Like every write, an update replaces the TTL.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// use std::time::Duration;
+    ///
+    /// if !kv.update("token/7", "read write").ttl(Duration::from_secs(3600)).everywhere().await? {
+    ///     println!("the token was revoked, or has expired");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::put`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
+    pub fn update(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
+        self.write_if(Condition::Present, key.into(), value.into())
+    }
+
+    fn write_if(&self, condition: Condition, key: String, value: Bytes) -> WritingIf<'_> {
+        WritingIf(Writing::new(self, Job::WriteIf(condition, key, value, None), |is_applied| is_applied))
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.

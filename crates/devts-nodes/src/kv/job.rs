@@ -20,8 +20,17 @@ pub(crate) struct Has {
 pub(crate) enum Job {
     /// Sets keys, with an optional TTL.
     Write(Vec<(String, Option<Bytes>)>, Option<Duration>),
+    /// Sets one key if it meets a condition, with an optional TTL.
+    WriteIf(Condition, String, Bytes, Option<Duration>),
     Delete(String),
     Touch(String, Duration),
+}
+
+/// What a conditional write requires of its key in the local replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Condition {
+    Absent,
+    Present,
 }
 
 impl From<Put> for Job {
@@ -48,7 +57,7 @@ impl Job {
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
             Job::Write(values, _) => values.first().map(|(key, _)| key.as_str()),
-            Job::Delete(key) | Job::Touch(key, _) => Some(key),
+            Job::WriteIf(_, key, ..) | Job::Delete(key) | Job::Touch(key, _) => Some(key),
         }
     }
 }

@@ -153,6 +153,11 @@ impl KvMap {
         self.cells.len()
     }
 
+    /// Returns the number of keys that have a value.
+    pub(crate) fn live_keys(&self) -> usize {
+        self.cells.len() - self.deletes.len() - self.expired.len()
+    }
+
     /// Returns the total size of all keys and values in bytes, excluding tombstones.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -210,14 +215,26 @@ impl KvMap {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
     ) -> Result<Vec<Write>, WriteError> {
         let values: BTreeMap<String, Option<Bytes>> = values.into_iter().collect();
-        let tombstones = self.deletes.len() + self.expired.len();
-        let mut would_be = Limits { entries: self.cells.len() - tombstones, bytes: self.bytes };
+        self.check_limits(values.iter().map(|(key, value)| (key.as_str(), value.as_ref())))?;
+        let write = |(key, value): (String, Option<Bytes>)| {
+            let known = self.cells.get(&key).map(|cell| cell.known.clone()).unwrap_or_default();
+            Write { entry: Entry::new(version, value, &known, lifetime), key }
+        };
+        Ok(values.into_iter().map(write).collect())
+    }
+
+    /// Checks local writes of distinct keys against the size limits and the capacity of the map.
+    pub(crate) fn check_limits<'a>(
+        &self,
+        values: impl IntoIterator<Item = (&'a str, Option<&'a Bytes>)>,
+    ) -> Result<(), WriteError> {
+        let mut would_be = Limits { entries: self.live_keys(), bytes: self.bytes };
         let mut grows = false;
-        for (key, value) in &values {
-            check_lengths(key, value.as_ref())?;
+        for (key, value) in values {
+            check_lengths(key, value)?;
             let len = |value: &Bytes| key.len() + value.len();
             let before = self.get(key).map(len);
-            let after = value.as_ref().map(len);
+            let after = value.map(len);
             grows |= after > before;
             would_be.entries =
                 would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
@@ -227,11 +244,7 @@ impl KvMap {
         if grows && (would_be.entries > self.limits.entries || would_be.bytes > self.limits.bytes) {
             return Err(WriteError::Full { would_be, limits: self.limits.clone() });
         }
-        let write = |(key, value): (String, Option<Bytes>)| {
-            let known = self.cells.get(&key).map(|cell| cell.known.clone()).unwrap_or_default();
-            Write { entry: Entry::new(version, value, &known, lifetime), key }
-        };
-        Ok(values.into_iter().map(write).collect())
+        Ok(())
     }
 
     /// Applies a local or remote write. The greatest write by [`Entry::order`] wins.

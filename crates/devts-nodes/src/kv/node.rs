@@ -3,8 +3,8 @@
 use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
 
-use super::job::{Has, Job};
-use super::map::{Change, KvMap, Snapshot, Write};
+use super::job::{Condition, Has, Job};
+use super::map::{Applied, Change, KvMap, Snapshot, Write};
 use super::notice::{Notice, Reports};
 use super::remote::{self, Follow, Lend, Page, Put, Read};
 use super::ttl::countdowns;
@@ -149,6 +149,8 @@ impl From<TurnError> for KvError {
 /// - If two nodes write a key concurrently, every replica keeps the write with the later timestamp. The other
 ///   write is lost, and reported as a [`Notice`].
 /// - A write always supersedes the writes that its node has already seen, regardless of clock skew.
+/// - An [update](crate::KvHandle::update) applies only while its key has a value, and loses against a
+///   concurrent delete.
 /// - A delete leaves a tombstone. The newest 100 000 are kept, and as many for expired keys. After a
 ///   partition with more deletes than that, deleted keys can reappear.
 /// - A read-modify-write inside [`NodeHandle::with`](devts::NodeHandle::with) is atomic on its own node only.
@@ -290,7 +292,7 @@ impl Node for Kv {
     #[merge]
     fn merge(&mut self, Given { map, refused }: Given) -> devts::Result {
         let countdowns = countdowns::decode(&map, &refused);
-        self.map.merge(map, |applied| self.reports.applied(applied))?;
+        self.map.merge(map, |applied| Kv::record(applied, &self.reports, &mut self.expiry))?;
         self.expiry.received.extend(countdowns);
         for (write, forgotten) in refused.into_iter().filter(|(write, _)| !countdowns::is_marker(write)) {
             // In a snapshot of release 0.1 the number is an age. That is harmless, because an age is lower
@@ -401,10 +403,13 @@ impl Kv {
         self.reports.notices.listen(String::new())
     }
 
-    /// Performs a write. For a delete or a touch, returns whether the key had a value.
+    /// Performs a write. For a delete or a touch, returns whether the key had a value. For a conditional
+    /// write, returns whether it was applied.
     pub(crate) fn run_job(&mut self, job: &Job, cx: &mut Context<Kv>) -> Result<bool, KvError> {
         match job {
             Job::Write(values, ttl) => self.write_with_ttl(*ttl, values.clone(), cx).map(|()| true),
+            Job::WriteIf(Condition::Absent, key, value, ttl) => self.create(key, value.clone(), *ttl, cx),
+            Job::WriteIf(Condition::Present, key, value, ttl) => self.update(key, value.clone(), *ttl, cx),
             Job::Delete(key) => self.delete(key, cx),
             Job::Touch(key, ttl) => self.touch(key, *ttl, cx),
         }
@@ -451,16 +456,33 @@ impl Kv {
         let key = write.key.clone();
         let version = write.entry.version;
         match self.map.apply(write) {
-            Ok(applied) => self.reports.applied(applied),
+            Ok(applied) => Kv::record(applied, &self.reports, &mut self.expiry),
             Err(error) => self.reports.refused(key.clone(), version, error),
         }
         key
+    }
+
+    /// Reports the outcome of a write, and discards the deadline of the value that it replaced.
+    fn record(applied: Applied, reports: &Reports, expiry: &mut Expiry) {
+        // Deadlines are looked up by version, but concurrent updates can have the same version.
+        if let Some(change) = &applied.change {
+            expiry.deadlines.remove(&change.key);
+        }
+        reports.applied(applied);
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.publish(cx);
+        self.set_gauges(cx);
+    }
+
+    fn set_gauges(&self, cx: &Context<Self>) {
+        let keys = self.map.live_keys() as u64;
+        let bytes = self.map.bytes() as u64;
+        cx.set_gauge("devts_kv_keys", "keys that have a value in this node's replica", keys);
+        cx.set_gauge("devts_kv_bytes", "total size of those keys and their values", bytes);
     }
 
     fn publish(&mut self, cx: &mut Context<Self>) {

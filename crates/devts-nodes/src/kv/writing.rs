@@ -82,6 +82,38 @@ impl<'a> Writing<'a> {
     }
 }
 
+/// The future of [`KvHandle::create`] or [`KvHandle::update`], which returns whether the write was applied.
+/// Set its options before awaiting it.
+///
+/// See [`KvHandle::put`] for errors and cancel safety, and [`KvHandle::update`] for an example.
+#[derive(Debug)]
+#[must_use = "nothing is written until this is awaited"]
+pub struct WritingIf<'a>(pub(crate) Writing<'a, bool>);
+
+impl<'a> WritingIf<'a> {
+    /// Makes the key expire on all nodes after `ttl`. See [`Writing::ttl`].
+    pub fn ttl(mut self, ttl: Duration) -> WritingIf<'a> {
+        if let Job::WriteIf(.., lifetime) = &mut self.0.job {
+            *lifetime = Some(ttl);
+        }
+        self
+    }
+
+    /// Makes the write wait until every current `Kv` member has applied it, or a concurrent write that
+    /// replaces it. See [`Writing::everywhere`].
+    pub fn everywhere(self) -> WritingIf<'a> {
+        WritingIf(self.0.everywhere())
+    }
+}
+
+impl Future for WritingIf<'_> {
+    type Output = Result<bool, KvError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx)
+    }
+}
+
 impl<T> Future for Writing<'_, T> {
     type Output = Result<T, KvError>;
 

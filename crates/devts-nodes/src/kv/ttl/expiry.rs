@@ -68,6 +68,24 @@ impl Kv {
         Ok(true)
     }
 
+    /// Returns how long a key has left until it expires, or `None` if it has no value or no TTL.
+    ///
+    /// The result is zero in the short time between the deadline and the removal of the entry.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(node: devts::NodeHandle<devts_nodes::Kv>) -> devts::Result {
+    /// let remaining = node.with(|kv, cx| kv.remaining_ttl("token/7", cx)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn remaining_ttl(&self, key: &str, cx: &Context<Self>) -> Option<Duration> {
+        let entry = self.map.entry(key)?;
+        let lifetime = entry.lifetime()?;
+        let deadline = self.expiry.deadlines.get(key, entry.version);
+        Some(deadline.map_or(lifetime, |deadline| deadline.at.saturating_sub(cx.now())))
+    }
+
     /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
     pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source) {
         let Some(cluster) = &self.reports.cluster else { return }; // `joined` estimates the deadline
