@@ -72,7 +72,7 @@ async fn write(run: Run<Kv>, acknowledged: Shared<BTreeSet<String>>, len: usize)
 }
 
 /// Performs a rolling restart. Each node is restarted only once all nodes see each other.
-async fn restart(run: Run<Kv>) -> Result {
+pub(crate) async fn restart(run: Run<Kv>) -> Result {
     run.sleep(Duration::from_millis(run.below(40_000))).await;
     for node in 0..run.len() {
         let is_alone = |node: &NodeHandle<Kv>| node.view().len() < run.len();

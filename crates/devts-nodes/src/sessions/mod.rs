@@ -1,0 +1,9 @@
+//! A session store for [`tower-sessions`](https://docs.rs/tower-sessions) 0.15, on a [`Kv`](crate::Kv).
+//!
+//! See [`SessionStore`] for an example and the guarantees.
+
+mod data;
+mod expiry;
+mod store;
+
+pub use store::SessionStore;

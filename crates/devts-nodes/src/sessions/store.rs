@@ -1,0 +1,211 @@
+//! `SessionStore`: maps the four operations of `tower-sessions` to the writes of a `Kv`.
+
+use super::data::{Baseline, Stored};
+use super::expiry::{Renewal, date_after, ttl_until};
+use crate::kv::handle::KvHandle;
+use crate::kv::node::{Kv, KvError};
+use async_trait::async_trait;
+use devts::toolkit::warn_throttled;
+use devts::{Context, Runtime};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tower_sessions_core::session::{Id, Record};
+use tower_sessions_core::session_store::{Error, Result};
+
+/// How many ids `create` tries. Random ids of 128 bits collide only if their generator is broken.
+const ID_ATTEMPTS: usize = 3;
+
+/// A store for `tower-sessions` that replicates sessions to every instance. Cheap to clone.
+///
+/// # Examples
+///
+/// ```no_run
+/// use devts_nodes::Kv;
+/// use devts_nodes::sessions::SessionStore;
+/// use tower_sessions::SessionManagerLayer;
+///
+/// # async fn example() -> devts::Result {
+/// let process = devts::Process::from_env()?;
+/// let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
+/// let sessions = SessionManagerLayer::new(SessionStore::new(kv.into()));
+/// let app: axum::Router = axum::Router::new().layer(sessions);
+/// # Ok(()) }
+/// ```
+///
+/// # Guarantees
+///
+/// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
+///   partition. Saving a session that has ended succeeds and stores nothing.
+/// - A login, change or logout is visible on every reachable instance before the call returns.
+/// - Loading a session sends nothing. Saving an unchanged session renews its TTL about once a minute, or
+///   after a tenth of the TTL if that is shorter. A renewal never overwrites a concurrent change.
+/// - If two requests change a session concurrently, one of the two versions is kept as a whole.
+///
+/// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
+/// the partition heals, that instance still accepts sessions that were logged out elsewhere.
+///
+/// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`] apply. The data of a
+/// loaded record has the additional key `devts.loaded`, from which a save learns what its request changed. Do
+/// not wrap this store in a `CachingSessionStore`, which would hide the logouts of other instances.
+///
+/// # Errors
+///
+/// Operations fail with `Error::Backend` if the node is stopping, the session exceeds 1 MiB, or the map or
+/// the disk is full. They also fail if a live instance has not confirmed a write within 10 s. The write is
+/// not rolled back in that case, and still reaches that instance.
+///
+/// # Cancel safety
+///
+/// A cancelled write is either applied and replicated as usual, or not applied at all.
+#[derive(Clone)]
+pub struct SessionStore {
+    kv: KvHandle,
+    /// Generates session ids in place of `tower-sessions`, if it is set.
+    id_source: Option<Arc<dyn Runtime>>,
+}
+
+/// A session in the local replica that has not expired.
+struct Current {
+    stored: Stored,
+    remaining: Duration,
+    /// A number from the node's generator, which is deterministic in the simulator.
+    random: u64,
+}
+
+impl SessionStore {
+    /// Creates a store that keeps its sessions in `kv`. The map can hold other keys as well.
+    pub fn new(kv: KvHandle) -> SessionStore {
+        SessionStore { kv, id_source: None }
+    }
+
+    /// Makes the store draw the ids of new sessions from `runtime`.
+    ///
+    /// Use this in the simulator. `tower-sessions` draws ids from the operating system, so two runs with the
+    /// same random seed would otherwise differ.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use devts_nodes::KvHandle;
+    /// use devts_nodes::sessions::SessionStore;
+    ///
+    /// fn simulated_store(kv: KvHandle, place: &devts::sim::Place) -> SessionStore {
+    ///     SessionStore::new(kv).ids_from(place.runtime())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn ids_from(self, runtime: impl Runtime) -> SessionStore {
+        SessionStore { id_source: Some(Arc::new(runtime)), ..self }
+    }
+
+    fn new_id(&self) -> Result<Id> {
+        let Some(runtime) = &self.id_source else { return Ok(Id::default()) };
+        let mut bytes = [0; 16];
+        let filled = runtime.fill_random(&mut bytes);
+        filled.map_err(|error| Error::Backend(format!("cannot generate a session id: {error}")))?;
+        Ok(Id(i128::from_le_bytes(bytes)))
+    }
+
+    async fn read(&self, id: &Id) -> Result<Option<Current>> {
+        let key = key(id);
+        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
+            let value = kv.store().get(&key)?.clone();
+            let remaining = kv.remaining_ttl(&key, cx).unwrap_or(Duration::MAX);
+            // An entry outlives its deadline until a node emits the tombstone.
+            (!remaining.is_zero()).then(|| (value, remaining, cx.random()))
+        };
+        let found = self.kv.node().with(turn).await.map_err(|error| failed("read", error.into()))?;
+        let Some((value, remaining, random)) = found else { return Ok(None) };
+        Ok(Some(Current { stored: Stored::decode(&value)?, remaining, random }))
+    }
+
+    /// Renews the value that the replica has by now, which may be newer than the one that the request read.
+    async fn renew(&self, id: &Id, remaining: Duration, ttl: Duration) -> Result<()> {
+        let touch = self.kv.touch(&key(id), ttl);
+        let touched = match Renewal::choose(remaining, ttl) {
+            Renewal::Skip => return Ok(()),
+            // Not confirmed, so that an unreachable instance never delays a request that only reads.
+            Renewal::Extend => touch.await,
+            Renewal::Shorten => touch.everywhere().await,
+        };
+        touched.map(drop).map_err(|error| failed("renew", error))
+    }
+
+    /// An error would turn every request that races with a logout into a server error, so this only logs.
+    fn report_discarded_change(&self) {
+        let text = "discarded a change to a session that was logged out, has expired or is unknown here. To \
+                    start a new session in a handler, call `flush` or `cycle_id` instead of `clear`";
+        warn_throttled(self.kv.node(), "devts::sessions", "discarded", text);
+    }
+}
+
+impl fmt::Debug for SessionStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SessionStore").field("kv", &self.kv).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl tower_sessions_core::SessionStore for SessionStore {
+    async fn create(&self, record: &mut Record) -> Result<()> {
+        let Some(ttl) = ttl_until(record.expiry_date) else { return Ok(()) };
+        // After `cycle_id`, the record still has the baseline of the old session.
+        Baseline::remove(record);
+        let value = Stored::of(record, None).encode()?;
+        if self.id_source.is_some() {
+            record.id = self.new_id()?;
+        }
+        for _ in 0..ID_ATTEMPTS {
+            let created = self.kv.create(key(&record.id), value.clone()).ttl(ttl).everywhere().await;
+            if created.map_err(|error| failed("create", error))? {
+                return Ok(());
+            }
+            record.id = self.new_id()?;
+        }
+        Err(Error::Backend("cannot create the session: every generated id is already in use".into()))
+    }
+
+    async fn save(&self, record: &Record) -> Result<()> {
+        let Some(ttl) = ttl_until(record.expiry_date) else { return self.delete(&record.id).await };
+        let baseline = Baseline::of(record);
+        let new = Stored::of(record, baseline.as_ref());
+        let Some(current) = self.read(&record.id).await? else {
+            if !new.is_as_loaded(baseline.as_ref()) {
+                self.report_discarded_change();
+            }
+            return Ok(());
+        };
+        if !new.is_change(baseline.as_ref(), &current.stored) {
+            return self.renew(&record.id, current.remaining, ttl).await;
+        }
+        // The session may have been deleted since it was read, here or on another instance. An update loses
+        // against that delete.
+        let updated = self.kv.update(key(&record.id), new.encode()?).ttl(ttl).everywhere().await;
+        if !updated.map_err(|error| failed("save", error))? {
+            self.report_discarded_change();
+        }
+        Ok(())
+    }
+
+    async fn load(&self, id: &Id) -> Result<Option<Record>> {
+        Ok(self.read(id).await?.map(|current| Record {
+            id: *id,
+            data: current.stored.into_loaded(current.random).collect(),
+            expiry_date: date_after(current.remaining),
+        }))
+    }
+
+    async fn delete(&self, id: &Id) -> Result<()> {
+        self.kv.delete(&key(id)).everywhere().await.map(drop).map_err(|error| failed("delete", error))
+    }
+}
+
+fn key(id: &Id) -> String {
+    format!("session/{id}")
+}
+
+/// The message omits the session id, which is a credential.
+fn failed(action: &str, error: KvError) -> Error {
+    Error::Backend(format!("cannot {action} the session: {error}"))
+}
