@@ -1,0 +1,111 @@
+//! `HubHandle`: the entry point to rate limits, presence and topics.
+
+use super::node::Hub;
+use super::support::error::HubError;
+use super::support::payload::encode;
+use crate::presence::Presence;
+use crate::rate_limit::RateLimiter;
+use crate::topics::Subscription;
+use crate::topics::router::Message;
+use devts::{Cluster, NodeHandle};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// A handle to a [`Hub`] node, for use from any task. Cheap to clone.
+///
+/// Messages and presence metadata are ordinary serde types. They are encoded in CBOR with their field names,
+/// so a rolling upgrade can add a field that is marked `#[serde(default)]`.
+///
+/// # Examples
+///
+/// ```
+/// use devts_nodes::{FeedItem, Hub, HubHandle};
+/// use serde::{Deserialize, Serialize};
+/// use std::time::Duration;
+///
+/// #[derive(Clone, Serialize, Deserialize)]
+/// struct Said { user: String, text: String }
+///
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// let hub = HubHandle::from(devts::join((), Hub::default()).await?);
+/// let _online = hub.presence("room/7").track("ada", &()).await?;
+/// let mut lines = hub.subscribe::<Said>("room/7");
+///
+/// if hub.rate_limiter("chat", 10, Duration::from_secs(1)).check("ada").await?.is_allowed() {
+///     hub.publish("room/7", Said { user: "ada".into(), text: "hello".into() }).await?;
+/// }
+/// assert!(matches!(lines.next().await, Some(FeedItem::Item(said)) if said.text == "hello"));
+/// # Ok(hub.node().stop().await?) }) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct HubHandle {
+    node: NodeHandle<Hub>,
+}
+
+impl From<NodeHandle<Hub>> for HubHandle {
+    fn from(node: NodeHandle<Hub>) -> HubHandle {
+        HubHandle { node }
+    }
+}
+
+impl HubHandle {
+    /// Returns the underlying node handle, which can list the members and stop the node.
+    pub fn node(&self) -> &NodeHandle<Hub> {
+        &self.node
+    }
+
+    /// Returns a limiter that allows each key a burst of `limit` checks, and then `limit` per `period`.
+    ///
+    /// Limiters with the same name, limit and period share their permits, on all instances. See
+    /// [`RateLimiter`] for the guarantees and an example.
+    #[must_use]
+    pub fn rate_limiter(&self, name: impl Into<String>, limit: u32, period: Duration) -> RateLimiter {
+        RateLimiter::new(Cluster::clone(&self.node), name.into(), limit, period)
+    }
+
+    /// Returns the presence of a topic. It is independent of the messages of a topic with the same name. See
+    /// [`Presence`] for an example.
+    #[must_use]
+    pub fn presence(&self, topic: impl AsRef<str>) -> Presence {
+        Presence::new(self.node.clone(), topic.as_ref())
+    }
+
+    /// Subscribes to the messages that are published to `topic` from now on, on any instance.
+    ///
+    /// The subscription is in effect when this method returns. Topics are compared exactly, without
+    /// wildcards. See [`Subscription`] for the guarantees and an example.
+    pub fn subscribe<T>(&self, topic: impl AsRef<str>) -> Subscription<T>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        Subscription::new(Cluster::clone(&self.node), topic.as_ref())
+    }
+
+    /// Publishes a message to the subscribers of `topic` on all instances, including this one.
+    ///
+    /// `Ok` means that the message is queued for the local subscribers. The call waits for no other instance,
+    /// and the message is not stored. An instance that misses it reports `Lagged` to its subscribers. See the
+    /// [example](HubHandle#examples).
+    ///
+    /// # Errors
+    ///
+    /// * [`HubError::TooLarge`] if the topic exceeds 1 KiB, or the encoded message 256 KiB.
+    /// * [`HubError::Encode`] if the message cannot be encoded.
+    /// * [`HubError::Turn`] if the hub is stopping.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the message is either published as usual or not at all.
+    pub async fn publish<T>(&self, topic: impl AsRef<str>, message: T) -> Result<(), HubError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let message = Message::new(topic.as_ref(), encode(&message)?)?;
+        self.publish_encoded(message).await
+    }
+
+    async fn publish_encoded(&self, message: Message) -> Result<(), HubError> {
+        Ok(self.node.with(|hub, cx| hub.router.publish(message, cx)).await?)
+    }
+}

@@ -1,0 +1,46 @@
+//! The events with which a hub replicates its presence entries.
+
+use devts::{Bytes, Event};
+use serde::{Deserialize, Serialize};
+
+/// An entry of the sending hub.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// Unique within the sending process.
+    pub(crate) number: u64,
+    pub(crate) topic: String,
+    pub(crate) key: String,
+    pub(crate) meta: Bytes,
+}
+
+impl Record {
+    /// Returns an upper bound of the record's encoded size.
+    pub(crate) fn size(&self) -> usize {
+        self.topic.len() + self.key.len() + self.meta.len() + 48
+    }
+}
+
+/// Takes the sender's entries from `version - 1` to `version`.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("hub.presence.delta", codec = "cbor")]
+pub(crate) struct Delta {
+    pub(crate) version: u64,
+    /// An entry that was added or updated.
+    pub(crate) put: Option<Record>,
+    /// The numbers of the entries that were removed.
+    pub(crate) removed: Vec<u64>,
+}
+
+/// Requests all entries of a hub, after a [`Delta`] was lost.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("hub.presence.fetch", codec = "cbor", reply = Snapshot)]
+pub(crate) struct Fetch {}
+
+/// All entries of one process.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Snapshot {
+    /// Identifies the process, because a request can reach a successor with the same node id.
+    pub(crate) boot: u64,
+    pub(crate) version: u64,
+    pub(crate) records: Vec<Record>,
+}
