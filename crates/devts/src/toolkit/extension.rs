@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 /// Returns the node's value of type `T`, which is created on first use.
 ///
-/// The node and all of its handles get the same value. Use it for the few things that a handle must do without
-/// awaiting a turn, such as registering a subscriber. Everything else belongs in the node's state. Use a
-/// private type, so that no other code can reach the value.
+/// The node and all of its handles get the same value. Use it for the few things that a handle must do
+/// without awaiting a turn, such as registering a subscriber. Everything else belongs in the node's state.
+/// Use a private type, so that no other code can reach the value.
 ///
 /// The value lives as long as any handle to the node, so it must not contain one. Otherwise neither is freed.
 ///
