@@ -17,6 +17,7 @@ use std::any::Any;
 use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::time::Duration;
 
 /// A handle to a [`Store`] node, for use from any task. Cheap to clone.
 ///
@@ -249,6 +250,33 @@ impl<M: Machine> StoreHandle<M> {
         drop(command);
         let reply: Box<dyn Any> = self.client.apply(M::NAME, encoded, makes_room).await?;
         Ok(*reply.downcast().expect("the node runs a machine of this type"))
+    }
+
+    /// Returns the time of the store: the [`At::time`](crate::store::At::time) that a command would get if
+    /// this node issued it now.
+    ///
+    /// Compare deadlines in a state machine with this time, because the wall clock of this node may be wrong.
+    /// The call contacts no other node.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_nodes::store::{Machine, StoreHandle};
+    /// # async fn example<M>(store: StoreHandle<M>, due: std::time::Duration) -> devts::Result where M: Machine {
+    /// let remaining = due.saturating_sub(store.time().await?);
+    /// store.node().sleep(remaining).await;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn time(&self) -> Result<Duration, StoreError> {
+        self.client.time().await
     }
 
     /// Runs a closure on the state machine, and returns its result.

@@ -7,6 +7,7 @@ use crate::store::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::store::raft::message::{Answer, Ask, AskFurther, AskLeads, Hello, Packet, Place, Propose, Reach};
 use crate::store::remote::backup::AskBackup;
 use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor};
+use crate::store::remote::machine::AskMachine;
 use crate::store::schedule::reaper::Reaper;
 use crate::store::schedule::standby::{Activity, AskActivity};
 use crate::store::server::Server;
@@ -19,6 +20,7 @@ use crate::store::server::shutdown::handover::{Release, Stopping};
 use crate::store::server::snapshot::Offer;
 use crate::store::status::{AskRuns, AskStatus, Status};
 use crate::store::storage::backup::Piece;
+use bytes::Bytes;
 use devts::rt::{self, Disk};
 use devts::{Context, Deferred, PeerEvent, Result};
 use std::collections::BTreeMap;
@@ -262,6 +264,13 @@ impl<M: Machine> devts::Node for Store<M> {
     fn write_for(&mut self, write: WriteFor, cx: &mut Context<Self>) -> Deferred<Option<u64>> {
         let (reply, deferred) = cx.defer();
         write.answer(reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn ask_machine(&mut self, ask: AskMachine, cx: &mut Context<Self>) -> Deferred<Bytes> {
+        let (reply, deferred) = cx.defer();
+        ask.answer(self.server().machine_type(), reply, cx);
         deferred
     }
 

@@ -111,6 +111,10 @@ impl Client {
         }
     }
 
+    pub(crate) fn time(&self) -> BoxFuture<'_, Result<Duration, StoreError>> {
+        Box::pin(async { Ok(self.node().with(|server, cx| server.time(cx)).await?) })
+    }
+
     /// Performs a linearizable read of the state.
     pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
     where

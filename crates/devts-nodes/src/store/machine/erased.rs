@@ -4,10 +4,12 @@ use super::filter::Field;
 use super::format::{decode, decode_hiding, encode};
 use super::{At, Machine};
 use bytes::Bytes;
+use devts::Cluster;
 use devts::toolkit::schema_of;
 use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 /// The reply to a command. Only the caller knows its type.
 pub(crate) trait AnyReply: Any + fmt::Debug + Send {}
@@ -20,6 +22,10 @@ pub(crate) trait AnyMachine: Any + Send {
     fn apply_encoded(&mut self, command: &[u8], at: &mut At) -> Result<Box<dyn AnyReply>, String>;
 
     fn encode(&self) -> Result<Bytes, String>;
+
+    fn publish_gauges(&self, node: &Cluster, time: Duration);
+
+    fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>>;
 }
 
 impl<M: Machine> AnyMachine for M {
@@ -29,6 +35,14 @@ impl<M: Machine> AnyMachine for M {
 
     fn encode(&self) -> Result<Bytes, String> {
         encode(self)
+    }
+
+    fn publish_gauges(&self, node: &Cluster, time: Duration) {
+        Machine::publish_gauges(self, node, time);
+    }
+
+    fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>> {
+        Machine::query(self, query, time)
     }
 }
 
@@ -51,8 +65,9 @@ pub(crate) struct MachineType {
     pub(crate) max_bytes: usize,
     pub(crate) default: fn() -> Box<dyn AnyMachine>,
     pub(crate) decode: DecodeState,
-    /// Whether this binary can decode a command.
-    pub(crate) knows: fn(&[u8]) -> bool,
+    /// Whether a command only removes data, or `None` if this binary cannot decode it.
+    pub(crate) makes_room: fn(&[u8]) -> Option<bool>,
+    pub(crate) encode_reply: fn(Box<dyn Any>) -> Vec<u8>,
     /// The schemas of the commands and of the state.
     pub(crate) schemas: fn() -> [String; 2],
 }
@@ -65,7 +80,10 @@ impl MachineType {
             max_bytes: M::MAX_BYTES,
             default: || Box::new(M::default()),
             decode: |bytes, hides| Ok(Box::new(decode_hiding::<M>(bytes, hides)?)),
-            knows: |command| decode::<M::Command>(command).is_ok(),
+            makes_room: |command| decode(command).ok().map(|command| M::makes_room(&command)),
+            encode_reply: |reply| {
+                M::encode_reply(*reply.downcast().expect("the node runs a machine of this type"))
+            },
             schemas: || match M::NAME {
                 "" => Default::default(),
                 _ => [schema_of::<M::Command>(), schema_of::<M>()],

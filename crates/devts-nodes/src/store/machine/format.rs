@@ -1,6 +1,7 @@
 //! The encoding of commands and states on disk and on the wire: CBOR with named fields.
 
 use super::filter::{Field, Filtered};
+use crate::panic::panic_message;
 use bytes::Bytes;
 use devts::toolkit::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 use serde::de::DeserializeOwned;
@@ -26,10 +27,7 @@ pub(crate) enum Sent {
 
 /// Runs user code, and turns a panic into an error with the panic's message.
 pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let message = panic.downcast_ref::<String>().map(String::as_str);
-        message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned()
-    })
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| panic_message(&*panic).to_owned())
 }
 
 /// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are

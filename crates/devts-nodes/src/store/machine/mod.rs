@@ -17,6 +17,7 @@ pub(crate) mod replay;
 pub(crate) mod running;
 
 use crate::hash::hash_words;
+use devts::Cluster;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -103,7 +104,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     const MAX_BYTES: usize = 256 << 20;
     /// The input that changes the state. An encoded command can have up to 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;
-    /// The result of a command, which is returned to the caller. It is never sent over the network.
+    /// The result of a command, which is returned to the caller. The caller's node computes it, so it need
+    /// not be serializable.
     type Reply: fmt::Debug + Send + 'static;
 
     /// Applies a command to the state, and returns the reply.
@@ -127,6 +129,27 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     fn makes_room(_command: &Self::Command) -> bool {
         false
     }
+
+    /// Publishes metrics of the state with [`Cluster::set_gauge`]. The default publishes nothing.
+    ///
+    /// Each node calls this once a second, with the [time of the store](super::StoreHandle::time). It blocks
+    /// the node while it runs, so keep it short.
+    fn publish_gauges(&self, _node: &Cluster, _time: Duration) {}
+
+    /// Responds to a query from [`RemoteStore::query`](super::RemoteStore::query), at this
+    /// [time of the store](super::StoreHandle::time).
+    ///
+    /// The machine chooses the encoding of queries and responses. Return `None` for an unknown query, which
+    /// is the default. This blocks the node while it runs, so keep it short.
+    fn query(&self, _query: &[u8], _time: Duration) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Encodes the reply to a command from [`RemoteStore::apply`](super::RemoteStore::apply). By default,
+    /// such a caller receives no bytes.
+    fn encode_reply(_reply: Self::Reply) -> Vec<u8> {
+        Vec::new()
+    }
 }
 
 /// The deterministic context of a command: its log index, its time and random numbers. It is the same on all
@@ -139,6 +162,37 @@ pub struct At {
 }
 
 impl At {
+    /// Creates the context for calling [`Machine::apply`] in a unit test, without a store.
+    ///
+    /// The random numbers are derived from `index`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use devts_nodes::store::{At, Machine};
+    /// use std::time::Duration;
+    ///
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct LastSeen(Duration);
+    ///
+    /// impl Machine for LastSeen {
+    ///     const NAME: &'static str = "last-seen";
+    ///     type Command = ();
+    ///     type Reply = Duration;
+    ///
+    ///     fn apply(&mut self, (): (), at: &mut At) -> Duration {
+    ///         at.time() - std::mem::replace(&mut self.0, at.time())
+    ///     }
+    /// }
+    ///
+    /// let mut seen = LastSeen::default();
+    /// seen.apply((), &mut At::new(1, Duration::from_secs(60)));
+    /// assert_eq!(seen.apply((), &mut At::new(2, Duration::from_secs(65))), Duration::from_secs(5));
+    /// ```
+    pub fn new(index: u64, time: Duration) -> At {
+        At { index, time, random: index }
+    }
+
     /// Returns the command's index in the Raft log. Indexes are unique and increasing, so they make good ids.
     pub fn index(&self) -> u64 {
         self.index

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod handlers;
+pub(crate) mod machine;
 
 use crate::kv::remote::{RETRY, RemoteChanges};
 use crate::store::error_code;
@@ -20,7 +21,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// not learn whether a write was applied.
 const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 
-/// A client for the map of a [`Store`](crate::store::Store), for use by nodes of other kinds, such as guests.
+/// A client of a [`Store`](crate::store::Store), for use by nodes of other kinds, such as guests.
 ///
 /// # Examples
 ///

@@ -1,5 +1,6 @@
 //! One attempt to run a scheduled job, from its start until its outcome is recorded.
 
+use crate::panic::panic_message;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::jobs::{Group, Job};
@@ -10,7 +11,6 @@ use devts::StopGuard;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::select;
-use std::any::Any;
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -82,7 +82,7 @@ impl Attempt {
                     let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
                     (RunOutcome::Failed, causes.join(": "))
                 }
-                Err(panic) => (RunOutcome::Failed, format!("it panicked: {}", message(&*panic))),
+                Err(panic) => (RunOutcome::Failed, format!("it panicked: {}", panic_message(&*panic))),
             })
         };
         let timeout = async {
@@ -140,9 +140,4 @@ impl Drop for Attempt {
 /// Returns the output of whichever future completes first. `preferred` wins a tie.
 pub(crate) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     select(pin!(preferred), pin!(other)).await.factor_first().0
-}
-
-fn message(panic: &(dyn Any + Send)) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }

@@ -11,6 +11,7 @@ use crate::store::raft::timer::ELECTION;
 use crate::store::status::{LeaseInfo, Status};
 use crate::store::storage::map::LEASES;
 use devts::NodeId;
+use devts::toolkit::warn_throttled;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -109,6 +110,13 @@ impl Server {
         let runs = self.runs();
         for (name, text, value) in RUN_GAUGES {
             cx.set_gauge(name, text, runs.values().map(value).sum());
+        }
+        // Without a replica the machine has its default state, whose gauges would mislead.
+        if self.map_at(1).is_some()
+            && let Err(error) = self.machine.read(|state| state.publish_gauges(cx, self.time(cx)))
+        {
+            let text = format!("cannot publish the gauges of `{}`: {error}", self.machine_type.name);
+            warn_throttled(cx, module_path!(), "gauges", text);
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) struct Knows {
 
 impl Knows {
     pub(crate) fn answer(&self, server: &Server) -> bool {
-        (server.machine_type.knows)(&self.command)
+        (server.machine_type.makes_room)(&self.command).is_some()
     }
 }
 
@@ -123,6 +123,12 @@ impl Server {
             samples.push((self.me, sample));
             self.compare_states(index, sample, &samples, cx);
         }
+    }
+
+    /// Returns the time that a command would get if this node issued it now.
+    pub(crate) fn time(&self, cx: &Cx) -> Duration {
+        let agreed = self.machine.time();
+        self.clocks.median(cx.wall(), cx.now(), agreed).max(agreed)
     }
 
     fn check_clock(&self, cx: &Cx) {

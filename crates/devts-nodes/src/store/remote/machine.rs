@@ -1,0 +1,85 @@
+//! Commands and queries that nodes of other kinds send to a state machine.
+
+use super::{ROUND_TRIP_MARGIN, RemoteStore};
+use crate::store::client::Client;
+use crate::store::error::StoreError;
+use crate::store::error_code;
+use crate::store::machine::erased::MachineType;
+use crate::store::server::context::Cx;
+use bytes::Bytes;
+use devts::{Event, Reply, RequestError};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A command or a query for the state machine. The response is in the machine's own encoding.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.machine", codec = "cbor", reply = Bytes)]
+pub(crate) struct AskMachine {
+    /// The name of the machine. Another machine might decode the payload by accident.
+    name: String,
+    is_command: bool,
+    payload: Bytes,
+    /// The timeout in milliseconds.
+    time: u64,
+}
+
+impl AskMachine {
+    pub(crate) fn answer(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+        cx.spawn(async move {
+            match self.respond(machine_type, &store).await {
+                Ok(response) => reply.send(response.into()),
+                Err(error) => reply.fail(error_code::encode(&error)),
+            }
+        });
+    }
+
+    async fn respond(self, machine_type: MachineType, store: &Client) -> Result<Vec<u8>, StoreError> {
+        if machine_type.is_none() || self.name != machine_type.name {
+            return Err(StoreError::Invalid { text: "the store does not run this state machine" });
+        }
+        if !self.is_command {
+            let time = store.time().await?;
+            let response = store.read(move |state| state.query(&self.payload, time)).await?;
+            return response
+                .ok_or(StoreError::Invalid { text: "the state machine does not know this query" });
+        }
+        let makes_room = (machine_type.makes_room)(&self.payload);
+        let makes_room = makes_room.ok_or(StoreError::NotYet { node: store.node().id() })?;
+        let reply = store.apply(machine_type.name, Ok(self.payload), makes_room).await?;
+        Ok((machine_type.encode_reply)(reply))
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
+impl RemoteStore {
+    /// Applies a command to the state machine with this [name](crate::store::Machine::NAME), and returns the
+    /// result of [`Machine::encode_reply`](crate::store::Machine::encode_reply).
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_nodes::store::RemoteStore) -> devts::Result {
+    /// let command = devts::toolkit::to_cbor(&5_u64)?;
+    /// store.apply("counter", command.into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
+        self.ask_machine(machine, true, command).await
+    }
+
+    /// Returns the response of [`Machine::query`](crate::store::Machine::query) of the state machine with
+    /// this [name](crate::store::Machine::NAME). The read is linearizable.
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_nodes::store::RemoteStore) -> devts::Result {
+    /// let total = store.query("counter", "total".into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
+        self.ask_machine(machine, false, query).await
+    }
+
+    async fn ask_machine(&self, name: &str, is_command: bool, payload: Bytes) -> Result<Bytes, RequestError> {
+        let ask = AskMachine { name: name.into(), is_command, payload, time: self.millis() };
+        self.cluster.request(self.node, ask).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+    }
+}
