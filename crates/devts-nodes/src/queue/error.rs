@@ -1,0 +1,75 @@
+//! `QueueError`: why a job was not queued, or may not have been.
+
+use crate::store::StoreError;
+use std::fmt;
+
+/// An error from [`Queue::push`](super::Queue::push).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueueError {
+    /// The queue has reached its [capacity](super::Queue::capacity), or 64 MiB.
+    #[non_exhaustive]
+    Full {
+        /// The name of the queue.
+        queue: String,
+        /// The number of jobs in the queue, including the dead letters.
+        jobs: u64,
+        /// The number of dead letters in the queue.
+        dead: u64,
+    },
+    /// All queues together have reached 128 MiB, or 256 other queues hold jobs.
+    AllFull,
+    /// The job cannot be encoded, or the job, its key or the name of the queue is too long.
+    Invalid {
+        /// The reason.
+        reason: String,
+    },
+    /// The store did not confirm the job. See [`QueueError::may_be_queued`].
+    Store(StoreError),
+}
+
+impl QueueError {
+    /// Returns whether the job may be in the queue despite this error, in which case pushing it again can make
+    /// it run twice.
+    ///
+    /// ```
+    /// use devts_nodes::queue::QueueError;
+    /// use devts_nodes::store::StoreError;
+    ///
+    /// assert!(QueueError::Store(StoreError::Unknown).may_be_queued());
+    /// assert!(!QueueError::Store(StoreError::NoMajority).may_be_queued());
+    /// ```
+    pub fn may_be_queued(&self) -> bool {
+        matches!(self, QueueError::Store(StoreError::Unknown | StoreError::Stopped))
+    }
+}
+
+impl fmt::Display for QueueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            QueueError::Full { queue, jobs, dead } => write!(
+                f,
+                "cannot push the job: queue {queue:?} is full with {jobs} jobs, of which {dead} are dead letters. \
+                 Add workers, or retry or delete the dead letters with `devts queue`"
+            ),
+            QueueError::AllFull => f.write_str(
+                "cannot push the job: the queues have reached their joint limit of 128 MiB or 256 queues. Run \
+                 `devts queue list` to see which of them are not draining",
+            ),
+            QueueError::Invalid { reason } => write!(f, "cannot push the job: {reason}"),
+            QueueError::Store(error) if self.may_be_queued() => {
+                let cause = if *error == StoreError::Stopped { "the node stopped" } else { "no response came" };
+                write!(f, "the job may or may not be queued, because {cause}: pushing it again can run it twice")
+            }
+            QueueError::Store(error) => write!(f, "cannot push the job: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for QueueError {}
+
+impl From<StoreError> for QueueError {
+    fn from(error: StoreError) -> QueueError {
+        QueueError::Store(error)
+    }
+}

@@ -1,0 +1,139 @@
+//! Reads of the state: for workers, for operators and for metrics.
+
+use super::Queues;
+use super::jobs::State;
+use super::state::{Holder, QueueState, millis};
+use crate::queue::report::{DeadJob, JobId, QueueStats};
+use devts::toolkit::to_cbor_unchecked;
+use devts::{Cluster, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::Duration;
+
+/// The maximum number of dead letters in one response.
+const PAGE_JOBS: usize = 100;
+/// A response ends once its payloads have reached this size.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// The name of a gauge, its help text, and the share of one queue in it.
+type Sum = (&'static str, &'static str, fn(&QueueStats) -> u64);
+
+const SUMS: [Sum; 7] = [
+    ("devts_jobs_ready", "jobs that are due and wait for a worker", |queue| queue.ready),
+    ("devts_jobs_delayed", "jobs that wait for their delay or for a retry", |queue| queue.delayed),
+    ("devts_jobs_running", "jobs that a worker has claimed", |queue| queue.running),
+    ("devts_jobs_dead", "dead letters", |queue| queue.dead),
+    ("devts_jobs_completed", "jobs that have completed", |queue| queue.completed),
+    ("devts_jobs_failures", "attempts that did not complete", |queue| queue.failures),
+    ("devts_jobs_bytes", "size of all jobs, as it counts towards the limit", |queue| queue.bytes),
+];
+
+/// A query from a [`RemoteQueues`](crate::queue::RemoteQueues).
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::queue) enum Query {
+    Stats,
+    DeadJobs { queue: String, after: Option<JobId> },
+}
+
+/// What a worker needs to know to decide whether to send a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::queue) struct Outlook {
+    /// The earliest due time of a waiting job.
+    pub(in crate::queue) first_due: Option<u64>,
+    pub(in crate::queue) holds_jobs: bool,
+}
+
+impl Queues {
+    pub(in crate::queue) fn outlook(&self, queue: &str, worker: u64) -> Outlook {
+        let Some(queue) = self.queues.get(queue) else { return Outlook::default() };
+        Outlook {
+            first_due: queue.jobs.first_waiting().map(|(due, _)| due),
+            holds_jobs: queue.holders.contains_key(&worker),
+        }
+    }
+
+    pub(in crate::queue) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
+        self.queues.get(queue).map(|queue| queue.holders.clone()).unwrap_or_default()
+    }
+
+    pub(in crate::queue) fn stats(&self, time: Duration) -> Vec<QueueStats> {
+        self.queues.iter().map(|(name, queue)| queue.stats(name, millis(time).max(self.time))).collect()
+    }
+
+    pub(in crate::queue) fn stats_of(&self, name: &str, time: Duration) -> QueueStats {
+        self.queues.get(name).unwrap_or(&QueueState::default()).stats(name, millis(time).max(self.time))
+    }
+
+    pub(in crate::queue) fn dead_jobs(&self, queue: &str, after: Option<JobId>) -> Vec<DeadJob> {
+        let Some(queue) = self.queues.get(queue) else { return Vec::new() };
+        let ids =
+            queue.jobs.dead().range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        for job in ids.filter_map(|id| queue.dead_job(*id)).take(PAGE_JOBS) {
+            bytes += job.payload.len();
+            page.push(job);
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        page
+    }
+
+    pub(super) fn respond(&self, query: Query, time: Duration) -> Option<Vec<u8>> {
+        match query {
+            Query::Stats => to_cbor_unchecked(&self.stats(time)).ok(),
+            Query::DeadJobs { queue, after } => to_cbor_unchecked(&self.dead_jobs(&queue, after)).ok(),
+        }
+    }
+
+    pub(super) fn set_gauges(&self, node: &Cluster, time: Duration) {
+        let queues = self.stats(time);
+        for (name, text, share) in SUMS {
+            node.set_gauge(name, text, queues.iter().map(share).sum());
+        }
+        let age = queues.iter().map(|queue| queue.age.as_secs()).max().unwrap_or_default();
+        node.set_gauge("devts_jobs_age_seconds", "how long the oldest ready job has been due", age);
+    }
+}
+
+impl QueueState {
+    fn stats(&self, name: &str, now: u64) -> QueueStats {
+        let (ready, delayed) = self.jobs.count_waiting(now);
+        let dead = self.jobs.dead().len() as u64;
+        let mut running_on = BTreeMap::<NodeId, u64>::new();
+        for (worker, holder) in &self.holders {
+            if let Some(node) = NodeId::new(holder.node) {
+                *running_on.entry(node).or_default() += self.jobs.held_by(*worker).count() as u64;
+            }
+        }
+        QueueStats {
+            name: name.into(),
+            ready,
+            delayed,
+            running: self.jobs.len() - ready - delayed - dead,
+            dead,
+            age: Duration::from_millis(
+                self.jobs.first_waiting().map_or(0, |(due, _)| now.saturating_sub(due)),
+            ),
+            completed: self.completed,
+            failures: self.failures,
+            bytes: self.jobs.bytes(),
+            running_on: running_on.into_iter().collect(),
+        }
+    }
+
+    fn dead_job(&self, id: JobId) -> Option<DeadJob> {
+        let job = self.jobs.get(id)?;
+        let State::Dead { since } = job.state else { return None };
+        Some(DeadJob {
+            id,
+            pushed: Duration::from_millis(job.pushed),
+            died: Duration::from_millis(since),
+            attempts: job.failures.saturating_add(job.losses).saturating_add(job.rejections),
+            error: job.error.clone(),
+            payload: job.payload.clone(),
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! Durable job queues: any instance pushes a job, and a worker on any instance runs it at least once.
+//!
+//! The queues are a state machine, [`Queues`], on a [`Store`](crate::store::Store). The same store also serves
+//! your leases and schedules, through [`QueuesHandle::store`].
+//!
+//! ```no_run
+//! use devts_nodes::queue::{Queues, QueuesHandle};
+//! use devts_nodes::store::Store;
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Serialize, Deserialize)]
+//! struct Mail {
+//!     to: String,
+//! }
+//!
+//! async fn send(mail: Mail) -> std::io::Result<()> {
+//!     println!("sending to {}", mail.to);
+//!     Ok(())
+//! }
+//!
+//! # async fn example() -> devts::Result {
+//! let process = devts::Process::from_env()?;
+//! let store = Store::on(process.disk("store")?).machine::<Queues>();
+//! let queues = QueuesHandle::from(process.join(store).await?);
+//!
+//! queues.queue::<Mail>("mail").workers(4, async |mail| send(mail).await);
+//! queues.queue::<Mail>("mail").push(Mail { to: "ada@example.com".into() }).await?;
+//! process.run_until(std::future::pending::<()>()).await
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! - When [`Queue::push`] returns `Ok`, the job is durable on a quorum. It stays in the queue until a handler
+//!   has completed it, or until it is deleted from the dead letters.
+//! - A job can run more than once, and after a partition or a pause two runs can overlap. Make handlers
+//!   idempotent, for example with [`Attempt::id`].
+//! - Jobs start in the order in which they become due, and can finish in any order.
+//! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
+//!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
+//!
+//! # What happens to a job
+//!
+//! | event | effect | dead letter |
+//! |---|---|---|
+//! | the handler returns an error, panics or times out | retried with [backoff](Queue::backoff) | after [`max_attempts`](Queue::max_attempts) |
+//! | its worker crashes or is cut off | runs elsewhere after 3 to 10 s, with backoff from the second time on | after 5 times |
+//! | the worker cannot decode it | offered again with backoff, for a newer binary | after 100 times, or about 11 hours |
+//! | it outlasts the [grace period](Queue::grace_period) of a stop | runs elsewhere immediately | never |
+//!
+//! # Limits
+//!
+//! An encoded job can have 256 KiB. A queue holds [100 000 jobs](Queue::capacity) and 64 MiB, and all queues
+//! together 128 MiB. Each job counts as its encoding, its deduplication key and 512 bytes. Dead letters count
+//! too, and are never deleted automatically.
+
+mod error;
+mod handle;
+mod limits;
+mod machine;
+mod push;
+mod remote;
+mod report;
+mod typed;
+mod worker;
+
+pub use error::QueueError;
+pub use handle::QueuesHandle;
+pub use machine::Queues;
+#[doc(hidden)]
+pub use machine::command::{Command, Reply};
+pub use push::{Push, Pushed};
+pub use remote::RemoteQueues;
+pub use report::{DeadJob, JobId, QueueStats, Selection};
+pub use typed::Queue;
+pub use worker::Workers;
+pub use worker::attempt::Attempt;

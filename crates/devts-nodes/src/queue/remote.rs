@@ -1,0 +1,79 @@
+//! `RemoteQueues`: inspects and repairs the queues from a node of another kind.
+
+use super::machine::Queues;
+use super::machine::command::Operation;
+use super::machine::inspect::Query;
+use super::report::{DeadJob, JobId, QueueStats, Selection};
+use crate::store::{Machine, RemoteStore};
+use devts::toolkit::to_cbor;
+use devts::{Codec, Result};
+use serde::de::DeserializeOwned;
+
+/// A client for operating the queues from a node that holds no replica, such as a guest.
+///
+/// Its methods work like those of [`QueuesHandle`](super::QueuesHandle).
+///
+/// ```no_run
+/// use devts::Node;
+/// use devts_nodes::queue::{Queues, RemoteQueues};
+/// use devts_nodes::store::{RemoteStore, Store};
+///
+/// # async fn example(guest: devts::Cluster) -> devts::Result {
+/// if let Some(node) = guest.find_node(|member| member.kind == <Store<Queues> as Node>::kind()) {
+///     let queues = RemoteQueues::from(RemoteStore::new(&guest, node.id));
+///     println!("{:?}", queues.stats().await?);
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+///
+/// Calls fail with the [`RequestError`](devts::RequestError) of the [`RemoteStore`], or if the response cannot
+/// be decoded.
+///
+/// # Cancel safety
+///
+/// A cancelled retry or deletion may or may not take effect. Reads have no side effects.
+#[derive(Clone, Debug)]
+pub struct RemoteQueues {
+    store: RemoteStore,
+}
+
+impl From<RemoteStore> for RemoteQueues {
+    fn from(store: RemoteStore) -> RemoteQueues {
+        RemoteQueues { store }
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
+impl RemoteQueues {
+    /// Returns the depth, age and failures of all queues, sorted by name.
+    pub async fn stats(&self) -> Result<Vec<QueueStats>> {
+        self.query(Query::Stats).await
+    }
+
+    /// Returns up to 100 dead letters of a queue whose ids are greater than `after`.
+    pub async fn dead_jobs(&self, queue: &str, after: Option<JobId>) -> Result<Vec<DeadJob>> {
+        self.query(Query::DeadJobs { queue: queue.into(), after }).await
+    }
+
+    /// Makes dead letters ready again. Returns how many there were.
+    pub async fn retry_dead(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64> {
+        self.apply(Operation::RetryDead { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
+    /// Deletes dead letters. Returns how many there were.
+    pub async fn delete_dead(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64> {
+        self.apply(Operation::DeleteDead { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
+    async fn query<T: DeserializeOwned>(&self, query: Query) -> Result<T> {
+        let response = self.store.query(Queues::NAME, to_cbor(&query)?.into()).await?;
+        Ok(Codec::Cbor.decode(&response)?)
+    }
+
+    async fn apply(&self, operation: Operation) -> Result<u64> {
+        let reply = self.store.apply(Queues::NAME, to_cbor(&operation)?.into()).await?;
+        Ok(Codec::Cbor.decode(&reply)?)
+    }
+}

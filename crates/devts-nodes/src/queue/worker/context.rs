@@ -1,0 +1,52 @@
+//! What the tasks of one worker share: its queue, its settings and the request to stop.
+
+use super::policy::Policy;
+use crate::queue::machine::Queues;
+use crate::store::StoreHandle;
+use devts::Cluster;
+use devts::toolkit::warn_throttled;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{Shared, select};
+use std::fmt::Display;
+use std::future::pending;
+use std::pin::pin;
+
+pub(super) struct Context {
+    pub(super) store: StoreHandle<Queues>,
+    pub(super) queue: String,
+    pub(super) policy: Policy,
+    /// Receives the request of `Workers::stop`. It is closed without one if the handle is dropped.
+    pub(super) stop: Shared<oneshot::Receiver<()>>,
+}
+
+impl Context {
+    pub(super) fn node(&self) -> &Cluster {
+        self.store.node()
+    }
+
+    /// Waits until this worker or its node is asked to stop.
+    pub(super) async fn stop_requested(&self) {
+        let by_handle = async {
+            if self.stop.clone().await.is_err() {
+                pending::<()>().await;
+            }
+        };
+        first(by_handle, self.node().stop_requested()).await;
+    }
+
+    pub(super) fn is_stop_requested(&self) -> bool {
+        self.stop_requested().now_or_never().is_some()
+    }
+
+    /// Logs a warning about this queue, throttled separately for each `topic`.
+    pub(super) fn warn(&self, topic: &str, text: impl Display) {
+        let key = format!("{topic} {}", self.queue);
+        warn_throttled(self.node(), module_path!(), &key, format_args!("queue {:?}: {text}", self.queue));
+    }
+}
+
+/// Returns the output of whichever future completes first. `preferred` wins a tie.
+pub(super) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    select(pin!(preferred), pin!(other)).await.factor_first().0
+}

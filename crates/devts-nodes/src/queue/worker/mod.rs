@@ -1,0 +1,81 @@
+//! Workers: the tasks that claim and run the jobs of a queue.
+
+pub(super) mod attempt;
+mod context;
+pub(super) mod policy;
+mod reaper;
+mod runner;
+
+use super::limits::CONCURRENCY;
+use super::machine::Queues;
+use crate::store::StoreHandle;
+use attempt::Handler;
+use context::{Context, first};
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use policy::Policy;
+use runner::Runner;
+use std::sync::Arc;
+
+/// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
+///
+/// Dropping it has no effect: the workers run until their node stops.
+#[derive(Debug)]
+pub struct Workers {
+    stop: oneshot::Sender<()>,
+    /// Closed when the workers have stopped.
+    stopped: oneshot::Receiver<()>,
+}
+
+impl Workers {
+    /// Stops these workers while their node keeps running, and waits until they have stopped.
+    ///
+    /// They take no further jobs, and running jobs get the [grace period](super::Queue::grace_period) to
+    /// finish. Stopping the node or its process does the same, without this call.
+    ///
+    /// ```no_run
+    /// # async fn example(mails: devts_nodes::queue::Queue<String>) {
+    /// let workers = mails.workers(4, async |to| println!("sending to {to}"));
+    /// workers.stop().await;
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once the future has been polled, the workers stop even if it is dropped.
+    pub async fn stop(self) {
+        _ = self.stop.send(());
+        _ = self.stopped.await;
+    }
+
+    pub(super) fn spawn(
+        store: &StoreHandle<Queues>,
+        queue: &str,
+        policy: Policy,
+        concurrency: usize,
+        handler: Handler,
+    ) -> Workers {
+        let (stop, stop_request) = oneshot::channel();
+        let (alive, stopped) = oneshot::channel();
+        let context =
+            Context { store: store.clone(), queue: queue.into(), policy, stop: stop_request.shared() };
+        if concurrency > CONCURRENCY {
+            let text = format!(
+                "runs {CONCURRENCY} jobs at a time instead of {concurrency}, which exceeds the limit"
+            );
+            context.warn("concurrency", text);
+        }
+        store.node().spawn(async move {
+            work(Arc::new(context), concurrency.min(CONCURRENCY), handler).await;
+            drop(alive);
+        });
+        Workers { stop, stopped }
+    }
+}
+
+async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
+    // A random id, so that a restarted process does not inherit claims whose loss must be counted.
+    let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
+    let runner = Runner::new(context.clone(), id, concurrency, handler);
+    first(runner.run(), reaper::run(&context, id)).await;
+}

@@ -1,0 +1,277 @@
+//! The main loop of a worker: it claims jobs, starts them, renews its claims and reports the outcomes.
+//!
+//! One command is in flight at a time, and does all of that for as many jobs as have accumulated. Between
+//! commands the worker watches the local replica, so it writes nothing while it has nothing to do.
+
+use super::attempt::{self, Handler};
+use super::context::{Context, first};
+use crate::queue::machine::Queues;
+use crate::queue::machine::command::{
+    Claimed, Command, Exchange, Held, Operation, Outcome, Report, Response,
+};
+use crate::queue::machine::inspect::Outlook;
+use crate::queue::machine::state::millis;
+use crate::queue::report::JobId;
+use crate::store::StoreError;
+use devts::{Feed, StopGuard};
+use futures_channel::oneshot;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which a worker that holds jobs renews its claims.
+const RENEWAL: Duration = Duration::from_secs(1);
+/// The longest sleep until a due time. The time of the store can jump meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
+/// The delay after a call to the store has failed.
+const RETRY: Duration = Duration::from_millis(250);
+/// How long a stopping worker tries to report its outcomes after its last job has ended.
+const REPORTING: Duration = Duration::from_secs(2);
+
+pub(super) struct Runner {
+    context: Arc<Context>,
+    id: u64,
+    concurrency: usize,
+    handler: Handler,
+    /// The jobs that run here, each with its claim, or `None` if the claim was lost.
+    ///
+    /// Such a job keeps running: it may be almost done, and its completion still counts.
+    running: BTreeMap<JobId, Option<u64>>,
+    endings: FuturesUnordered<BoxFuture<'static, (JobId, Outcome)>>,
+    /// The outcomes that are not known to be committed. Jobs start only when this is empty, so it never has
+    /// many more entries than `concurrency`.
+    reports: Vec<Report>,
+    /// When the last successful command was sent.
+    renewed: Duration,
+    /// Whether a command with an unknown outcome may have claimed jobs.
+    is_in_doubt: bool,
+    /// A due time that the store had not reached at the last command, and when to believe otherwise. It keeps
+    /// a node whose estimate of the time is wrong from claiming in a tight loop.
+    not_before: Option<(u64, Duration)>,
+    /// Held from before a job is claimed until its outcome is committed.
+    guard: Option<StopGuard>,
+    /// When a stopping worker abandons its reports.
+    deadline: Option<Duration>,
+}
+
+impl Runner {
+    pub(super) fn new(context: Arc<Context>, id: u64, concurrency: usize, handler: Handler) -> Runner {
+        Runner {
+            context,
+            id,
+            concurrency,
+            handler,
+            running: BTreeMap::new(),
+            endings: FuturesUnordered::new(),
+            reports: Vec::new(),
+            renewed: Duration::ZERO,
+            is_in_doubt: false,
+            not_before: None,
+            guard: None,
+            deadline: None,
+        }
+    }
+
+    /// Runs until the worker has stopped.
+    pub(super) async fn run(mut self) {
+        let mut changes = None;
+        loop {
+            while let Some(Some((job, outcome))) = self.endings.next().now_or_never() {
+                self.ended(job, outcome);
+            }
+            if self.context.is_stop_requested() && self.running.is_empty() && self.has_finished_stopping() {
+                return;
+            }
+            match self.step(&mut changes).await {
+                Ok(()) => {}
+                Err(StoreError::Stopped) => return,
+                Err(error) => {
+                    self.context.warn("store", format_args!("the worker waits for the store: {error}"));
+                    self.context.node().sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
+    fn has_finished_stopping(&mut self) -> bool {
+        if self.is_idle() {
+            return true;
+        }
+        let now = self.context.node().now();
+        let is_late = now >= *self.deadline.get_or_insert(now + REPORTING);
+        if is_late && !self.reports.is_empty() {
+            let jobs = self.reports.len();
+            let text =
+                format!("cannot record the outcomes of {jobs} jobs before stopping, so they may run again");
+            self.context.warn("unreported", text);
+        }
+        is_late
+    }
+
+    fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.reports.is_empty() && !self.is_in_doubt
+    }
+
+    /// Sends a command if there is a reason for one, and otherwise waits for something to change.
+    async fn step(&mut self, changes: &mut Option<Feed<Outlook>>) -> Result<(), StoreError> {
+        if !self.reports.is_empty() || self.is_in_doubt {
+            return self.exchange().await;
+        }
+        if self.is_idle() {
+            self.guard = None;
+        }
+        let context = self.context.clone();
+        // The feed only wakes the worker, because its items can be older than the last reply. Subscribing
+        // before the read ensures that no later change is missed.
+        let feed = match changes {
+            Some(feed) => feed,
+            None => changes.insert(context.store.observe(self.projection()).await?),
+        };
+        while let Some(Some(_)) = feed.next().now_or_never() {}
+        let was_stopping = context.is_stop_requested();
+        let outlook = context.store.read_local(self.projection()).await?;
+        let delay = self.time_until_exchange(outlook).await?;
+        if delay.is_some_and(|delay| delay.is_zero()) {
+            return self.exchange().await;
+        }
+        self.wait(feed, delay, was_stopping).await
+    }
+
+    fn projection(&self) -> impl Fn(&Queues) -> Outlook + Send + use<> {
+        let queue = self.context.queue.clone();
+        let worker = self.id;
+        move |queues| queues.outlook(&queue, worker)
+    }
+
+    /// Returns how long it is until claims must be renewed, or until a job can be claimed.
+    async fn time_until_exchange(&mut self, outlook: Outlook) -> Result<Option<Duration>, StoreError> {
+        let now = self.context.node().now();
+        // The replica can know of claims that this worker does not, if a command was applied very late.
+        let renewal = outlook.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
+        let has_capacity = self.running.len() < self.concurrency && !self.context.is_stop_requested();
+        let claim = match (outlook.first_due.filter(|_| has_capacity), self.not_before) {
+            (None, _) => None,
+            (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
+            (Some(due), _) => {
+                let time = millis(self.context.store.time().await?);
+                Some(Duration::from_millis(due.saturating_sub(time)).min(MAX_SLEEP))
+            }
+        };
+        Ok(renewal.into_iter().chain(claim).min())
+    }
+
+    async fn wait(
+        &mut self,
+        changes: &mut Feed<Outlook>,
+        delay: Option<Duration>,
+        was_stopping: bool,
+    ) -> Result<(), StoreError> {
+        let context = &*self.context;
+        let endings = &mut self.endings;
+        let ending = async {
+            match endings.next().await {
+                Some(ending) => Ok(Some(ending)),
+                None => pending().await,
+            }
+        };
+        let change = async { changes.next().await.map(|_| None).ok_or(StoreError::Stopped) };
+        let timer = async {
+            let Some(delay) = delay else { return pending().await };
+            context.node().sleep(delay).await;
+        };
+        let stop = async {
+            // With running jobs, a stop that was already known would end every wait at once.
+            match was_stopping && !self.running.is_empty() {
+                true => pending().await,
+                false => context.stop_requested().await,
+            }
+        };
+        let woken = first(timer, stop).map(|()| Ok(None));
+        if let Some((job, outcome)) = first(ending, first(change, woken)).await? {
+            self.ended(job, outcome);
+        }
+        Ok(())
+    }
+
+    fn ended(&mut self, job: JobId, outcome: Outcome) {
+        // No claim has the index 0, so only a completion has an effect without one.
+        let claim = self.running.remove(&job).flatten().unwrap_or_default();
+        self.reports.push(Report { job, claim, outcome });
+    }
+
+    /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
+    fn limit(&mut self) -> usize {
+        if self.guard.is_none() {
+            self.guard = self.context.node().delay_stop(self.context.policy.grace + REPORTING);
+        }
+        match self.guard.is_none() || self.context.is_stop_requested() {
+            true => 0,
+            false => self.concurrency - self.running.values().filter(|claim| claim.is_none()).count(),
+        }
+    }
+
+    async fn exchange(&mut self) -> Result<(), StoreError> {
+        let context = self.context.clone();
+        let node = context.node();
+        let limit = self.limit() as u64;
+        let exchange =
+            Exchange { worker: self.id, node: node.id().get(), reports: self.reports.clone(), limit };
+        let command = Command(Operation::Exchange { queue: context.queue.clone(), exchange });
+        let sent = node.now();
+        // Without a quorum, the call would hold up a stop for its whole timeout.
+        let abandon = async {
+            context.stop_requested().await;
+            node.sleep(REPORTING).await;
+            Err(StoreError::Unknown)
+        };
+        let reply = first(context.store.apply(command), abandon).await;
+        self.is_in_doubt |= matches!(reply, Err(StoreError::Unknown));
+        let Response::Held(held) = reply?.0 else { unreachable!("not a response to an exchange") };
+        self.is_in_doubt = false;
+        self.renewed = sent;
+        self.reports.clear();
+        self.reconcile(held);
+        Ok(())
+    }
+
+    /// Makes the running jobs agree with the claims that the store has for this worker.
+    fn reconcile(&mut self, Held { jobs, upcoming }: Held) {
+        let now = self.context.node().now();
+        self.not_before =
+            upcoming.map(|(due, delay)| (due, now + Duration::from_millis(delay).min(MAX_SLEEP)));
+        for (id, claim) in &mut self.running {
+            // A job that still runs here may have been lost and claimed again. The run then continues under
+            // the new claim.
+            let current = jobs.binary_search_by_key(id, |job| job.id).ok().map(|found| jobs[found].claim);
+            if std::mem::replace(claim, current).is_some() && current.is_none() {
+                self.context.warn("lost", format_args!("job {id} has lost its claim, and may run twice"));
+            }
+        }
+        let may_start = self.guard.is_some() && !self.context.is_stop_requested();
+        for job in jobs {
+            if self.running.contains_key(&job.id) {
+                continue;
+            }
+            if may_start && self.running.len() < self.concurrency {
+                self.start(job);
+            } else {
+                self.reports.push(Report { job: job.id, claim: job.claim, outcome: Outcome::Released });
+            }
+        }
+    }
+
+    /// Runs a job in a task of its own, so that jobs use all threads and do not delay the renewals.
+    fn start(&mut self, job: Claimed) {
+        let id = job.id;
+        let (sender, receiver) = oneshot::channel();
+        let run = attempt::prepare(&mut self.handler, &job);
+        let context = self.context.clone();
+        self.running.insert(id, Some(job.claim));
+        self.endings.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(Outcome::Released)))));
+        self.context.node().spawn(async move { _ = sender.send(attempt::run(&context, &job, run).await) });
+    }
+}
