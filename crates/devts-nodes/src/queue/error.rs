@@ -29,8 +29,8 @@ pub enum QueueError {
 }
 
 impl QueueError {
-    /// Returns whether the job may be in the queue despite this error, in which case pushing it again can make
-    /// it run twice.
+    /// Returns whether the job may be in the queue despite this error, in which case pushing it again can
+    /// make it run twice.
     ///
     /// ```
     /// use devts_nodes::queue::QueueError;
@@ -49,18 +49,18 @@ impl fmt::Display for QueueError {
         match self {
             QueueError::Full { queue, jobs, dead } => write!(
                 f,
-                "cannot push the job: queue {queue:?} is full with {jobs} jobs, of which {dead} are dead letters. \
-                 Add workers, or retry or delete the dead letters with `devts queue`"
+                "cannot push the job: queue {queue:?} is full with {jobs} jobs, of which {dead} are dead \
+                 letters. Add workers, or retry or delete the dead letters with `devts queue`"
             ),
             QueueError::AllFull => f.write_str(
-                "cannot push the job: the queues have reached their joint limit of 128 MiB or 256 queues. Run \
-                 `devts queue list` to see which of them are not draining",
+                "cannot push the job: the queues have reached their joint limit of 128 MiB or 256 queues. \
+                 Run `devts queue list` to see which of them are not draining",
             ),
             QueueError::Invalid { reason } => write!(f, "cannot push the job: {reason}"),
-            QueueError::Store(error) if self.may_be_queued() => {
-                let cause = if *error == StoreError::Stopped { "the node stopped" } else { "no response came" };
-                write!(f, "the job may or may not be queued, because {cause}: pushing it again can run it twice")
-            }
+            QueueError::Store(_) if self.may_be_queued() => f.write_str(
+                "the job may or may not be queued, because the response was lost or this node stopped: \
+                 pushing it again can make it run twice",
+            ),
             QueueError::Store(error) => write!(f, "cannot push the job: {error}"),
         }
     }

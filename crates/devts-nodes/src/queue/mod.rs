@@ -1,7 +1,7 @@
 //! Durable job queues: any instance pushes a job, and a worker on any instance runs it at least once.
 //!
-//! The queues are a state machine, [`Queues`], on a [`Store`](crate::store::Store). The same store also serves
-//! your leases and schedules, through [`QueuesHandle::store`].
+//! The queues are a state machine, [`Queues`], on a [`Store`](crate::store::Store). The same store also
+//! serves your leases and schedules, through [`QueuesHandle::store`].
 //!
 //! ```no_run
 //! use devts_nodes::queue::{Queues, QueuesHandle};

@@ -28,8 +28,8 @@ use serde::de::DeserializeOwned;
 ///
 /// # Errors
 ///
-/// Calls fail with the [`RequestError`](devts::RequestError) of the [`RemoteStore`], or if the response cannot
-/// be decoded.
+/// Calls fail with the [`RequestError`](devts::RequestError) of the [`RemoteStore`], or if the response
+/// cannot be decoded.
 ///
 /// # Cancel safety
 ///

@@ -93,7 +93,8 @@ impl<T> Queue<T> {
 
     /// Sets how long a graceful stop waits for running jobs. Default: 20 s.
     ///
-    /// After that a job is dropped at its next `.await` and returns to the queue, without using up an attempt.
+    /// After that a job is dropped at its next `.await` and returns to the queue, without using up an
+    /// attempt.
     #[must_use]
     pub fn grace_period(mut self, grace: Duration) -> Queue<T> {
         self.policy.grace = grace.min(MAX_DURATION);
@@ -181,8 +182,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     ///
     /// # Cancel safety
     ///
-    /// The handler must tolerate being dropped at any `.await`. That happens when its [timeout](Queue::timeout)
-    /// or the [grace period](Queue::grace_period) expires, and when the node fails.
+    /// The handler must tolerate being dropped at any `.await`. That happens when its
+    /// [timeout](Queue::timeout) or the [grace period](Queue::grace_period) expires, and when the node fails.
     pub fn workers<F, W>(&self, concurrency: usize, handler: F) -> Workers
     where
         F: FnOnce(T) -> W + Clone + Send + 'static,

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 /// A command of [`Queues`](super::Queues). Only this crate creates them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Command(pub(in crate::queue) Operation);
+pub struct Command(pub(crate) Operation);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) enum Operation {
+pub(crate) enum Operation {
     Push { queue: String, job: NewJob, bounds: Bounds },
     Exchange { queue: String, exchange: Exchange },
     Expire { queue: String, expiry: Expiry },
@@ -23,20 +23,20 @@ pub(in crate::queue) enum Operation {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct NewJob {
-    pub(in crate::queue) payload: Bytes,
+pub(crate) struct NewJob {
+    pub(crate) payload: Bytes,
     /// The deduplication key, or empty.
-    pub(in crate::queue) key: String,
-    pub(in crate::queue) delay: u64,
+    pub(crate) key: String,
+    pub(crate) delay: u64,
 }
 
 /// The limits that a push must not exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct Bounds {
-    pub(in crate::queue) jobs: u64,
-    pub(in crate::queue) bytes: u64,
-    pub(in crate::queue) total_bytes: u64,
-    pub(in crate::queue) queues: u64,
+pub(crate) struct Bounds {
+    pub(crate) jobs: u64,
+    pub(crate) bytes: u64,
+    pub(crate) total_bytes: u64,
+    pub(crate) queues: u64,
 }
 
 /// The only command of a worker: it reports outcomes, renews the worker's claims and claims further jobs.
@@ -44,24 +44,24 @@ pub(in crate::queue) struct Bounds {
 /// A worker repeats it after an unknown outcome, so it must be safe to apply twice and out of order. That is
 /// why it states a total instead of a number of jobs to add, and why each outcome names its claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct Exchange {
-    pub(in crate::queue) worker: u64,
-    pub(in crate::queue) node: u64,
-    pub(in crate::queue) reports: Vec<Report>,
+pub(crate) struct Exchange {
+    pub(crate) worker: u64,
+    pub(crate) node: u64,
+    pub(crate) reports: Vec<Report>,
     /// The worker claims due jobs until it holds this many.
-    pub(in crate::queue) limit: u64,
+    pub(crate) limit: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct Report {
-    pub(in crate::queue) job: JobId,
-    pub(in crate::queue) claim: u64,
-    pub(in crate::queue) outcome: Outcome,
+pub(crate) struct Report {
+    pub(crate) job: JobId,
+    pub(crate) claim: u64,
+    pub(crate) outcome: Outcome,
 }
 
 /// How an attempt ended. A job without a `retry` delay becomes a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) enum Outcome {
+pub(crate) enum Outcome {
     Completed,
     Failed {
         error: String,
@@ -77,21 +77,21 @@ pub(in crate::queue) enum Outcome {
 
 /// Takes all jobs away from a worker, unless it has renewed its claims since `renewed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct Expiry {
-    pub(in crate::queue) worker: u64,
-    pub(in crate::queue) renewed: u64,
+pub(crate) struct Expiry {
+    pub(crate) worker: u64,
+    pub(crate) renewed: u64,
     /// A job that has lost this many workers becomes a dead letter.
-    pub(in crate::queue) max_losses: u32,
+    pub(crate) max_losses: u32,
     /// The longest delay after a job's second loss. It doubles with each further loss.
-    pub(in crate::queue) backoff: u64,
+    pub(crate) backoff: u64,
 }
 
 /// The reply to a [`Command`].
 #[derive(Debug)]
-pub struct Reply(pub(in crate::queue) Response);
+pub struct Reply(pub(crate) Response);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::queue) enum Response {
+pub(crate) enum Response {
     Pushed(JobId),
     Duplicate(JobId),
     Full {
@@ -106,20 +106,20 @@ pub(in crate::queue) enum Response {
 
 /// The state of a worker after an [`Exchange`].
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::queue) struct Held {
+pub(crate) struct Held {
     /// All jobs that the worker holds, in the order of their ids. Earlier claims are included, because their
     /// reply may have been lost.
-    pub(in crate::queue) jobs: Vec<Claimed>,
+    pub(crate) jobs: Vec<Claimed>,
     /// When the next job is due and how long that is from now, if no job is due yet.
-    pub(in crate::queue) upcoming: Option<(u64, u64)>,
+    pub(crate) upcoming: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::queue) struct Claimed {
-    pub(in crate::queue) id: JobId,
+pub(crate) struct Claimed {
+    pub(crate) id: JobId,
     /// The log index of the command that claimed the job.
-    pub(in crate::queue) claim: u64,
-    pub(in crate::queue) payload: Bytes,
-    pub(in crate::queue) failures: u32,
-    pub(in crate::queue) rejections: u32,
+    pub(crate) claim: u64,
+    pub(crate) payload: Bytes,
+    pub(crate) failures: u32,
+    pub(crate) rejections: u32,
 }

@@ -31,21 +31,21 @@ const SUMS: [Sum; 7] = [
 
 /// A query from a [`RemoteQueues`](crate::queue::RemoteQueues).
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::queue) enum Query {
+pub(crate) enum Query {
     Stats,
     DeadJobs { queue: String, after: Option<JobId> },
 }
 
 /// What a worker needs to know to decide whether to send a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::queue) struct Outlook {
+pub(crate) struct Outlook {
     /// The earliest due time of a waiting job.
-    pub(in crate::queue) first_due: Option<u64>,
-    pub(in crate::queue) holds_jobs: bool,
+    pub(crate) first_due: Option<u64>,
+    pub(crate) holds_jobs: bool,
 }
 
 impl Queues {
-    pub(in crate::queue) fn outlook(&self, queue: &str, worker: u64) -> Outlook {
+    pub(crate) fn outlook(&self, queue: &str, worker: u64) -> Outlook {
         let Some(queue) = self.queues.get(queue) else { return Outlook::default() };
         Outlook {
             first_due: queue.jobs.first_waiting().map(|(due, _)| due),
@@ -53,19 +53,19 @@ impl Queues {
         }
     }
 
-    pub(in crate::queue) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
+    pub(crate) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
         self.queues.get(queue).map(|queue| queue.holders.clone()).unwrap_or_default()
     }
 
-    pub(in crate::queue) fn stats(&self, time: Duration) -> Vec<QueueStats> {
+    pub(crate) fn stats(&self, time: Duration) -> Vec<QueueStats> {
         self.queues.iter().map(|(name, queue)| queue.stats(name, millis(time).max(self.time))).collect()
     }
 
-    pub(in crate::queue) fn stats_of(&self, name: &str, time: Duration) -> QueueStats {
+    pub(crate) fn stats_of(&self, name: &str, time: Duration) -> QueueStats {
         self.queues.get(name).unwrap_or(&QueueState::default()).stats(name, millis(time).max(self.time))
     }
 
-    pub(in crate::queue) fn dead_jobs(&self, queue: &str, after: Option<JobId>) -> Vec<DeadJob> {
+    pub(crate) fn dead_jobs(&self, queue: &str, after: Option<JobId>) -> Vec<DeadJob> {
         let Some(queue) = self.queues.get(queue) else { return Vec::new() };
         let ids =
             queue.jobs.dead().range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));

@@ -1,7 +1,7 @@
 //! `Queues`: the replicated state of all queues. It does no I/O.
 //!
-//! The state is stored as CBOR with named fields. A new field needs `#[serde(default)]`, and only new commands
-//! may change it. `tests.rs` has the samples that every release must read.
+//! The state is stored as CBOR with named fields. A new field needs `#[serde(default)]`, and only new
+//! commands may change it. `tests.rs` has the samples that every release must read.
 
 pub(super) mod command;
 pub(super) mod inspect;

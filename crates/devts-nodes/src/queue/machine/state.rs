@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Converts a time to the unit of the state.
-pub(in crate::queue) fn millis(time: Duration) -> u64 {
+pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -24,10 +24,10 @@ pub(super) struct QueueState {
 
 /// A worker that holds jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::queue) struct Holder {
-    pub(in crate::queue) node: u64,
+pub(crate) struct Holder {
+    pub(crate) node: u64,
     /// The log index of its last command. Other workers watch it change, so no wall clock is involved.
-    pub(in crate::queue) renewed: u64,
+    pub(crate) renewed: u64,
 }
 
 impl QueueState {

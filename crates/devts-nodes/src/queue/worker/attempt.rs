@@ -24,9 +24,9 @@ pub struct Attempt {
 }
 
 /// Decodes a job and runs the user's handler on it.
-pub(in crate::queue) type Run = BoxFuture<'static, Result<devts::Result, DecodeError>>;
+pub(crate) type Run = BoxFuture<'static, Result<devts::Result, DecodeError>>;
 /// The user's handler, without its types.
-pub(in crate::queue) type Handler = Box<dyn FnMut(Bytes, Attempt) -> Run + Send>;
+pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> Run + Send>;
 
 pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> Run {
     handler(job.payload.clone(), Attempt { id: job.id, number: job.failures.saturating_add(1) })

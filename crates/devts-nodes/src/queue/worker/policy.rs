@@ -11,9 +11,9 @@ const MAX_REJECTIONS: u32 = 100;
 const REJECTION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(600) };
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::queue) struct Backoff {
-    pub(in crate::queue) first: Duration,
-    pub(in crate::queue) max: Duration,
+pub(crate) struct Backoff {
+    pub(crate) first: Duration,
+    pub(crate) max: Duration,
 }
 
 impl Backoff {
@@ -27,11 +27,11 @@ impl Backoff {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::queue) struct Policy {
-    pub(in crate::queue) max_attempts: u32,
-    pub(in crate::queue) backoff: Backoff,
-    pub(in crate::queue) timeout: Option<Duration>,
-    pub(in crate::queue) grace: Duration,
+pub(crate) struct Policy {
+    pub(crate) max_attempts: u32,
+    pub(crate) backoff: Backoff,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) grace: Duration,
 }
 
 impl Default for Policy {

@@ -1,8 +1,8 @@
 //! Returns the jobs of dead workers to the queue.
 //!
-//! Every worker watches the others. It counts the linearizable reads, one per second, in which a worker's last
-//! renewal is unchanged. No wall clock is involved. A period without quorum, or a pause of this process, counts
-//! as one read at most, so a worker is not blamed for the time in which it could not have renewed.
+//! Every worker watches the others. It counts the linearizable reads, one per second, in which a worker's
+//! last renewal is unchanged. No wall clock is involved. A period without quorum, or a pause of this process,
+//! counts as one read at most, so a worker is not blamed for the time in which it could not have renewed.
 
 use super::context::Context;
 use crate::queue::machine::Queues;
@@ -66,8 +66,8 @@ async fn expire(context: &Context, worker: u64, holder: Holder) {
     if let Ok(Reply(Response::Count(jobs @ 1..))) = context.store.apply(command).await {
         let node = NodeId::new(holder.node).map(|node| node.to_string()).unwrap_or_default();
         let text = format!(
-            "a worker on node {node} stopped renewing its claims on {jobs} jobs. They run again, except those \
-             that have now lost {MAX_LOSSES} workers and become dead letters"
+            "a worker on node {node} stopped renewing its claims on {jobs} jobs. They run again, except \
+             those that have now lost {MAX_LOSSES} workers and become dead letters"
         );
         context.warn("expired", text);
     }

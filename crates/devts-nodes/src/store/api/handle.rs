@@ -261,8 +261,8 @@ impl<M: Machine> StoreHandle<M> {
     /// # Examples
     ///
     /// ```no_run
-    /// # use devts_nodes::store::{Machine, StoreHandle};
-    /// # async fn example<M>(store: StoreHandle<M>, due: std::time::Duration) -> devts::Result where M: Machine {
+    /// # use devts_nodes::store::StoreHandle;
+    /// # async fn example(store: StoreHandle, due: std::time::Duration) -> devts::Result {
     /// let remaining = due.saturating_sub(store.time().await?);
     /// store.node().sleep(remaining).await;
     /// # Ok(()) }

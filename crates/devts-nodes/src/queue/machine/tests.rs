@@ -1,0 +1,246 @@
+//! Tests of the state machine without a store, and the samples of its stored formats.
+
+use super::Queues;
+use super::command::{
+    Bounds, Claimed, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
+};
+use crate::queue::limits;
+use crate::queue::report::{JobId, QueueStats, Selection};
+use crate::store::{At, Machine};
+use devts::Codec;
+use devts::toolkit::to_cbor;
+use std::time::Duration;
+
+const BOUNDS: Bounds = Bounds { jobs: 10, bytes: 100_000, total_bytes: 150_000, queues: 2 };
+
+#[derive(Default)]
+struct Fixture {
+    queues: Queues,
+    index: u64,
+    /// In milliseconds.
+    time: u64,
+}
+
+fn push_to(queue: &str, size: usize, key: &str, delay: u64) -> Operation {
+    let job = NewJob { payload: vec![7; size].into(), key: key.into(), delay };
+    Operation::Push { queue: queue.into(), job, bounds: BOUNDS }
+}
+
+fn exchange(worker: u64, limit: u64, reports: Vec<Report>) -> Operation {
+    Operation::Exchange { queue: "mail".into(), exchange: Exchange { worker, node: worker, reports, limit } }
+}
+
+fn expire(worker: u64, renewed: u64) -> Operation {
+    Operation::Expire {
+        queue: "mail".into(),
+        expiry: Expiry { worker, renewed, max_losses: 3, backoff: 1000 },
+    }
+}
+
+fn failed(retry: Option<u64>) -> Outcome {
+    Outcome::Failed { error: "refused".into(), retry }
+}
+
+fn ids(jobs: &[Claimed]) -> Vec<JobId> {
+    jobs.iter().map(|job| job.id).collect()
+}
+
+impl Fixture {
+    /// Applies a command, and checks that the indexes are those that a restart would rebuild.
+    fn apply(&mut self, operation: Operation) -> Response {
+        self.index += 1;
+        let reply =
+            self.queues.apply(Command(operation), &mut At::new(self.index, Duration::from_millis(self.time)));
+        let restored: Queues = Codec::Cbor.decode(&to_cbor(&self.queues).unwrap()).unwrap();
+        assert_eq!(restored.queues, self.queues.queues);
+        reply.0
+    }
+
+    fn push(&mut self, key: &str, delay: u64) -> JobId {
+        match self.apply(push_to("mail", 1, key, delay)) {
+            Response::Pushed(id) => id,
+            other => panic!("the push was refused: {other:?}"),
+        }
+    }
+
+    fn claim(&mut self, worker: u64, limit: u64) -> Vec<Claimed> {
+        match self.apply(exchange(worker, limit, Vec::new())) {
+            Response::Held(held) => held.jobs,
+            other => panic!("unexpected response: {other:?}"),
+        }
+    }
+
+    fn report(&mut self, worker: u64, job: &Claimed, outcome: Outcome) {
+        self.apply(exchange(worker, 0, vec![Report { job: job.id, claim: job.claim, outcome }]));
+    }
+
+    fn bury(&mut self, key: &str) -> JobId {
+        self.push(key, 0);
+        let job = self.claim(9, 1).remove(0);
+        self.report(9, &job, failed(None));
+        job.id
+    }
+
+    fn stats(&self) -> QueueStats {
+        self.queues.stats_of("mail", Duration::from_millis(self.time))
+    }
+}
+
+#[test]
+fn jobs_are_claimed_in_order_of_their_due_times_and_never_early() {
+    let mut queue = Fixture::default();
+    let late = queue.push("", 500);
+    let first = queue.push("", 0);
+    let second = queue.push("", 0);
+    queue.time = 499;
+    let stats = queue.stats();
+    assert_eq!((stats.ready, stats.delayed, stats.age), (2, 1, Duration::from_millis(499)));
+    assert_eq!(ids(&queue.claim(1, 1)), [first]);
+    assert_eq!(ids(&queue.claim(2, 5)), [second]);
+    queue.time = 500;
+    assert_eq!(ids(&queue.claim(3, 5)), [late]);
+    assert_eq!((queue.stats().running, queue.stats().running_on.len()), (3, 3));
+}
+
+#[test]
+fn repeated_exchange_returns_the_same_claims_and_counts_a_failure_once() {
+    let mut queue = Fixture::default();
+    (0..3).for_each(|_| _ = queue.push("", 0));
+    let claimed = queue.claim(1, 2);
+    assert_eq!(queue.claim(1, 2), claimed);
+    queue.report(1, &claimed[0], failed(Some(0)));
+    assert_eq!(queue.claim(1, 3)[0].failures, 1);
+    queue.report(1, &claimed[0], failed(None));
+    assert_eq!((queue.stats().running, queue.stats().failures), (3, 1));
+}
+
+#[test]
+fn expiry_applies_only_if_the_worker_has_not_renewed() {
+    let mut queue = Fixture::default();
+    let id = queue.push("", 0);
+    let renewed = queue.claim(1, 1)[0].claim;
+    queue.claim(1, 1);
+    assert_eq!(queue.apply(expire(1, renewed)), Response::Count(0));
+    assert_eq!(queue.apply(expire(1, renewed + 1)), Response::Count(1));
+    assert_eq!(ids(&queue.claim(2, 1)), [id]);
+}
+
+#[test]
+fn expired_worker_can_complete_its_job_but_cannot_fail_it() {
+    let mut queue = Fixture::default();
+    queue.push("", 0);
+    let job = queue.claim(1, 1).remove(0);
+    queue.apply(expire(1, job.claim));
+    queue.claim(2, 1);
+    queue.report(1, &job, failed(None));
+    queue.report(1, &job, Outcome::Released);
+    assert_eq!(queue.stats().running, 1);
+    queue.report(1, &job, Outcome::Completed);
+    assert_eq!((queue.stats().unfinished(), queue.stats().completed, queue.stats().bytes), (0, 1, 0));
+    assert!(queue.queues.holders("mail").is_empty());
+}
+
+#[test]
+fn lost_workers_make_a_job_dead_but_releases_do_not() {
+    let mut queue = Fixture::default();
+    queue.push("", 0);
+    for worker in 1..=3 {
+        let job = queue.claim(worker, 1).remove(0);
+        queue.report(worker, &job, Outcome::Released);
+        let job = queue.claim(worker, 1).remove(0);
+        assert_eq!(job.failures, 0, "the handler has never failed");
+        queue.apply(expire(worker, job.claim));
+        queue.time += 1000;
+    }
+    assert_eq!(queue.queues.dead_jobs("mail", None)[0].attempts, 3);
+}
+
+#[test]
+fn key_is_taken_until_its_job_completes_or_dies() {
+    let mut queue = Fixture::default();
+    let dead = queue.bury("order");
+    let id = queue.push("order", 0);
+    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(id));
+    assert!(matches!(queue.apply(push_to("other", 1, "order", 0)), Response::Pushed(_)));
+    let job = queue.claim(1, 1).remove(0);
+    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(id));
+    queue.apply(Operation::RetryDead { queue: "mail".into(), jobs: dead.into() });
+    queue.report(1, &job, Outcome::Completed);
+    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(dead));
+    let job = queue.claim(1, 1).remove(0);
+    assert_eq!(job.failures, 0, "a retried dead letter has all its attempts");
+    queue.report(1, &job, Outcome::Completed);
+    queue.push("order", 0);
+}
+
+#[test]
+fn dead_letters_count_towards_the_capacity_and_only_they_can_be_deleted() {
+    let mut queue = Fixture::default();
+    let dead = queue.bury("");
+    let waiting: Vec<JobId> = (1..BOUNDS.jobs).map(|_| queue.push("", 0)).collect();
+    assert_eq!(queue.apply(push_to("mail", 1, "", 0)), Response::Full { jobs: 10, dead: 1 });
+    assert_eq!(queue.queues.dead_jobs("mail", Some(dead)), []);
+    let delete = |jobs| Operation::DeleteDead { queue: "mail".into(), jobs };
+    assert_eq!(queue.apply(delete(waiting[0].into())), Response::Count(0));
+    assert_eq!(queue.apply(delete(Selection::All)), Response::Count(1));
+    queue.push("", 0);
+}
+
+#[test]
+fn bytes_and_names_are_bounded() {
+    let mut queue = Fixture::default();
+    let dead = queue.bury("");
+    assert!(matches!(queue.apply(push_to("a", 90_000, "", 0)), Response::Pushed(_)));
+    assert_eq!(queue.apply(push_to("a", 10_000, "", 0)), Response::Full { jobs: 1, dead: 0 });
+    assert_eq!(queue.apply(push_to("mail", 90_000, "", 0)), Response::AllFull);
+    assert_eq!(queue.apply(push_to("b", 1, "", 0)), Response::AllFull);
+    queue.apply(Operation::DeleteDead { queue: "mail".into(), jobs: dead.into() });
+    assert!(matches!(queue.apply(push_to("b", 1, "", 0)), Response::Pushed(_)));
+}
+
+#[test]
+fn largest_job_is_stored_in_no_more_than_its_weight() {
+    let mut queue = Fixture { index: u64::MAX - 9, time: u64::MAX - 9, ..Fixture::default() };
+    queue.push(&"k".repeat(limits::KEY_BYTES), 0);
+    let job = queue.claim(u64::MAX, 1).remove(0);
+    queue.report(u64::MAX, &job, Outcome::Failed { error: "e".repeat(limits::ERROR_BYTES), retry: Some(0) });
+    queue.claim(u64::MAX, 1);
+    let jobs = &queue.queues.queues["mail"].jobs;
+    assert!(to_cbor(jobs).unwrap().len() as u64 <= jobs.bytes());
+}
+
+/// A history with every command and outcome, which leaves a job in every state.
+fn history() -> Vec<Operation> {
+    let report = |job, outcome| Report { job: JobId(job), claim: 8, outcome };
+    let mut history: Vec<_> = ["a", "", "", "", "", "f", ""].map(|key| push_to("mail", 2, key, 0)).into();
+    let reports = vec![
+        report(1, Outcome::Completed),
+        report(2, failed(None)),
+        report(3, failed(None)),
+        report(4, Outcome::Undecodable { error: "unknown variant".into(), retry: Some(60_000) }),
+        report(5, Outcome::Released),
+        report(7, failed(None)),
+    ];
+    history.extend([exchange(1, 7, Vec::new()), exchange(1, 0, reports), expire(1, 9)]);
+    history.extend([exchange(2, 2, Vec::new()), expire(2, 11), exchange(3, 1, Vec::new())]);
+    history.push(Operation::DeleteDead { queue: "mail".into(), jobs: JobId(2).into() });
+    history.push(Operation::RetryDead { queue: "mail".into(), jobs: JobId(3).into() });
+    history.push(Operation::RetryDead { queue: "other".into(), jobs: Selection::All });
+    history
+}
+
+/// Every later release must decode these commands, and replay them to this state. Never rewrite the files.
+#[test]
+fn stored_commands_replay_to_the_stored_state() {
+    let sample =
+        |name| std::fs::read(format!("{}/tests/data/queues-1/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let mut queue = Fixture::default();
+    for operation in history() {
+        queue.time += 1000;
+        queue.apply(operation);
+    }
+    let commands: Vec<Command> = Codec::Cbor.decode(&sample("commands.cbor")).unwrap();
+    assert_eq!(commands.into_iter().map(|command| command.0).collect::<Vec<_>>(), history());
+    let stored: Queues = Codec::Cbor.decode(&sample("state.cbor")).unwrap();
+    assert_eq!((stored.queues, stored.time), (queue.queues.queues, queue.time));
+}
