@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 }
 
 /// Makes this process exit when its parent does.
-fn end_with_parent() -> Result {
+pub(crate) fn end_with_parent() -> Result {
     std::thread::Builder::new().stack_size(64 << 10).spawn(|| {
         // The parent never writes to stdin, so this read only returns when the parent exits.
         let _ = std::io::stdin().read(&mut [0]);

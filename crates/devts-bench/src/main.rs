@@ -8,6 +8,7 @@
 //! cargo run --release -p devts-bench -- disk DIR  # persistent `Kv`: put throughput and startup time
 //! cargo run --release -p devts-bench -- store DIR # three-node `Store` writes, compared with etcd
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
+//! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
 //! ```
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
@@ -27,6 +28,7 @@ mod pair;
 mod payload;
 mod plot;
 mod process;
+mod queue;
 mod raw;
 mod rounds;
 mod state;
@@ -56,6 +58,8 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == store::SUBCOMMAND => store::run(rest),
         Some((first, rest)) if first == state::SUBCOMMAND => state::run(rest),
         Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
+        Some((first, rest)) if first == queue::SUBCOMMAND => queue::run(rest),
+        Some((first, rest)) if first == queue::MEMBER_SUBCOMMAND => queue::run_member(rest),
         _ => measure(&arguments),
     };
     match result {

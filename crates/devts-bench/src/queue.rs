@@ -1,0 +1,119 @@
+//! Measures how many jobs per second pass through a job queue of three processes.
+//!
+//! This process pushes the jobs, each with a call of its own, and all three run workers. A round lasts from
+//! the first push until the completion of the last job is committed.
+
+use crate::Result;
+use crate::child::end_with_parent;
+use crate::disk::{count_syncs, print};
+use crate::host::Host;
+use crate::process::{Process, free_ports};
+use bytes::Bytes;
+use devts_nodes::queue::{Queue, Queues, QueuesHandle};
+use devts_nodes::store::Store;
+use devts_rt::Runtime;
+use futures_util::future::try_join_all;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "queue";
+/// The subcommand that starts one of the other members.
+pub(crate) const MEMBER_SUBCOMMAND: &str = "queue-member";
+
+const ROUNDS: usize = 5;
+const DEFAULT_JOBS: u64 = 30_000;
+const PUSHERS: u64 = 64;
+/// The concurrency of the workers in each process.
+const CONCURRENCY: usize = 64;
+static JOB: [u8; 128] = [7; 128];
+/// A round fails if the queue has not drained this long after the last push.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs `queue DIRECTORY [JOBS]`.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let parent = PathBuf::from(arguments.first().ok_or("queue requires a directory, see --help")?);
+    let jobs = arguments.get(1).map_or(Ok(DEFAULT_JOBS), |jobs| jobs.parse())?;
+    let directory = parent.join("devts");
+    std::fs::create_dir_all(&parent)?;
+    std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    let cluster = directory.clone();
+    let measured = Host::TokioMulti.run(async move |runtime| measure(&runtime, &cluster, jobs).await);
+    std::fs::remove_dir_all(directory)?;
+    measured
+}
+
+/// Runs `queue-member DIRECTORY PORT PORT PORT`, where the first port is this member's own.
+pub(crate) fn run_member(arguments: &[String]) -> Result {
+    let (directory, ports) = arguments.split_first().ok_or("a member needs a directory")?;
+    let directory = PathBuf::from(directory);
+    let ports = ports.to_vec();
+    end_with_parent()?;
+    Host::TokioMulti.run(async move |runtime| {
+        let (queues, _) = start(&runtime, &directory, &ports).await?;
+        Ok(queues.store().node().stopped().await?)
+    })
+}
+
+async fn start(
+    runtime: &Arc<dyn Runtime>,
+    directory: &Path,
+    ports: &[String],
+) -> Result<(QueuesHandle, Queue<Bytes>)> {
+    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let node = devts::join(addresses.join(","), Store::open(directory)?.machine::<Queues>());
+    let queues = QueuesHandle::from(node.expect(3).bind(&*addresses[0]).runtime(runtime.clone()).await?);
+    let queue = queues.queue::<Bytes>("bench");
+    queue.workers(CONCURRENCY, async |job| if job == JOB[..] { Ok(()) } else { Err("the job is corrupt") });
+    Ok((queues, queue))
+}
+
+async fn measure(runtime: &Arc<dyn Runtime>, directory: &Path, jobs: u64) -> Result {
+    let ports = free_ports()?;
+    let spawn = |member: usize| {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg(MEMBER_SUBCOMMAND).arg(directory.join(member.to_string()));
+        command.args(ports.iter().cycle().skip(member).take(3));
+        Process::spawn(command)
+    };
+    let _others = [spawn(1)?, spawn(2)?];
+    let (queues, queue) = start(runtime, &directory.join("0"), &ports).await?;
+    round(runtime, &queue, PUSHERS).await?; // waits for the first election
+    let mut syncs = Vec::new();
+    let mut rates = Vec::new();
+    for number in 1..=ROUNDS {
+        syncs.push(count_syncs(&directory.join("syncs"))?);
+        rates.push(round(runtime, &queue, jobs).await?);
+        eprintln!("{number}/{ROUNDS}  {:.0} jobs/s", rates[number - 1]);
+    }
+    println!("| per second | median | min - max |\n|---|---:|---:|");
+    print("fsyncs", syncs);
+    print(&format!("jobs of {} B, {PUSHERS} pushers, 3 × {CONCURRENCY} workers", JOB.len()), rates);
+    Ok(queues.store().node().stop().await?)
+}
+
+/// Passes `jobs` jobs through the queue, and returns their rate.
+async fn round(runtime: &Arc<dyn Runtime>, queue: &Queue<Bytes>, jobs: u64) -> Result<f64> {
+    let expected = queue.stats().await?.completed + jobs;
+    let begun = Instant::now();
+    let pusher = async |first: u64| -> Result {
+        for _ in (first..jobs).step_by(PUSHERS as usize) {
+            queue.push(Bytes::from_static(&JOB)).await?;
+        }
+        Ok(())
+    };
+    try_join_all((0..PUSHERS).map(pusher)).await?;
+    let pushed = Instant::now();
+    loop {
+        let stats = queue.stats().await?;
+        if stats.failures > 0 || pushed.elapsed() > DRAIN_TIMEOUT {
+            return Err(format!("jobs have failed or did not complete: {stats:?}").into());
+        }
+        if stats.completed == expected {
+            return Ok(jobs as f64 / begun.elapsed().as_secs_f64());
+        }
+        runtime.sleep(Duration::from_millis(5)).await;
+    }
+}
