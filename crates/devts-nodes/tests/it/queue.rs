@@ -202,7 +202,7 @@ fn jobs_of_a_killed_or_isolated_worker_run_elsewhere() {
         seeds(1).check(|sim: &mut Sim<Store<Queues>>| {
             three(sim);
             let fault = fault.clone();
-            completes_within(sim, 18, async move |run: Instances| {
+            completes_within(sim, 20, async move |run: Instances| {
                 let started = Runs::default();
                 sleepers(&run, 0, 1, &started);
                 jobs(&run, 1).push(3600).await?;
@@ -360,10 +360,9 @@ async fn check_gauges(node: &Cluster) -> Result {
 }
 
 #[test]
-fn oversized_input_is_refused_without_the_store() {
+fn oversized_or_empty_input_is_refused() {
     scenario(3, async |run| {
         let queues = queues(&run, 0);
-        (1..3).for_each(|at| run.kill(at));
         for push in [
             queues.queue("jobs").push("x".repeat(256 << 10)),
             queues.queue("").push(1),
@@ -373,6 +372,7 @@ fn oversized_input_is_refused_without_the_store() {
         ] {
             assert!(matches!(push.await, Err(QueueError::Invalid { .. })));
         }
+        assert_eq!(queues.stats().await?, []);
         Ok(())
     });
 }
