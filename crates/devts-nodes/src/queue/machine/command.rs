@@ -1,0 +1,125 @@
+//! The commands of the state machine, and their replies.
+//!
+//! Commands are stored and replayed, so a variant never changes its fields or its effect: new behaviour needs
+//! a new variant. To keep that rare, limits and retry policies are decided by the caller and travel in the
+//! command. Times and delays are in milliseconds.
+
+use crate::queue::report::{JobId, Selection};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A command of [`Queues`](super::Queues). Only this crate creates them.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Command(pub(crate) Operation);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    Push { queue: String, job: NewJob, bounds: Bounds },
+    Exchange { queue: String, exchange: Exchange },
+    Expire { queue: String, expiry: Expiry },
+    RetryDead { queue: String, jobs: Selection },
+    DeleteDead { queue: String, jobs: Selection },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NewJob {
+    pub(crate) payload: Bytes,
+    /// The deduplication key, or empty.
+    pub(crate) key: String,
+    pub(crate) delay: u64,
+}
+
+/// The limits that a push must not exceed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bounds {
+    pub(crate) jobs: u64,
+    pub(crate) bytes: u64,
+    pub(crate) total_bytes: u64,
+    pub(crate) queues: u64,
+}
+
+/// The only command of a worker: it reports outcomes, renews the worker's claims and claims further jobs.
+///
+/// A worker repeats it after an unknown outcome, so it must be safe to apply twice and out of order. That is
+/// why it states a total instead of a number of jobs to add, and why each outcome names its claim.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Exchange {
+    pub(crate) worker: u64,
+    pub(crate) node: u64,
+    pub(crate) reports: Vec<Report>,
+    /// The worker claims due jobs until it holds this many.
+    pub(crate) limit: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) job: JobId,
+    pub(crate) claim: u64,
+    pub(crate) outcome: Outcome,
+}
+
+/// How an attempt ended. A job without a `retry` delay becomes a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Completed,
+    Failed {
+        error: String,
+        retry: Option<u64>,
+    },
+    Undecodable {
+        error: String,
+        retry: Option<u64>,
+    },
+    /// The worker is stopping. This does not count as an attempt.
+    Released,
+}
+
+/// Takes all jobs away from a worker, unless it has renewed its claims since `renewed`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Expiry {
+    pub(crate) worker: u64,
+    pub(crate) renewed: u64,
+    /// A job that has lost this many workers becomes a dead letter.
+    pub(crate) max_losses: u32,
+    /// The longest delay after a job's second loss. It doubles with each further loss.
+    pub(crate) backoff: u64,
+}
+
+/// The reply to a [`Command`].
+#[derive(Debug)]
+pub struct Reply(pub(crate) Response);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Response {
+    Pushed(JobId),
+    Duplicate(JobId),
+    Full {
+        jobs: u64,
+        dead: u64,
+    },
+    AllFull,
+    Held(Held),
+    /// The number of jobs that the command affected.
+    Count(u64),
+}
+
+/// The state of a worker after an [`Exchange`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Held {
+    /// All jobs that the worker holds, in the order of their ids. Earlier claims are included, because their
+    /// reply may have been lost.
+    pub(crate) jobs: Vec<Claimed>,
+    /// When the next job is due and how long that is from now, if no job is due yet.
+    pub(crate) upcoming: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claimed {
+    pub(crate) id: JobId,
+    /// The log index of the command that claimed the job.
+    pub(crate) claim: u64,
+    pub(crate) payload: Bytes,
+    pub(crate) failures: u32,
+    pub(crate) rejections: u32,
+}
