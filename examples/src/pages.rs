@@ -18,6 +18,9 @@ struct OneOwner;
 #[doc = include_str!("../../docs/store.md")]
 struct Store;
 
+#[doc = include_str!("../../docs/deployment.md")]
+struct Deployment;
+
 #[doc = include_str!("../../docs/operations.md")]
 struct Operations;
 

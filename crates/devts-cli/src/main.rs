@@ -18,6 +18,7 @@ mod map;
 mod members;
 mod nodes;
 mod output;
+mod queue;
 mod stats;
 mod table;
 mod terminal;
@@ -48,6 +49,7 @@ enum Command {
     Watch(watch::Watch),
     Kv(kv::Kv),
     Leases(leases::Leases),
+    Queue(queue::Queue),
     Backup(backup::Backup),
     Emit(call::Emit),
     Request(call::Request),
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
         Command::Watch(watch) => block_on(watch.run()),
         Command::Kv(kv) => block_on(kv.run()),
         Command::Leases(leases) => block_on(leases.run()),
+        Command::Queue(queue) => block_on(queue.run()),
         Command::Backup(backup) => block_on(backup.run()),
         Command::Emit(emit) => block_on(emit.run()),
         Command::Request(request) => block_on(request.run()),

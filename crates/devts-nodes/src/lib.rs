@@ -61,27 +61,45 @@
 //! The [`store`] module describes leases, schedules and state machines. Nodes that hold no replica can use
 //! either map through [`RemoteKv`] and [`store::RemoteStore`].
 //!
+//! # Rate limits, presence and topics
+//!
+//! A [`Hub`] is a node without a disk that provides [rate limits](rate_limit), [`presence`] and [`topics`].
+//! See [`HubHandle`] for an example.
+//!
 //! # Feature flags
 //!
 //! - `page`: adds the `page` module, a live web page about the cluster that can be mounted in an axum
 //!   application.
+//! - `sessions`: adds the `sessions` module, a session store for `tower-sessions`.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod clock;
 mod feed;
 mod hash;
+mod hub;
 mod kv;
 mod limits;
 #[cfg(feature = "page")]
 #[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
+mod panic;
+pub mod presence;
+pub mod queue;
+pub mod rate_limit;
+#[cfg(feature = "sessions")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
+pub mod sessions;
 pub mod store;
+pub mod topics;
 
 pub use clock::Stamp;
 #[doc(hidden)]
 pub use devts::Fed;
 pub use devts::{Feed, FeedItem};
+pub use hub::handle::HubHandle;
+pub use hub::node::Hub;
+pub use hub::support::error::HubError;
 pub use kv::deprecated::ClockTooFarAhead;
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use kv::deprecated::{Clock, Store};
@@ -91,5 +109,5 @@ pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
 pub use kv::node::{Kv, KvConfig, KvError, KvInfo, Written};
 pub use kv::notice::{Notice, Refusal};
 pub use kv::remote::{RemoteChanges, RemoteKv};
-pub use kv::writing::Writing;
+pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};

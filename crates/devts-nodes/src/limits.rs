@@ -47,6 +47,9 @@ pub enum WriteError {
         /// The limits of the map.
         limits: Limits,
     },
+    /// The key has no versions left for [`update`](crate::KvHandle::update). This takes hundreds of millions
+    /// of updates since the key was last put or created.
+    TooManyUpdates,
 }
 
 impl fmt::Display for WriteError {
@@ -59,6 +62,9 @@ impl fmt::Display for WriteError {
                     "the value has {len} bytes: shorten it to {VALUE_MAX}, or split it over several keys"
                 )
             }
+            Self::TooManyUpdates => f.write_str(
+                "cannot update the key, because it has no versions left: write it once with `put`",
+            ),
             Self::Full { would_be, limits } => write!(
                 f,
                 "the map is full: with this write it would have {} keys and {} bytes, its limits are {} and {}. Shorten \

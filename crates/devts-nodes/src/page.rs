@@ -17,6 +17,7 @@
 
 mod guard;
 mod live;
+mod queues;
 
 pub use guard::{same_site, this_machine};
 
@@ -48,6 +49,7 @@ const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; scr
 pub struct Page {
     cluster: Cluster,
     store: Option<KvHandle>,
+    queues: Option<crate::queue::QueuesHandle>,
     token: Token,
     changes: Arc<Mutex<Changes>>,
 }
@@ -56,7 +58,7 @@ impl Page {
     /// Creates a page about the cluster that this node belongs to.
     pub fn new(cluster: &Cluster) -> Page {
         let changes = Arc::new(Mutex::new(Changes::new(cluster)));
-        Page { cluster: cluster.clone(), store: None, token: Token::default(), changes }
+        Page { cluster: cluster.clone(), store: None, queues: None, token: Token::default(), changes }
     }
 
     /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them.
@@ -88,6 +90,7 @@ impl Page {
             .route("/page/live", get(live::live))
             .route("/page/why/{node}", get(why))
             .merge(changes)
+            .merge(queues::routes())
             .layer(from_fn_with_state(self.token.clone(), guard::authorize))
             .with_state(self)
     }
@@ -110,7 +113,13 @@ async fn index(State(page): State<Page>) -> Result<Response, Failed> {
             let _ = write!(entries, "<tr><th scope=row>{key}<td>{value}");
         }
     }
-    let parts = [("style", STYLE), ("script", SCRIPT), ("members", &members), ("entries", &entries)];
+    let parts = [
+        ("style", STYLE),
+        ("queues", queues::section(&page)),
+        ("script", SCRIPT),
+        ("members", &members),
+        ("entries", &entries),
+    ];
     let fill = |html: String, (name, part): (&str, &str)| html.replace(&format!("<!--{name}-->"), part);
     let html = parts.into_iter().fold(HTML.to_owned(), fill);
     Ok(([(header::CONTENT_SECURITY_POLICY, POLICY)], Html(html)).into_response())

@@ -12,5 +12,6 @@ mod keygen;
 mod kv;
 mod leases;
 mod measure;
+mod queue;
 #[cfg(unix)]
 mod terminal;

@@ -4,12 +4,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 20] = [
+const LAYERS: [&str; 39] = [
     "hash",
+    "panic",
     "clock",
     "limits",
     "feed",
+    "hub::support",
+    "rate_limit",
+    "topics",
+    "presence::state",
+    "hub::node",
+    "presence",
+    "hub",
     "kv",
+    "sessions",
     "store::storage",
     "store::raft",
     "store::waiters",
@@ -25,10 +34,22 @@ const LAYERS: [&str; 20] = [
     "store::schedule",
     "store::remote",
     "store::api",
+    // The public API of the store.
+    "store",
+    "queue::limits",
+    "queue::error",
+    "queue::report",
+    "queue::machine",
+    "queue::push",
+    "queue::worker",
+    "queue::typed",
+    "queue::handle",
+    "queue::remote",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: [&str; 5] = ["lib.rs", "store/mod.rs", "tests.rs", "raft/random.rs", "from_seeds.rs"];
+const EXEMPT: [&str; 6] =
+    ["lib.rs", "queue/mod.rs", "store/mod.rs", "tests.rs", "raft/random.rs", "from_seeds.rs"];
 
 struct Source {
     path: PathBuf,
@@ -38,7 +59,7 @@ struct Source {
     code: String,
 }
 
-fn rust_files(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let paths = paths.flat_map(|path| if path.is_dir() { rust_files(&path) } else { vec![path] });
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect()

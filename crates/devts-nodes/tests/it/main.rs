@@ -10,11 +10,20 @@ mod everywhere;
 mod expiry;
 #[path = "../../src/store/from_seeds.rs"]
 mod from_seeds;
+mod hub;
 mod layers;
 mod logs;
 mod on_disk;
+mod process;
+mod queue;
 mod raft_core;
 mod remote_puts;
+#[cfg(feature = "sessions")]
+mod sessions;
+#[cfg(feature = "sessions")]
+mod sessions_axum;
+#[cfg(feature = "sessions")]
+mod sessions_faults;
 mod simulated;
 mod store;
 mod store_bootstrap;
@@ -36,3 +45,4 @@ mod store_schedule;
 mod store_startup;
 mod store_status;
 mod store_upgrades;
+mod updates;

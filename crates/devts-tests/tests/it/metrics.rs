@@ -28,7 +28,9 @@ impl Published {
     }
 
     fn cell(&self, key: &Key) -> Arc<AtomicU64> {
-        let labels = key.labels().map(|label| format!(" {}", label.value()));
+        assert!(key.labels().any(|label| label.key() == "kind"), "{key} has no `kind` label");
+        let labels = key.labels().filter(|label| label.key() != "kind");
+        let labels = labels.map(|label| format!(" {}", label.value()));
         let series = labels.fold(key.name().to_owned(), |all, label| all + &label);
         self.values.lock().unwrap().entry(series).or_default().clone()
     }
@@ -143,9 +145,12 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let texts = published.texts.into_inner().unwrap();
     let page = include_str!("../../../../docs/reference/metrics.md");
     let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `devts_")).collect();
-    // The `Store` metrics are checked by a test in `devts-nodes`.
-    let (store_rows, listed): (Vec<&str>, Vec<&str>) =
-        listed.into_iter().partition(|line| line.starts_with("| `devts_store_"));
+    // The `Kv` and `Store` metrics are checked by tests in `devts-nodes`.
+    let (store_rows, listed): (Vec<&str>, Vec<&str>) = listed
+        .into_iter()
+        .partition(|line| line.starts_with("| `devts_kv_") || line.starts_with("| `devts_store_"));
+    // So are those of `Hub`.
+    let listed: Vec<&str> = listed.into_iter().filter(|line| !line.starts_with("| `devts_hub_")).collect();
     for (name, text) in &texts {
         let row = format!("| `{name}` | {text} |");
         assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");

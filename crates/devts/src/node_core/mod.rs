@@ -39,6 +39,7 @@ use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
 use devts_rt::{BoxFuture, Runtime, Transport};
 use futures_util::future::AbortHandle;
+use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -65,6 +66,8 @@ pub(crate) struct Core {
     pub(crate) shared_port: OnceLock<Vec<SocketAddr>>,
     /// Set by `Cluster::mark_not_ready`.
     pub(crate) not_ready_reason: Mutex<Option<String>>,
+    /// The values of `toolkit::extension`.
+    pub(crate) extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
@@ -168,6 +171,7 @@ impl Core {
             duplicate: Mutex::new(None),
             shared_port: OnceLock::new(),
             not_ready_reason: Mutex::new(None),
+            extensions: Mutex::default(),
             kind: parts.kind,
             on_panic: parts.on_panic,
             on_minority: parts.on_minority,

@@ -155,7 +155,9 @@ impl<N: Node> SimCluster<N> {
             ));
             Program::Process(process.clone(), Box::pin(start(process, place.clone())))
         };
-        SimCluster::with_programs(world, instances, Box::new(make))
+        let cluster = SimCluster::with_programs(world, instances, Box::new(make));
+        cluster.recorder().allow_unobserved_nodes();
+        cluster
     }
 
     fn with_programs(world: &World, nodes: usize, make: Make<N>) -> SimCluster<N> {

@@ -12,9 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct DeliveryCheck {
     lives: BTreeMap<Life, LifeId>,
     delivery: Delivery,
+    /// Whether the machines also run nodes that are not observed, whose events cannot be checked.
+    has_unobserved_nodes: bool,
 }
 
 impl DeliveryCheck {
+    /// Ignores events from unknown origins, which are otherwise a violation.
+    pub(crate) fn allow_unobserved_nodes(&mut self) {
+        self.has_unobserved_nodes = true;
+    }
+
     /// Records that an incarnation joined. `start` counts the starts on its machine, from 1.
     pub(crate) fn joined(
         &mut self,
@@ -53,6 +60,9 @@ impl DeliveryCheck {
         first: u64,
         last: u64,
     ) -> Result<(), String> {
+        if !self.is_checked(origin) {
+            return Ok(());
+        }
         let receiver = self.id(receiver)?;
         let origin = self.id(origin)?;
         self.delivery.handled(receiver, origin, first, last + 1 - first);
@@ -60,6 +70,9 @@ impl DeliveryCheck {
     }
 
     pub(crate) fn gap(&mut self, receiver: Life, origin: Life, first: u64, last: u64) -> Result<(), String> {
+        if !self.is_checked(origin) {
+            return Ok(());
+        }
         let receiver = self.id(receiver)?;
         let origin = self.id(origin)?;
         self.delivery.gap(receiver, origin, first, last);
@@ -80,13 +93,17 @@ impl DeliveryCheck {
         self.delivery.finish(&alive, Gaps::Allowed).iter().map(Violation::to_string).collect()
     }
 
+    fn is_checked(&self, origin: Life) -> bool {
+        !self.has_unobserved_nodes || self.lives.contains_key(&origin)
+    }
+
     fn id(&self, life: Life) -> Result<LifeId, String> {
         let known = self.lives.get(&life).copied();
         known.ok_or_else(|| format!("there are events of {life}, which has not joined"))
     }
 
     fn named(&self, vector: &Vector) -> Result<Vec<(LifeId, u64)>, String> {
-        let emitted = vector.iter().filter(|(_, seq)| **seq > 0);
+        let emitted = vector.iter().filter(|(life, seq)| **seq > 0 && self.is_checked(**life));
         emitted.map(|(life, seq)| Ok((self.id(*life)?, *seq))).collect()
     }
 

@@ -107,6 +107,11 @@ impl Recorder {
         lock(&self.settings)
     }
 
+    /// Limits the delivery check to the events that observed nodes emit.
+    pub(crate) fn allow_unobserved_nodes(&self) {
+        self.records().delivery.allow_unobserved_nodes();
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         self.records().counts
     }

@@ -8,6 +8,7 @@
 //! | log without blocking the node | [`log_line`], [`warn_throttled`] |
 //! | format values as devts does in its own logs | [`format_size`], [`format_utc`] |
 //! | stream changes to subscribers | [`FeedQueue`], [`feed_from_queue`] |
+//! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
 //! | validate configuration before joining | [`validate_seeds`] |
@@ -18,6 +19,7 @@
 #[cfg(feature = "cbor")]
 mod cbor;
 mod disk;
+mod extension;
 mod feed;
 mod logging;
 mod schema;
@@ -28,6 +30,7 @@ pub use crate::sync::feed::FeedQueue;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 pub use disk::{open_when_unlocked, unblock_disk};
+pub use extension::extension;
 pub use feed::feed_from_queue;
 pub use logging::{format_size, log_line, warn_throttled};
 pub use schema::schema_of;

@@ -6,7 +6,7 @@ use crate::sync::scope::{Scope, current_span};
 use devts_proto::NodeId;
 use tracing::callsite::{DefaultCallsite, Identifier};
 use tracing::field::{FieldSet, Value, display};
-use tracing::metadata::Kind;
+use tracing::metadata::{Kind, LevelFilter};
 use tracing::{Level, Metadata, Span, debug_span, info_span};
 
 const TARGET: &str = "devts::node";
@@ -19,9 +19,21 @@ fn is_internal(event: &str) -> bool {
     event.starts_with("raft-store.") || event.starts_with("devts.")
 }
 
+/// Returns whether no subscriber is interested in any span.
+///
+/// The span macros must not run in that case. If any crate of the program enables the `log` feature of
+/// `tracing`, as `tower-sessions` does, they would write a log line for every turn and request.
+#[inline]
+fn is_tracing_off() -> bool {
+    LevelFilter::current() == LevelFilter::OFF
+}
+
 /// Creates the span of a request, as a child of the current span.
 #[inline]
 pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
+    if is_tracing_off() {
+        return Scope::default();
+    }
     let span = if is_internal(event) && current_span().is_none() {
         debug_span!(target: TARGET, "request", event, %to, %node)
     } else {
@@ -47,6 +59,8 @@ pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option
         let span = unfiltered_turn(event, from, node);
         propagator.set_parent(&span, parent);
         span.into()
+    } else if is_tracing_off() {
+        Scope::default()
     } else if is_internal(event) {
         debug_span!(target: TARGET, "turn", event, %from, %node).into()
     } else {
