@@ -23,7 +23,7 @@ jobs:
           DEVTS_SEEDS=100 cargo test --release -p devts-tests --test it --
           data:: days:: formation lost_states partition reactions restarts runtime_shutdown smoke stored_states
       - name: a thousand seeds of the store and of its Raft core
-        run: DEVTS_SEEDS=1000 cargo test --release -p devts-nodes --lib --test it -- store raft_core simulated on_disk
+        run: DEVTS_SEEDS=1000 cargo test --release -p devts-nodes-tests --test unit --test it -- store raft_core simulated on_disk
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 180

@@ -441,7 +441,9 @@ fn job_that_kills_its_process_becomes_a_dead_letter() {
 /// The queue is also an example of what users can build on a store.
 #[test]
 fn queue_imports_only_the_public_api_of_the_store() {
-    for file in crate::layers::rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/queue")) {
+    for file in
+        crate::layers::rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../devts-nodes/src/queue"))
+    {
         let text = std::fs::read_to_string(&file).unwrap();
         let is_private = |import: &str| import.trim_start_matches('{').starts_with(char::is_lowercase);
         assert!(!text.split("crate::store::").skip(1).any(is_private), "{}", file.display());

@@ -68,7 +68,7 @@ pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
 /// Returns all files that belong to a layer. `page` is excluded, because it is above all layers and uses the
 /// public API.
 fn sources() -> Vec<Source> {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("../devts-nodes/src");
     let read = |path: PathBuf| {
         let relative = path.strip_prefix(&src).unwrap().with_extension("");
         let names = relative.iter().map(|name| name.to_str().unwrap().to_owned());

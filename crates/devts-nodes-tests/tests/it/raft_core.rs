@@ -3,7 +3,7 @@
 //!
 //! It checks that committed entries never change, and that each term has at most one leader.
 //!
-//! Before upgrading `noraft`, run more seeds: `DEVTS_SEEDS=20000 cargo test -p devts-nodes --test it
+//! Before upgrading `noraft`, run more seeds: `DEVTS_SEEDS=20000 cargo test -p devts-nodes-tests --test it
 //! raft_core::`.
 
 use crate::from_seeds::from_seeds;
@@ -220,7 +220,7 @@ impl World {
 #[test]
 fn committed_entries_never_change() {
     let mut committed = 0;
-    let seeds = from_seeds("cargo test -p devts-nodes --test it raft_core::", |seed| {
+    let seeds = from_seeds("cargo test -p devts-nodes-tests --test it raft_core::", |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         committed += world.committed.len();

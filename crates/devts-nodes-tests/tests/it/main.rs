@@ -8,7 +8,7 @@ mod countdowns;
 mod digests;
 mod everywhere;
 mod expiry;
-#[path = "../../src/store/from_seeds.rs"]
+#[path = "../../../devts-nodes/src/store/from_seeds.rs"]
 mod from_seeds;
 mod hub;
 mod layers;
@@ -18,11 +18,8 @@ mod process;
 mod queue;
 mod raft_core;
 mod remote_puts;
-#[cfg(feature = "sessions")]
 mod sessions;
-#[cfg(feature = "sessions")]
 mod sessions_axum;
-#[cfg(feature = "sessions")]
 mod sessions_faults;
 mod simulated;
 mod store;
