@@ -100,7 +100,7 @@ TESTED = [
      "self.kv.update(key(&record.id), new.encode()?).ttl(ttl).everywhere().await;",
      "self.kv.put(key(&record.id), new.encode()?).ttl(ttl).everywhere().await.map(|()| true);",
      "a save that races with a logout brings the session back",
-     "DEVTS_SEEDS=20 -p devts-nodes-tests --test it no_logout_is_undone_by_partitions_crashes_and_wrong_clocks"),
+     "DEVTS_SEEDS=20 -p devts-nodes-tests --test it no_logout_is_undone_by_partitions_without_data_directories"),
     ("create-not-backdated", "crates/devts-nodes/src/kv/conditional.rs",
      "evicted.saturating_add(wall) / 2", "evicted.max(wall)",
      "a delete on a node that has not seen the key loses if that node's clock is behind",

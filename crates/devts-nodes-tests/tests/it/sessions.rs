@@ -81,6 +81,23 @@ fn login_change_and_logout_are_visible_on_every_instance_at_once() {
 }
 
 #[test]
+fn session_that_starts_after_a_logout_gets_a_new_id() {
+    Three::run(async |three| {
+        let id = three.log_in(AHEAD).await?;
+        let slow = three.request(BEHIND, id).await?;
+        let logout = three.request(EXACT, id).await?;
+        logout.flush().await?;
+        logout.insert("flash", "You are logged out").await?;
+        logout.save().await?;
+        assert_ne!(logout.id(), Some(id));
+
+        slow.insert("cart", 1).await?;
+        slow.save().await?;
+        three.assert_user(id, None).await
+    });
+}
+
+#[test]
 fn logout_during_a_partition_succeeds_and_wins_after_it() {
     Three::run(async |three| {
         let id = three.log_in(AHEAD).await?;

@@ -107,7 +107,8 @@ impl KvHandle {
     /// Sets a key that has no value on this node. Returns `false`, and writes nothing, if it has one.
     ///
     /// Unlike a put, the write loses against a concurrent put or delete, even if the other node's clock is
-    /// behind. Use it with [`update`](KvHandle::update) for keys that must stay deleted.
+    /// behind, provided that the key has never been deleted. Use it with unique keys and
+    /// [`update`](KvHandle::update) for entries that must stay deleted.
     ///
     /// The check is local, so this is not a lock. If two nodes create a key concurrently, both calls return
     /// `true` and one value is kept.

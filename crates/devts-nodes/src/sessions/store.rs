@@ -43,7 +43,8 @@ const ID_ATTEMPTS: usize = 3;
 /// - If two requests change a session concurrently, one of the two versions is kept as a whole.
 ///
 /// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
-/// the partition heals, that instance still accepts sessions that were logged out elsewhere.
+/// the partition heals, that instance still accepts sessions that were logged out elsewhere. It also cannot
+/// log out a session that it has not received, because `tower-sessions` forgets an id that fails to load.
 ///
 /// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`] apply. The data of a
 /// loaded record has the additional key `devts.loaded`, from which a save learns what its request changed. Do
@@ -153,15 +154,14 @@ impl tower_sessions_core::SessionStore for SessionStore {
         // After `cycle_id`, the record still has the baseline of the old session.
         Baseline::remove(record);
         let value = Stored::of(record, None).encode()?;
-        if self.id_source.is_some() {
-            record.id = self.new_id()?;
-        }
         for _ in 0..ID_ATTEMPTS {
+            // After `flush`, the record still has the id from the client's cookie. Reusing it would let a
+            // delayed save undo the logout, and let a client choose the id of its next session.
+            record.id = self.new_id()?;
             let created = self.kv.create(key(&record.id), value.clone()).ttl(ttl).everywhere().await;
             if created.map_err(|error| failed("create", error))? {
                 return Ok(());
             }
-            record.id = self.new_id()?;
         }
         Err(Error::Backend("cannot create the session: every generated id is already in use".into()))
     }
