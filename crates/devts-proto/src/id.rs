@@ -53,8 +53,8 @@ pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
 
 /// Returns one of the 65 536 additional node ids that a certificate bound to `bound` is valid for.
 ///
-/// They let the nodes and guests of one machine share its certificate. The block of ids lies at a
-/// pseudo-random position, so it practically never contains the id of another certificate. The function is
+/// They let the nodes and guests of one machine share its certificate. All but 16 bits of the ids
+/// are pseudo-random, so they practically never include the id of another certificate. The function is
 /// invertible, so this holds only if the certificate authority, and not the applicant, chooses `bound`.
 ///
 /// Peers and data directories depend on this function, so it must never change.
@@ -64,13 +64,14 @@ pub fn derived_id(bound: NodeId, slot: u16) -> NodeId {
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     hash ^= hash >> 31;
-    // The highest bit keeps the block away from zero, and from the small ids that people assign.
-    NodeId((hash & !0xFFFF) | (1 << 63) | u64::from(slot))
+    // The slot comes first, so that the ids differ in the leading digits that logs show. Bit 47 keeps them
+    // away from zero, and from the small ids that people assign.
+    NodeId((u64::from(slot) << 48) | (1 << 47) | (hash & 0xFFFF_FFFF_FFFF))
 }
 
 /// Returns whether a certificate bound to `bound` is valid for `node`.
 pub fn covers(bound: NodeId, node: NodeId) -> bool {
-    node == bound || node == derived_id(bound, node.0 as u16)
+    node == bound || node == derived_id(bound, (node.0 >> 48) as u16)
 }
 
 /// Identifies one process of a node, from its start to its exit.
