@@ -157,7 +157,7 @@ impl Process {
         let notify = !std::mem::replace(&mut state.is_stopping, true) && state.settings.is_supervised;
         drop(state);
         if notify {
-            systemd::notify("STOPPING=1");
+            systemd::notify_stopping();
         }
     }
 
@@ -195,7 +195,7 @@ impl Process {
                 while self.ready().is_err() {
                     first.runtime.sleep(READY_POLL).await;
                 }
-                systemd::notify("READY=1");
+                systemd::notify_ready();
             }
             pending::<()>().await;
         });

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -13,8 +14,22 @@ pub(super) fn is_listening() -> bool {
     std::env::var_os(SOCKET).is_some()
 }
 
-/// Sends a state such as `READY=1`. Does nothing outside of systemd.
-pub(super) fn notify(state: &str) {
+/// Set once `STOPPING=1` has been sent, which a late `READY=1` must not contradict.
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn notify_ready() {
+    if !IS_STOPPING.load(Relaxed) {
+        notify("READY=1");
+    }
+}
+
+pub(super) fn notify_stopping() {
+    IS_STOPPING.store(true, Relaxed);
+    notify("STOPPING=1");
+}
+
+/// Sends a state. Does nothing outside of systemd.
+fn notify(state: &str) {
     let Some(socket) = std::env::var_os(SOCKET) else { return };
     if let Err(error) = send(&socket, state) {
         log::warn!(target: "devts", "cannot send {state} to systemd at {}: {error}", socket.display());
@@ -31,7 +46,7 @@ pub(super) fn limit_startup() {
     }
     let spawned = std::thread::Builder::new().name("devts-systemd".into()).spawn(|| {
         std::thread::sleep(MAX_STARTUP);
-        notify("READY=1");
+        notify_ready();
     });
     if let Err(error) = spawned {
         log::warn!(target: "devts", "systemd will wait until this process is ready, without a limit: {error}");

@@ -202,8 +202,8 @@ impl<N: Node> Builder<N> {
     /// and this option implies [`Builder::must_join`].
     ///
     /// A guest relies on the members to learn about failures. In clusters of up to 64 members, it also clears
-    /// its view when it loses contact with all of them. If it uses a certificate, that certificate must not
-    /// be bound to a node id.
+    /// its view when it loses contact with all of them. It can use the certificate of its machine: if that
+    /// is bound to a node id, the guest takes an id derived from it.
     pub fn guest(mut self) -> Self {
         self.options.kind = GUEST.into();
         (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
