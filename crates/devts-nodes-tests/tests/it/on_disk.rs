@@ -116,7 +116,7 @@ fn watcher_never_sees_a_write_whose_fsync_failed() {
     ended.unwrap();
 }
 
-/// Returns the folder with data directories written by previous releases. Add one with `DEVTS_WRITE=NAME`,
+/// Returns the folder with data directories written by previous releases. Add one with `DEVTS_WRITE=kv-N`,
 /// and never modify an existing one.
 fn directories() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
@@ -134,7 +134,7 @@ fn data_directories_of_previous_releases_load_completely() {
     }
     let mut opened = 0;
     for directory in fs::read_dir(directories()).unwrap().map(|entry| entry.unwrap().path()) {
-        if !directory.is_dir() {
+        if !directory.file_name().unwrap().to_string_lossy().starts_with("kv-") {
             continue;
         }
         let world = World::new(1);
