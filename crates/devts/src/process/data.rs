@@ -77,8 +77,8 @@ impl Process {
 
     /// Returns the path of a node's directory inside the data directory.
     ///
-    /// Pass it to [`Builder::data`], or to a node that keeps its own files. Use a different name for each
-    /// node, and never change it: a new path is an empty disk.
+    /// Pass it to [`Builder::data`](crate::Builder::data), or to a node that keeps its own files. Use a
+    /// different name for each node, and never change it: a new path is an empty disk.
     ///
     /// # Errors
     ///
