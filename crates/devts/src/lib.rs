@@ -4,7 +4,7 @@
 //! membership, failure detection, ordered delivery, backpressure, and transferring state to nodes that join
 //! later. The same node runs on tokio, on smol, and in a deterministic simulator.
 //!
-//! For a ready-made replicated map, leases and scheduled jobs, see
+//! For ready-made sessions, rate limits, job queues, a replicated map and leases, see
 //! [`devts-nodes`](https://docs.rs/devts-nodes).
 //!
 //! # Example
@@ -68,6 +68,7 @@
 //! | define an event | [`#[derive(Event)]`](macro@Event) |
 //! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
 //! | start a node and join a cluster | [`join`], [`Builder`] |
+//! | run a service with several nodes, configured by the environment | [`Process`] |
 //! | run across several hosts | [`Builder::bind`], [`Builder::advertise`], [`security`] |
 //! | send events and list members | [`Cluster`] |
 //! | read or change the node's state from a task | [`NodeHandle::with`] |

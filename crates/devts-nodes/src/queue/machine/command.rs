@@ -124,7 +124,8 @@ pub(crate) struct Held {
     /// All jobs that the worker holds, in the order of their ids. Earlier claims are included, because their
     /// reply may have been lost.
     pub(crate) jobs: Vec<Claimed>,
-    /// The time of the store at which the next job is due and how long that is from now, if no job is due yet.
+    /// The time of the store at which the next job is due and how long that is from now, if no job is due
+    /// yet.
     pub(crate) upcoming: Option<(u64, u64)>,
 }
 

@@ -40,7 +40,8 @@ impl QueueState {
         time.saturating_add(self.offset)
     }
 
-    /// Moves the time of this queue forward, unless it has moved since `from`. Returns 1 if it did, or else 0.
+    /// Moves the time of this queue forward, unless it has moved since `from`. Returns 1 if it did, or else
+    /// 0.
     ///
     /// The condition keeps an interval from counting twice, whether the store or another worker counted it.
     pub(super) fn advance(&mut self, from: Clock, by: u64, time: u64) -> u64 {

@@ -1,8 +1,8 @@
 //! Keeps the time of a queue running while the time of the store stands still.
 //!
 //! The time of the store never goes back. After the wall clocks have jumped forward and were corrected, it
-//! stands still until they catch up, which can take years. No delay or backoff would end meanwhile. So workers
-//! measure such a period with their monotonic clocks, and add it to the time of their queue.
+//! stands still until they catch up, which can take years. No delay or backoff would end meanwhile. So
+//! workers measure such a period with their monotonic clocks, and add it to the time of their queue.
 
 use super::context::Context;
 use crate::queue::machine::command::{Clock, Command, Operation};
