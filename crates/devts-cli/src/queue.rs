@@ -1,4 +1,4 @@
-//! `devts queue`: lists the job queues, and shows, retries and deletes their dead letters.
+//! `devts queue`: lists the job queues, shows their dead letters, and retries and deletes jobs.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
@@ -42,9 +42,9 @@ enum Verb {
         #[arg(long, value_name = "N", default_value_t = 100)]
         limit: usize,
     },
-    /// Run dead letters again, with a fresh count of attempts
+    /// Run dead letters again with a fresh count of attempts, or run waiting jobs now
     Retry(Target),
-    /// Delete dead letters
+    /// Delete dead letters or waiting jobs
     Delete(Target),
 }
 
@@ -53,12 +53,15 @@ struct Target {
     #[command(flatten)]
     access: Access,
     queue: String,
-    /// The id of the job, as shown by `devts queue dead`
+    /// The id of the job, as shown by `devts queue dead` or returned by the push
     #[arg(required_unless_present = "all")]
     job: Option<JobId>,
-    /// Select all dead letters of the queue
+    /// Select all dead letters of the queue, or all its waiting jobs
     #[arg(long, conflicts_with = "job")]
     all: bool,
+    /// Select among the waiting jobs, both ready and delayed, instead of the dead letters
+    #[arg(long)]
+    waiting: bool,
 }
 
 #[derive(Serialize)]
@@ -70,6 +73,8 @@ struct QueueJson<'a> {
     dead: u64,
     /// How long the oldest ready job has been due.
     age_seconds: f64,
+    /// How long the oldest running job has been running.
+    running_age_seconds: f64,
     completed: u64,
     failures: u64,
     bytes: u64,
@@ -109,11 +114,19 @@ impl Queue {
                 }
                 Verb::Retry(target) => {
                     find(&queues, &target.queue).await?;
-                    target.report("retried", queues.retry_dead(&target.queue, target.selection()).await?)
+                    let count = match target.waiting {
+                        true => queues.retry_waiting(&target.queue, target.selection()).await?,
+                        false => queues.retry_dead(&target.queue, target.selection()).await?,
+                    };
+                    target.report("retried", count)
                 }
                 Verb::Delete(target) => {
                     find(&queues, &target.queue).await?;
-                    target.report("deleted", queues.delete_dead(&target.queue, target.selection()).await?)
+                    let count = match target.waiting {
+                        true => queues.delete_waiting(&target.queue, target.selection()).await?,
+                        false => queues.delete_dead(&target.queue, target.selection()).await?,
+                    };
+                    target.report("deleted", count)
                 }
             }
         };
@@ -127,13 +140,13 @@ impl Target {
     }
 
     fn report(&self, action: &str, count: u64) -> Result<(), Failure> {
+        let what = if self.waiting { "waiting job" } else { "dead letter" };
         match self.job {
-            Some(job) if count == 0 => Err(Failure::not_found(format!(
-                "queue {:?} has no dead letter with the id {job}",
-                self.queue
-            ))),
+            Some(job) if count == 0 => {
+                Err(Failure::not_found(format!("queue {:?} has no {what} with the id {job}", self.queue)))
+            }
             _ if self.access.json => json(&CountJson { count }),
-            _ => line(format_args!("{action} {count} dead letter{}", if count == 1 { "" } else { "s" })),
+            _ => line(format_args!("{action} {count} {what}{}", if count == 1 { "" } else { "s" })),
         }
     }
 }
@@ -224,6 +237,7 @@ impl<'a> From<&'a QueueStats> for QueueJson<'a> {
             running,
             dead,
             age_seconds,
+            running_age_seconds: queue.running_age.as_secs_f64(),
             completed,
             failures,
             bytes,

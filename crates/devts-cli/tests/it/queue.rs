@@ -32,6 +32,11 @@ fn dead_letters_can_be_listed_retried_and_deleted() {
     assert_eq!(json(&["queue", "delete", port, "mail", "--all"])["count"], 2);
     let queue = &json(&["queue", "list", port])[0];
     assert_eq!([&queue["ready"], &queue["dead"], &queue["failures"]], [1, 0, 3]);
+    assert_eq!(json(&["queue", "retry", port, "mail", "--waiting", "--all"])["count"], 1);
+    assert_eq!(
+        text(&["queue", "delete", port, "mail", "--waiting", "--all"]).trim(),
+        "deleted 1 waiting job"
+    );
     member.block_on(member.node.stop()).unwrap();
     std::fs::remove_dir_all(directory).unwrap();
 }

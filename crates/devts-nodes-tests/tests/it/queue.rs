@@ -305,6 +305,124 @@ fn graceful_stop_finishes_running_jobs_and_returns_those_that_outlast_it() {
 }
 
 #[test]
+fn stop_of_all_instances_at_once_records_the_running_job() {
+    scenario(25, async |run| {
+        let started = Runs::default();
+        (0..3).for_each(|at| sleepers(&run, at, 1, &started));
+        jobs(&run, 0).push(6).await?;
+        until(&run, || started.get().len() == 1).await;
+        let stop = async |at| run.process(at).expect("the instance is running").stop().await;
+        let begun = run.now();
+        futures_util::future::try_join_all((0..3).map(stop)).await?;
+        assert!(run.now() - begun < 15 * SECOND, "the stop waited for the whole grace period");
+        (0..3).for_each(|at| _ = run.start(at));
+        until(&run, || run.down() == 0).await;
+        let stats = jobs(&run, 0).stats().await?;
+        assert_eq!((stats.completed, stats.unfinished(), stats.failures), (1, 0, 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn hung_job_shows_in_a_gauge_and_does_not_hold_up_the_stop_of_another_instance() {
+    scenario(15, async |run| {
+        let started = Runs::default();
+        sleepers(&run, 0, 1, &started);
+        jobs(&run, 0).push(3600).await?;
+        run.sleep(5 * SECOND).await;
+        let gauges = node(&run, 1).stats().await?.gauges;
+        assert!(
+            gauges.iter().any(|gauge| gauge.name == "devts_jobs_running_age_seconds" && gauge.value >= 3)
+        );
+        sleepers(&run, 1, 1, &started);
+        run.sleep(SECOND).await;
+        let begun = run.now();
+        run.process(1).expect("the instance is running").stop().await?;
+        assert!(run.now() - begun < 8 * SECOND, "the stop waited for a node that is not stopping");
+        run.start(1);
+        Ok(())
+    });
+}
+
+#[test]
+fn delays_and_retries_end_while_the_time_of_the_store_stands_still() {
+    scenario(30, async |run| {
+        let jump =
+            |by_ms| (0..3).try_for_each(|at| run.apply(&Fault::WallJump { node: MachineId(at), by_ms }));
+        jump(365 * DAY_MILLIS)?;
+        run.sleep(4 * SECOND).await;
+        queues(&run, 0).queue::<u64>("other").push(0).await?;
+        jump(-365 * DAY_MILLIS)?;
+        run.sleep(4 * SECOND).await;
+        let frozen = queues(&run, 0).store().time().await?;
+        for at in 0..3 {
+            jobs(&run, at).workers_with(1, async |_, attempt| match attempt.number {
+                1 => Err("the first attempt fails"),
+                _ => Ok(()),
+            });
+        }
+        jobs(&run, 0).push(0).delay(6 * SECOND).await?;
+        run.sleep(4 * SECOND).await;
+        assert_eq!(jobs(&run, 0).stats().await?.failures, 0, "the job ran early");
+        run.sleep(10 * SECOND).await;
+        let stats = jobs(&run, 0).stats().await?;
+        assert_eq!((stats.failures, stats.completed), (1, 1));
+        assert_eq!(queues(&run, 0).store().time().await?, frozen);
+        Ok(())
+    });
+}
+
+/// Panics when it is formatted or cloned.
+#[derive(Debug)]
+struct Faulty;
+
+impl std::fmt::Display for Faulty {
+    fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        panic!("bug in Display")
+    }
+}
+
+impl std::error::Error for Faulty {}
+
+impl Clone for Faulty {
+    fn clone(&self) -> Faulty {
+        panic!("bug in Clone")
+    }
+}
+
+struct FaultyDrop;
+
+impl Drop for FaultyDrop {
+    fn drop(&mut self) {
+        panic!("bug in Drop");
+    }
+}
+
+#[test]
+fn panic_outside_the_body_of_a_handler_uses_up_an_attempt() {
+    scenario(10, async |run| {
+        let queue = |name: &str| queues(&run, 0).queue::<u64>(name).max_attempts(2).timeout(SECOND);
+        queue("Display").workers(1, async |_| Err::<(), _>(Faulty));
+        queue("Drop").workers(1, async |_| {
+            let _held = FaultyDrop;
+            pending::<()>().await;
+        });
+        let captured = Faulty;
+        queue("Clone").workers(1, move |_| async move { _ = format!("{captured:?}") });
+        for name in ["Display", "Drop", "Clone"] {
+            queue(name).push(0).await?;
+        }
+        run.sleep(5 * SECOND).await;
+        for name in ["Display", "Drop", "Clone"] {
+            let dead = queues(&run, 0).dead_jobs(name, None).await?;
+            let errors: Vec<_> = dead.into_iter().map(|job| (job.attempts, job.error)).collect();
+            assert_eq!(errors, [(2, format!("it panicked: bug in {name}"))]);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn failing_jobs_become_dead_letters_and_block_no_other() {
     scenario(25, async |run| {
         let queue =
@@ -352,8 +470,13 @@ async fn check_gauges(node: &Cluster) -> Result {
     gauges.retain(|gauge| gauge.name.starts_with("devts_jobs_"));
     assert!(gauges.iter().all(|gauge| page.contains(&format!("| `{}` | {} |", gauge.name, gauge.text))));
     assert_eq!(page.matches("| `devts_jobs_").count(), gauges.len());
-    let value =
-        |name| gauges.iter().find(|gauge| gauge.name.ends_with(name)).expect("the gauge is set").value;
+    let value = |name| {
+        gauges
+            .iter()
+            .find(|gauge| gauge.name == format!("devts_jobs_{name}"))
+            .expect("the gauge is set")
+            .value
+    };
     assert_eq!([value("ready"), value("dead"), value("failures")], [1, 3, 9]);
     assert!(value("age_seconds") >= 1);
     Ok(())
@@ -366,6 +489,7 @@ fn oversized_or_empty_input_is_refused() {
         for push in [
             queues.queue("jobs").push("x".repeat(256 << 10)),
             queues.queue("").push(1),
+            queues.queue("jobs").push(1).delay(Duration::from_secs(1_800_000_000)),
             queues.queue("q".repeat(129)).push(1),
             queues.queue("jobs").push(1).dedup_key(""),
             queues.queue("jobs").push(1).dedup_key("k".repeat(257)),

@@ -19,7 +19,7 @@ pub enum QueueError {
     },
     /// All queues together have reached 128 MiB, or 256 other queues hold jobs.
     AllFull,
-    /// The job cannot be encoded, or the job, its key or the name of the queue is too long.
+    /// The job cannot be encoded, or the job, its key, its delay or the name of the queue is too long.
     Invalid {
         /// The reason.
         reason: String,

@@ -108,6 +108,45 @@ impl QueuesHandle {
         self.count(Operation::DeleteDead { queue: queue.into(), jobs: jobs.into() }).await
     }
 
+    /// Makes waiting jobs due now, ending their delay or backoff. Returns how many were selected.
+    ///
+    /// ```no_run
+    /// # async fn example(queues: devts_nodes::queue::QueuesHandle) -> devts::Result {
+    /// queues.retry_waiting("mail", devts_nodes::queue::Selection::All).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::apply`].
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may or may not take effect.
+    pub async fn retry_waiting(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64, StoreError> {
+        self.count(Operation::RetryWaiting { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
+    /// Deletes waiting jobs, whether ready or delayed. Returns how many there were. Running jobs stay.
+    ///
+    /// ```no_run
+    /// # async fn example(queues: devts_nodes::queue::QueuesHandle) -> devts::Result {
+    /// let reminder = queues.queue("reminders").push(42).delay(std::time::Duration::from_secs(3600)).await?;
+    /// queues.delete_waiting("reminders", reminder.id).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::apply`].
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may or may not take effect.
+    pub async fn delete_waiting(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64, StoreError> {
+        self.count(Operation::DeleteWaiting { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
     async fn count(&self, operation: Operation) -> Result<u64, StoreError> {
         match self.store.apply(Command(operation)).await?.0 {
             Response::Count(count) => Ok(count),

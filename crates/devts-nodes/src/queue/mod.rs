@@ -32,12 +32,13 @@
 //! # Guarantees
 //!
 //! - When [`Queue::push`] returns `Ok`, the job is durable on a quorum. It stays in the queue until a handler
-//!   has completed it, or until it is deleted from the dead letters.
+//!   has completed it, or until you delete it.
 //! - A job can run more than once, and after a partition or a pause two runs can overlap. Make handlers
 //!   idempotent, for example with [`Attempt::id`].
 //! - Jobs start in the order in which they become due, and can finish in any order.
 //! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
 //!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
+//!   While that time stands still after the clocks were set back, the workers keep the queue's time running.
 //!
 //! # What happens to a job
 //!
@@ -48,11 +49,13 @@
 //! | the worker cannot decode it | offered again with backoff, for a newer binary | after 100 times, or about 11 hours |
 //! | it outlasts the [grace period](Queue::grace_period) of a stop | runs elsewhere immediately | never |
 //!
+//! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash.
+//!
 //! # Limits
 //!
 //! An encoded job can have 256 KiB. A queue holds [100 000 jobs](Queue::capacity) and 64 MiB, and all queues
 //! together 128 MiB. Each job counts as its encoding, its deduplication key and 512 bytes. Dead letters count
-//! too, and are never deleted automatically.
+//! too, and are never deleted automatically. A job can be delayed by up to 365 days.
 
 mod error;
 mod handle;

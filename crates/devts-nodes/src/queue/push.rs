@@ -36,6 +36,8 @@ pub struct Pushed {
 impl Push {
     /// Delays the job, measured by the [time of the store](StoreHandle::time).
     ///
+    /// A push with a delay of more than 365 days fails with [`QueueError::Invalid`].
+    ///
     /// ```no_run
     /// # async fn example(reminders: devts_nodes::queue::Queue<String>) -> devts::Result {
     /// reminders.push("ada".into()).delay(std::time::Duration::from_secs(3600)).await?;
@@ -67,7 +69,7 @@ impl Push {
         let Push { store, queue, capacity, payload, key, delay } = self;
         let payload = payload
             .map_err(|error| QueueError::Invalid { reason: format!("it cannot be encoded: {error}") })?;
-        validate(&queue, &payload, key.as_deref()).map_err(|reason| QueueError::Invalid { reason })?;
+        validate(&queue, &payload, key.as_deref(), delay).map_err(|reason| QueueError::Invalid { reason })?;
         let job = NewJob { payload: payload.into(), key: key.unwrap_or_default(), delay: millis(delay) };
         let bounds = Bounds {
             jobs: capacity,
@@ -85,7 +87,7 @@ impl Push {
     }
 }
 
-fn validate(queue: &str, payload: &[u8], key: Option<&str>) -> Result<(), String> {
+fn validate(queue: &str, payload: &[u8], key: Option<&str>, delay: Duration) -> Result<(), String> {
     let check_length = |what: &str, text: &str, max: usize| match text.len() {
         len if (1..=max).contains(&len) => Ok(()),
         len => Err(format!("{what} has {len} bytes, and must have 1 to {max}")),
@@ -93,6 +95,12 @@ fn validate(queue: &str, payload: &[u8], key: Option<&str>) -> Result<(), String
     check_length("the name of the queue", queue, limits::NAME_BYTES)?;
     if let Some(key) = key {
         check_length("its deduplication key", key, limits::KEY_BYTES)?;
+    }
+    if delay > limits::DELAY {
+        return Err(format!(
+            "its delay is {} s, and the limit is 365 days. Pass a duration, not a timestamp",
+            delay.as_secs()
+        ));
     }
     match payload.len() {
         len if len > limits::JOB_BYTES => Err(format!(

@@ -67,6 +67,16 @@ impl RemoteQueues {
         self.apply(Operation::DeleteDead { queue: queue.into(), jobs: jobs.into() }).await
     }
 
+    /// Makes waiting jobs due now. Returns how many were selected.
+    pub async fn retry_waiting(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64> {
+        self.apply(Operation::RetryWaiting { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
+    /// Deletes waiting jobs, whether ready or delayed. Returns how many there were.
+    pub async fn delete_waiting(&self, queue: &str, jobs: impl Into<Selection>) -> Result<u64> {
+        self.apply(Operation::DeleteWaiting { queue: queue.into(), jobs: jobs.into() }).await
+    }
+
     async fn query<T: DeserializeOwned>(&self, query: Query) -> Result<T> {
         let response = self.store.query(Queues::NAME, to_cbor(&query)?.into()).await?;
         Ok(Codec::Cbor.decode(&response)?)

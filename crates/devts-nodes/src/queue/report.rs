@@ -37,13 +37,13 @@ impl FromStr for JobId {
     }
 }
 
-/// The dead letters to retry or delete. A [`JobId`] converts into it.
+/// The dead letters, or the waiting jobs, to retry or delete. A [`JobId`] converts into it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Selection {
-    /// The dead letter with this id.
+    /// The job with this id.
     One(JobId),
-    /// All dead letters of the queue.
+    /// All dead letters of the queue, or all its waiting jobs.
     All,
 }
 
@@ -70,6 +70,8 @@ pub struct QueueStats {
     pub dead: u64,
     /// How long the oldest ready job has been due. Zero if no job is ready.
     pub age: Duration,
+    /// How long ago the oldest running job was claimed. Zero if no job is running.
+    pub running_age: Duration,
     /// The jobs that have completed so far.
     pub completed: u64,
     /// The attempts so far that failed, lost their worker or could not decode their job.

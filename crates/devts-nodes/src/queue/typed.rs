@@ -84,7 +84,8 @@ impl<T> Queue<T> {
 
     /// Limits the duration of each attempt. Default: no limit.
     ///
-    /// An attempt that exceeds the limit is dropped at its next `.await`, and has failed.
+    /// An attempt that exceeds the limit is dropped at its next `.await`, and has failed. Without a limit, a
+    /// handler that hangs keeps its job, which shows in [`QueueStats::running_age`].
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Queue<T> {
         self.policy.timeout = Some(limit.min(MAX_DURATION));
@@ -94,7 +95,8 @@ impl<T> Queue<T> {
     /// Sets how long a graceful stop waits for running jobs. Default: 20 s.
     ///
     /// After that a job is dropped at its next `.await` and returns to the queue, without using up an
-    /// attempt.
+    /// attempt. A stopping node also stays up for this long while other stopping nodes run jobs, so that they
+    /// keep their quorum.
     #[must_use]
     pub fn grace_period(mut self, grace: Duration) -> Queue<T> {
         self.policy.grace = grace.min(MAX_DURATION);

@@ -20,6 +20,9 @@ pub(crate) enum Operation {
     Expire { queue: String, expiry: Expiry },
     RetryDead { queue: String, jobs: Selection },
     DeleteDead { queue: String, jobs: Selection },
+    RetryWaiting { queue: String, jobs: Selection },
+    DeleteWaiting { queue: String, jobs: Selection },
+    Advance { queue: String, from: Clock, by: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,15 @@ pub(crate) struct NewJob {
     /// The deduplication key, or empty.
     pub(crate) key: String,
     pub(crate) delay: u64,
+}
+
+/// The time of a queue, in its two parts. An `Advance` applies only if neither has changed since it was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Clock {
+    /// The time of the store.
+    pub(crate) time: u64,
+    /// How far the queue is ahead of the store.
+    pub(crate) offset: u64,
 }
 
 /// The limits that a push must not exceed.
@@ -50,6 +62,8 @@ pub(crate) struct Exchange {
     pub(crate) reports: Vec<Report>,
     /// The worker claims due jobs until it holds this many.
     pub(crate) limit: u64,
+    /// Whether the worker's node has been asked to stop.
+    pub(crate) is_stopping: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +124,7 @@ pub(crate) struct Held {
     /// All jobs that the worker holds, in the order of their ids. Earlier claims are included, because their
     /// reply may have been lost.
     pub(crate) jobs: Vec<Claimed>,
-    /// When the next job is due and how long that is from now, if no job is due yet.
+    /// When the next job is due in store time, and how long that is from now, if no job is due yet.
     pub(crate) upcoming: Option<(u64, u64)>,
 }
 

@@ -39,7 +39,7 @@ pub(crate) enum Query {
 /// What a worker needs to know to decide whether to send a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outlook {
-    /// The earliest due time of a waiting job.
+    /// The time of the store at which the first waiting job is due.
     pub(crate) first_due: Option<u64>,
     pub(crate) holds_jobs: bool,
 }
@@ -48,13 +48,24 @@ impl Queues {
     pub(crate) fn outlook(&self, queue: &str, worker: u64) -> Outlook {
         let Some(queue) = self.queues.get(queue) else { return Outlook::default() };
         Outlook {
-            first_due: queue.jobs.first_waiting().map(|(due, _)| due),
+            first_due: queue.jobs.first_waiting().map(|(due, _)| due.saturating_sub(queue.offset)),
             holds_jobs: queue.holders.contains_key(&worker),
         }
     }
 
     pub(crate) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
         self.queues.get(queue).map(|queue| queue.holders.clone()).unwrap_or_default()
+    }
+
+    /// Returns the workers that hold jobs, in all queues.
+    pub(crate) fn all_holders(&self) -> Vec<Holder> {
+        self.queues.values().flat_map(|queue| queue.holders.values().copied()).collect()
+    }
+
+    /// Returns how far a queue's time is ahead of the store's, or `None` if no job depends on that time.
+    pub(crate) fn offset_in_use(&self, queue: &str) -> Option<u64> {
+        let queue = self.queues.get(queue)?;
+        (queue.jobs.len() > queue.jobs.dead().len() as u64).then_some(queue.offset)
     }
 
     pub(crate) fn stats(&self, time: Duration) -> Vec<QueueStats> {
@@ -95,11 +106,18 @@ impl Queues {
         }
         let age = queues.iter().map(|queue| queue.age.as_secs()).max().unwrap_or_default();
         node.set_gauge("devts_jobs_age_seconds", "how long the oldest ready job has been due", age);
+        let age = queues.iter().map(|queue| queue.running_age.as_secs()).max().unwrap_or_default();
+        node.set_gauge(
+            "devts_jobs_running_age_seconds",
+            "how long the oldest running job has been running",
+            age,
+        );
     }
 }
 
 impl QueueState {
-    fn stats(&self, name: &str, now: u64) -> QueueStats {
+    fn stats(&self, name: &str, time: u64) -> QueueStats {
+        let now = self.now(time);
         let (ready, delayed) = self.jobs.count_waiting(now);
         let dead = self.jobs.dead().len() as u64;
         let mut running_on = BTreeMap::<NodeId, u64>::new();
@@ -116,6 +134,9 @@ impl QueueState {
             dead,
             age: Duration::from_millis(
                 self.jobs.first_waiting().map_or(0, |(due, _)| now.saturating_sub(due)),
+            ),
+            running_age: Duration::from_millis(
+                self.jobs.oldest_claim().map_or(0, |since| now.saturating_sub(since)),
             ),
             completed: self.completed,
             failures: self.failures,

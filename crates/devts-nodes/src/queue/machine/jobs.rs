@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// failure never needs space that the push has not reserved. Changing it would change what `Push` does.
 const OVERHEAD: usize = 512;
 
-/// A stored job. Times are in milliseconds since the Unix epoch.
+/// A stored job. Times are in milliseconds since the Unix epoch. The times of a push and of a death are those
+/// of the store, and all others are those of the queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Job {
     pub(super) payload: Bytes,
@@ -33,13 +34,20 @@ pub(super) struct Job {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum State {
     Waiting { due: u64 },
-    Running { worker: u64, claim: u64 },
+    Running { worker: u64, claim: u64, due: u64, since: u64 },
     Dead { since: u64 },
 }
 
 impl Job {
     pub(super) fn weight(&self) -> u64 {
         (self.payload.len() + self.key.len() + OVERHEAD) as u64
+    }
+
+    /// Returns a running job to the place in the queue that it was claimed from.
+    pub(super) fn put_back(&mut self) {
+        if let State::Running { due, .. } = self.state {
+            self.state = State::Waiting { due };
+        }
     }
 
     fn holds_key(&self) -> bool {
@@ -110,6 +118,19 @@ impl Jobs {
     /// Returns the waiting job that is due first, with its due time.
     pub(super) fn first_waiting(&self) -> Option<(u64, JobId)> {
         self.waiting.first().copied()
+    }
+
+    pub(super) fn waiting(&self) -> impl Iterator<Item = JobId> {
+        self.waiting.iter().map(|(_, id)| *id)
+    }
+
+    /// Returns when the job that has been running longest was claimed.
+    pub(super) fn oldest_claim(&self) -> Option<u64> {
+        let claimed = |(_, id): &(u64, JobId)| match self.get(*id)?.state {
+            State::Running { since, .. } => Some(since),
+            _ => None,
+        };
+        self.running.iter().filter_map(claimed).min()
     }
 
     /// Returns the number of waiting jobs that are due at `now`, and the number that are not.

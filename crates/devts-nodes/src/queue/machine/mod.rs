@@ -38,17 +38,25 @@ impl Machine for Queues {
     type Reply = Reply;
 
     fn apply(&mut self, Command(operation): Command, at: &mut At) -> Reply {
-        self.time = millis(at.time());
+        let time = millis(at.time());
+        self.time = time;
         Reply(match operation {
             Operation::Push { queue, job, bounds } => self.push(queue, job, bounds, at),
             Operation::Exchange { queue, exchange } => Response::Held(
                 self.queues.get_mut(&queue).map_or_else(Held::default, |queue| queue.exchange(exchange, at)),
             ),
             Operation::Expire { queue, expiry } => self.count(&queue, |queue| queue.expire(expiry, at)),
-            Operation::RetryDead { queue, jobs } => {
-                self.count(&queue, |queue| queue.retry_dead(jobs, millis(at.time())))
-            }
+            Operation::RetryDead { queue, jobs } => self.count(&queue, |queue| queue.retry_dead(jobs, time)),
             Operation::DeleteDead { queue, jobs } => self.count(&queue, |queue| queue.delete_dead(jobs)),
+            Operation::RetryWaiting { queue, jobs } => {
+                self.count(&queue, |queue| queue.retry_waiting(jobs, time))
+            }
+            Operation::DeleteWaiting { queue, jobs } => {
+                self.count(&queue, |queue| queue.delete_waiting(jobs))
+            }
+            Operation::Advance { queue, from, by } => {
+                self.count(&queue, |queue| queue.advance(from, by, time))
+            }
         })
     }
 
@@ -75,19 +83,20 @@ impl Machine for Queues {
 
 impl Queues {
     fn push(&mut self, name: String, new: NewJob, bounds: Bounds, at: &At) -> Response {
-        let now = millis(at.time());
+        let time = millis(at.time());
+        let empty = QueueState::default();
+        let queue = self.queues.get(&name).unwrap_or(&empty);
         let job = Job {
             payload: new.payload,
             key: new.key,
-            pushed: now,
-            state: State::Waiting { due: now.saturating_add(new.delay) },
+            pushed: time,
+            state: State::Waiting { due: queue.now(time).saturating_add(new.delay) },
             failures: 0,
             losses: 0,
             rejections: 0,
             error: String::new(),
         };
-        let empty = QueueState::default();
-        let jobs = &self.queues.get(&name).unwrap_or(&empty).jobs;
+        let jobs = &queue.jobs;
         if let Some(id) = jobs.with_key(&job.key) {
             return Response::Duplicate(id);
         }

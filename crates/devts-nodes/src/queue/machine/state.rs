@@ -1,6 +1,6 @@
 //! The state of one queue, and the transitions of its jobs between waiting, running and dead.
 
-use super::command::{Claimed, Exchange, Expiry, Held, Outcome, Report};
+use super::command::{Claimed, Clock, Exchange, Expiry, Held, Outcome, Report};
 use super::jobs::{Job, Jobs, State};
 use crate::queue::report::{JobId, Selection};
 use crate::store::At;
@@ -20,6 +20,8 @@ pub(super) struct QueueState {
     pub(super) holders: BTreeMap<u64, Holder>,
     pub(super) completed: u64,
     pub(super) failures: u64,
+    /// How far the time of this queue is ahead of the store's. It grows while the store's time stands still.
+    pub(super) offset: u64,
 }
 
 /// A worker that holds jobs.
@@ -28,20 +30,40 @@ pub(crate) struct Holder {
     pub(crate) node: u64,
     /// The log index of its last command. Other workers watch it change, so no wall clock is involved.
     pub(crate) renewed: u64,
+    /// Whether its node is stopping, and needs a quorum until the jobs have ended.
+    pub(crate) is_stopping: bool,
 }
 
 impl QueueState {
+    /// Returns the time of this queue at this time of the store.
+    pub(super) fn now(&self, time: u64) -> u64 {
+        time.saturating_add(self.offset)
+    }
+
+    /// Moves the time of this queue forward, unless it has moved since `from`. Returns 1 on success.
+    ///
+    /// The condition keeps an interval from counting twice, whether the store or another worker counted it.
+    pub(super) fn advance(&mut self, from: Clock, by: u64, time: u64) -> u64 {
+        let is_unchanged = from == Clock { time, offset: self.offset };
+        if is_unchanged {
+            self.offset = self.offset.saturating_add(by);
+        }
+        u64::from(is_unchanged)
+    }
+
     pub(super) fn exchange(&mut self, exchange: Exchange, at: &At) -> Held {
-        let Exchange { worker, node, reports, limit } = exchange;
-        let now = millis(at.time());
+        let Exchange { worker, node, reports, limit, is_stopping } = exchange;
+        let time = millis(at.time());
+        let now = self.now(time);
         for report in reports {
-            self.record(worker, report, now);
+            self.record(worker, report, time);
         }
         for _ in self.jobs.held_by(worker).count() as u64..limit {
-            let Some((_, id)) = self.jobs.first_waiting().filter(|(due, _)| *due <= now) else { break };
-            self.jobs.update(id, |job| job.state = State::Running { worker, claim: at.index() });
+            let Some((due, id)) = self.jobs.first_waiting().filter(|(due, _)| *due <= now) else { break };
+            let running = State::Running { worker, claim: at.index(), due, since: now };
+            self.jobs.update(id, |job| job.state = running);
         }
-        self.holders.insert(worker, Holder { node, renewed: at.index() });
+        self.holders.insert(worker, Holder { node, renewed: at.index(), is_stopping });
         // A late report can also have completed the last job of another worker.
         self.holders.retain(|worker, _| self.jobs.held_by(*worker).next().is_some());
         Held {
@@ -50,7 +72,7 @@ impl QueueState {
                 .jobs
                 .first_waiting()
                 .filter(|(due, _)| *due > now)
-                .map(|(due, _)| (due, due - now)),
+                .map(|(due, _)| (due - self.offset, due - now)),
         }
     }
 
@@ -65,20 +87,29 @@ impl QueueState {
     ///
     /// A completion counts even if the claim has expired, because the work is done. Any other outcome needs
     /// the current claim. Otherwise a repeated or late report would take the job from its next attempt.
-    fn record(&mut self, worker: u64, Report { job: id, claim, outcome }: Report, now: u64) {
-        let is_current = self.jobs.get(id).is_some_and(|job| job.state == State::Running { worker, claim });
+    fn record(&mut self, worker: u64, Report { job: id, claim, outcome }: Report, time: u64) {
+        let now = self.now(time);
+        let is_current = match self.jobs.get(id).map(|job| job.state) {
+            Some(State::Running { worker: holder, claim: held, .. }) => holder == worker && held == claim,
+            _ => false,
+        };
+        let next = |retry: Option<u64>| match retry {
+            Some(delay) => State::Waiting { due: now.saturating_add(delay) },
+            None => State::Dead { since: time },
+        };
         match outcome {
             Outcome::Completed => self.completed += u64::from(self.jobs.remove(id).is_some()),
             _ if !is_current => {}
-            // The time of the push puts the job ahead of those that have not started yet.
-            Outcome::Released => self.jobs.update(id, |job| job.state = State::Waiting { due: job.pushed }),
+            Outcome::Released => self.jobs.update(id, Job::put_back),
             Outcome::Failed { error, retry } => self.fail(id, |job| {
                 job.failures = job.failures.saturating_add(1);
-                reschedule(job, error, retry, now);
+                job.error = error;
+                job.state = next(retry);
             }),
             Outcome::Undecodable { error, retry } => self.fail(id, |job| {
                 job.rejections = job.rejections.saturating_add(1);
-                reschedule(job, error, retry, now);
+                job.error = error;
+                job.state = next(retry);
             }),
         }
     }
@@ -98,27 +129,29 @@ impl QueueState {
             return 0;
         }
         self.holders.remove(&worker);
-        let now = millis(at.time());
+        let time = millis(at.time());
+        let now = self.now(time);
         let lost: Vec<JobId> = self.jobs.held_by(worker).collect();
         for id in &lost {
             self.fail(*id, |job| {
                 job.losses = job.losses.saturating_add(1);
                 job.error = "its worker crashed, hung or was cut off while running it".into();
-                job.state = match job.losses {
-                    losses if losses >= max_losses => State::Dead { since: now },
-                    1 => State::Waiting { due: job.pushed },
+                match job.losses {
+                    losses if losses >= max_losses => job.state = State::Dead { since: time },
+                    1 => job.put_back(),
                     losses => {
                         let longest = backoff.saturating_mul(2_u64.saturating_pow(losses - 2));
-                        State::Waiting { due: now.saturating_add(at.random() % longest.max(1)) }
+                        job.state = State::Waiting { due: now.saturating_add(at.random() % longest.max(1)) };
                     }
-                };
+                }
             });
         }
         lost.len() as u64
     }
 
     /// Makes dead letters due now, with all their attempts. Returns their number.
-    pub(super) fn retry_dead(&mut self, selection: Selection, now: u64) -> u64 {
+    pub(super) fn retry_dead(&mut self, selection: Selection, time: u64) -> u64 {
+        let now = self.now(time);
         let selected = self.select_dead(selection);
         for id in &selected {
             self.jobs.update(*id, |job| {
@@ -135,18 +168,38 @@ impl QueueState {
         self.select_dead(selection).into_iter().filter_map(|id| self.jobs.remove(id)).count() as u64
     }
 
+    /// Makes waiting jobs due now at the latest. Returns their number.
+    pub(super) fn retry_waiting(&mut self, selection: Selection, time: u64) -> u64 {
+        let now = self.now(time);
+        let selected = self.select_waiting(selection);
+        for id in &selected {
+            self.jobs.update(*id, |job| {
+                if let State::Waiting { due } = &mut job.state {
+                    *due = now.min(*due);
+                }
+            });
+        }
+        selected.len() as u64
+    }
+
+    pub(super) fn delete_waiting(&mut self, selection: Selection) -> u64 {
+        self.select_waiting(selection).into_iter().filter_map(|id| self.jobs.remove(id)).count() as u64
+    }
+
+    fn select_waiting(&self, selection: Selection) -> Vec<JobId> {
+        match selection {
+            Selection::One(id) => match self.jobs.get(id).map(|job| job.state) {
+                Some(State::Waiting { .. }) => vec![id],
+                _ => Vec::new(),
+            },
+            Selection::All => self.jobs.waiting().collect(),
+        }
+    }
+
     fn select_dead(&self, selection: Selection) -> Vec<JobId> {
         match selection {
             Selection::One(id) => self.jobs.dead().get(&id).copied().into_iter().collect(),
             Selection::All => self.jobs.dead().iter().copied().collect(),
         }
     }
-}
-
-fn reschedule(job: &mut Job, error: String, retry: Option<u64>, now: u64) {
-    job.error = error;
-    job.state = match retry {
-        Some(delay) => State::Waiting { due: now.saturating_add(delay) },
-        None => State::Dead { since: now },
-    };
 }

@@ -2,7 +2,7 @@
 
 use super::Queues;
 use super::command::{
-    Bounds, Claimed, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
+    Bounds, Claimed, Clock, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
 };
 use crate::queue::limits;
 use crate::queue::report::{JobId, QueueStats, Selection};
@@ -27,7 +27,10 @@ fn push_to(queue: &str, size: usize, key: &str, delay: u64) -> Operation {
 }
 
 fn exchange(worker: u64, limit: u64, reports: Vec<Report>) -> Operation {
-    Operation::Exchange { queue: "mail".into(), exchange: Exchange { worker, node: worker, reports, limit } }
+    Operation::Exchange {
+        queue: "mail".into(),
+        exchange: Exchange { worker, node: worker, reports, limit, is_stopping: false },
+    }
 }
 
 fn expire(worker: u64, renewed: u64) -> Operation {
@@ -174,7 +177,7 @@ fn key_is_taken_until_its_job_completes_or_dies() {
 }
 
 #[test]
-fn dead_letters_count_towards_the_capacity_and_only_they_can_be_deleted() {
+fn dead_letters_count_towards_the_capacity_and_deleting_them_spares_other_jobs() {
     let mut queue = Fixture::default();
     let dead = queue.bury("");
     let waiting: Vec<JobId> = (1..BOUNDS.jobs).map(|_| queue.push("", 0)).collect();
@@ -184,6 +187,70 @@ fn dead_letters_count_towards_the_capacity_and_only_they_can_be_deleted() {
     assert_eq!(queue.apply(delete(waiting[0].into())), Response::Count(0));
     assert_eq!(queue.apply(delete(Selection::All)), Response::Count(1));
     queue.push("", 0);
+}
+
+#[test]
+fn waiting_jobs_can_be_made_due_or_deleted() {
+    let mut queue = Fixture::default();
+    let dead = queue.bury("");
+    let running = queue.push("", 0);
+    queue.claim(1, 1);
+    let delayed = ["a", "b", "c"].map(|key| queue.push(key, 5000));
+    let retry = |jobs| Operation::RetryWaiting { queue: "mail".into(), jobs };
+    let delete = |jobs| Operation::DeleteWaiting { queue: "mail".into(), jobs };
+    for id in [dead, running] {
+        assert_eq!(queue.apply(retry(id.into())), Response::Count(0));
+        assert_eq!(queue.apply(delete(id.into())), Response::Count(0));
+    }
+    assert_eq!(queue.apply(delete(delayed[0].into())), Response::Count(1));
+    assert_eq!(queue.apply(retry(delayed[1].into())), Response::Count(1));
+    assert_eq!((queue.stats().ready, queue.stats().delayed), (1, 1));
+    assert_eq!(queue.apply(delete(Selection::All)), Response::Count(2));
+    assert_eq!((queue.stats().unfinished(), queue.stats().running, queue.stats().dead), (1, 1, 1));
+    queue.push("a", 0);
+}
+
+#[test]
+fn released_or_lost_job_keeps_its_due_time() {
+    let mut queue = Fixture::default();
+    queue.push("", 60_000);
+    queue.time = 60_500;
+    let job = queue.claim(1, 1).remove(0);
+    queue.report(1, &job, Outcome::Released);
+    assert_eq!(queue.stats().age, Duration::from_millis(500));
+    let job = queue.claim(1, 1).remove(0);
+    queue.apply(expire(1, job.claim));
+    assert_eq!((queue.stats().ready, queue.stats().age), (1, Duration::from_millis(500)));
+}
+
+#[test]
+fn running_age_shows_the_oldest_claim_despite_renewals() {
+    let mut queue = Fixture::default();
+    (0..2).for_each(|_| _ = queue.push("", 0));
+    queue.time = 1000;
+    let oldest = queue.claim(2, 1).remove(0);
+    queue.time = 3000;
+    queue.claim(1, 1);
+    queue.claim(2, 1);
+    queue.time = 4000;
+    assert_eq!(queue.stats().running_age, Duration::from_secs(3));
+    queue.report(2, &oldest, Outcome::Completed);
+    assert_eq!(queue.stats().running_age, Duration::from_secs(1));
+}
+
+#[test]
+fn interval_advances_the_time_of_a_queue_only_once() {
+    let mut queue = Fixture::default();
+    queue.push("", 2000);
+    let advance =
+        |time, offset| Operation::Advance { queue: "mail".into(), from: Clock { time, offset }, by: 1000 };
+    assert_eq!(queue.apply(advance(0, 0)), Response::Count(1));
+    assert_eq!(queue.apply(advance(0, 0)), Response::Count(0), "another worker has counted it");
+    queue.time = 999;
+    assert_eq!(queue.apply(advance(0, 1000)), Response::Count(0), "the store has counted it");
+    assert_eq!(queue.claim(1, 1), []);
+    queue.time = 1000;
+    assert_eq!(queue.claim(1, 1).len(), 1);
 }
 
 #[test]
@@ -226,6 +293,14 @@ fn history() -> Vec<Operation> {
     history.push(Operation::DeleteDead { queue: "mail".into(), jobs: JobId(2).into() });
     history.push(Operation::RetryDead { queue: "mail".into(), jobs: JobId(3).into() });
     history.push(Operation::RetryDead { queue: "other".into(), jobs: Selection::All });
+    history.extend([push_to("mail", 2, "", 60_000), push_to("mail", 2, "", 60_000)]);
+    history.push(Operation::Advance {
+        queue: "mail".into(),
+        from: Clock { time: 19_000, offset: 0 },
+        by: 1000,
+    });
+    history.push(Operation::RetryWaiting { queue: "mail".into(), jobs: JobId(17).into() });
+    history.push(Operation::DeleteWaiting { queue: "mail".into(), jobs: JobId(18).into() });
     history
 }
 

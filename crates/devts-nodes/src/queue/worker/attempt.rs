@@ -10,7 +10,7 @@ use devts::DecodeError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::future::pending;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Describes the current attempt to a handler of [`Queue::workers_with`](crate::queue::Queue::workers_with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,22 +28,37 @@ pub(crate) type Run = BoxFuture<'static, Result<devts::Result, DecodeError>>;
 /// The user's handler, without its types.
 pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> Run + Send>;
 
+/// A panic while the handler is cloned is moved into the attempt, so that it does not end the worker.
 pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> Run {
-    handler(job.payload.clone(), Attempt { id: job.id, number: job.failures.saturating_add(1) })
+    let attempt = Attempt { id: job.id, number: job.failures.saturating_add(1) };
+    match catch_unwind(AssertUnwindSafe(|| handler(job.payload.clone(), attempt))) {
+        Ok(run) => run,
+        Err(panic) => Box::pin(async move { resume_unwind(panic) }),
+    }
 }
 
 /// Runs the attempt to its end, and logs the outcome unless the job has completed.
 pub(super) async fn run(context: &Context, job: &Claimed, run: Run) -> Outcome {
+    // The whole race is covered, because user code also runs when the handler is dropped and when its error
+    // is formatted.
+    let outcome = match AssertUnwindSafe(race(context, job, run)).catch_unwind().await {
+        Ok(outcome) => outcome,
+        Err(panic) => context.policy.failed(job, format!("it panicked: {}", panic_message(&*panic))),
+    };
+    log(context, job.id, &outcome);
+    outcome
+}
+
+async fn race(context: &Context, job: &Claimed, run: Run) -> Outcome {
     let policy = &context.policy;
     let work = async {
-        match AssertUnwindSafe(run).catch_unwind().await {
-            Ok(Ok(Ok(()))) => Outcome::Completed,
-            Ok(Ok(Err(error))) => {
+        match run.await {
+            Ok(Ok(())) => Outcome::Completed,
+            Ok(Err(error)) => {
                 let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
                 policy.failed(job, causes.join(": "))
             }
-            Ok(Err(error)) => undecodable(job, &error.to_string()),
-            Err(panic) => policy.failed(job, format!("it panicked: {}", panic_message(&*panic))),
+            Err(error) => undecodable(job, &error.to_string()),
         }
     };
     let timeout = async {
@@ -56,9 +71,7 @@ pub(super) async fn run(context: &Context, job: &Claimed, run: Run) -> Outcome {
         context.node().sleep(policy.grace).await;
         Outcome::Released
     };
-    let outcome = first(work, first(timeout, grace)).await;
-    log(context, job.id, &outcome);
-    outcome
+    first(work, first(timeout, grace)).await
 }
 
 fn log(context: &Context, id: JobId, outcome: &Outcome) {

@@ -39,6 +39,10 @@ impl Context {
         self.stop_requested().now_or_never().is_some()
     }
 
+    pub(super) fn is_node_stopping(&self) -> bool {
+        self.node().stop_requested().now_or_never().is_some()
+    }
+
     /// Logs a warning about this queue, throttled separately for each `topic`.
     pub(super) fn warn(&self, topic: &str, text: impl Display) {
         let key = format!("{topic} {}", self.queue);

@@ -1,10 +1,12 @@
 //! Workers: the tasks that claim and run the jobs of a queue.
 
 pub(super) mod attempt;
+mod clock;
 mod context;
 pub(super) mod policy;
 mod reaper;
 mod runner;
+mod standby;
 
 use super::limits::CONCURRENCY;
 use super::machine::Queues;
@@ -14,7 +16,7 @@ use context::{Context, first};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use policy::Policy;
-use runner::Runner;
+use runner::{REPORTING, Runner};
 use std::sync::Arc;
 
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
@@ -74,8 +76,13 @@ impl Workers {
 }
 
 async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
+    // Even an idle worker delays a stop, because other nodes may need its node for their quorum.
+    let _guard = context.node().delay_stop(context.policy.grace + REPORTING);
     // A random id, so that a restarted process does not inherit claims whose loss must be counted.
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
     let runner = Runner::new(context.clone(), id, concurrency, handler);
-    first(runner.run(), reaper::run(&context, id)).await;
+    first(runner.run(), first(reaper::run(&context, id), clock::run(&context))).await;
+    if context.is_node_stopping() {
+        standby::run(&context).await;
+    }
 }

@@ -24,13 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which a worker that holds jobs renews its claims.
-const RENEWAL: Duration = Duration::from_secs(1);
+pub(super) const RENEWAL: Duration = Duration::from_secs(1);
 /// The longest sleep until a due time. The time of the store can jump meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The delay after a call to the store has failed.
 const RETRY: Duration = Duration::from_millis(250);
 /// How long a stopping worker tries to report its outcomes after its last job has ended.
-const REPORTING: Duration = Duration::from_secs(2);
+pub(super) const REPORTING: Duration = Duration::from_secs(2);
 
 pub(super) struct Runner {
     context: Arc<Context>,
@@ -218,8 +218,13 @@ impl Runner {
         let context = self.context.clone();
         let node = context.node();
         let limit = self.limit() as u64;
-        let exchange =
-            Exchange { worker: self.id, node: node.id().get(), reports: self.reports.clone(), limit };
+        let exchange = Exchange {
+            worker: self.id,
+            node: node.id().get(),
+            reports: self.reports.clone(),
+            limit,
+            is_stopping: context.is_node_stopping(),
+        };
         let command = Command(Operation::Exchange { queue: context.queue.clone(), exchange });
         let sent = node.now();
         // Without a quorum, the call would hold up a stop for its whole timeout.
@@ -271,7 +276,9 @@ impl Runner {
         let run = attempt::prepare(&mut self.handler, &job);
         let context = self.context.clone();
         self.running.insert(id, Some(job.claim));
-        self.endings.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(Outcome::Released)))));
+        // A task that dies must use up an attempt, or its job would repeat forever without backoff.
+        let died = context.policy.failed(&job, "its task ended without an outcome".into());
+        self.endings.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
         self.context.node().spawn(async move { _ = sender.send(attempt::run(&context, &job, run).await) });
     }
 }
