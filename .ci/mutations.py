@@ -554,7 +554,7 @@ TESTED = [
      "subscribers are not notified of messages that their instance missed",
      "-p devts-nodes-tests --test it every_message_is_delivered_or_followed_by_lagged_under_random_faults"),
     ("queue-lost-job-is-dead", "crates/devts-nodes/src/queue/machine/state.rs",
-     "1 => State::Waiting { due: job.pushed },", "1 => State::Dead { since: now },",
+     "1 => job.put_back(),", "1 => job.state = State::Dead { since: time },",
      "the jobs of a dead worker do not run again",
      "-p devts-nodes-tests --test it acknowledged_jobs_run_at_least_once_under_all_faults"),
     ("queue-claim-not-renewed", "crates/devts-nodes/src/queue/worker/runner.rs",

@@ -98,7 +98,7 @@ fn validate(queue: &str, payload: &[u8], key: Option<&str>, delay: Duration) -> 
     }
     if delay > limits::DELAY {
         return Err(format!(
-            "its delay is {} s, and the limit is 365 days. Pass the time until the job is due, not a timestamp",
+            "its delay is {} s, and the limit is 365 days. Pass a duration, not a timestamp",
             delay.as_secs()
         ));
     }
