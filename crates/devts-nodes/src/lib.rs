@@ -1,7 +1,38 @@
-//! Replicated maps, leases, cron schedules and state machines that run inside your own service, built on
-//! [`devts`].
+//! Ready-made nodes for [`devts`]: sessions, rate limits, presence, topics, job queues, leases and replicated
+//! maps that run inside your own service.
 //!
-//! The crate provides two node types. Start one in each instance of your service with [`devts::join()`].
+//! They use only the public API of `devts`, and run on tokio, on smol and in the simulator.
+//!
+//! # A web service
+//!
+//! [`Services`] starts everything that the instances of a web service typically share:
+//!
+//! ```
+//! use devts_nodes::Services;
+//! use std::time::Duration;
+//!
+//! # fn main() -> devts::Result { devts::block_on(async {
+//! let process = devts::Process::temporary()?; // in production, `Process::from_env()`
+//! let services = Services::start(&process).await?;
+//!
+//! let mails = services.queue::<String>("mail");
+//! mails.workers(4, async |to| println!("sending to {to}"));
+//! if services.rate_limiter("signup", 5, Duration::from_secs(60)).check("ada").await?.is_allowed() {
+//!     mails.push("ada@example.com".into()).await?;
+//! }
+//! # process.stop().await }) }
+//! ```
+//!
+//! Each part can also be used alone, by joining only its node:
+//!
+//! | part | node | handle |
+//! |---|---|---|
+//! | `sessions` | [`Kv`] | `sessions::SessionStore` |
+//! | [rate limits](rate_limit), [`presence`], [`topics`] | [`Hub`] | [`HubHandle`] |
+//! | [job queues](queue) | [`store::Store`] with [`queue::Queues`] | [`queue::QueuesHandle`] |
+//! | leases and cron schedules | any [`store::Store`] | [`store::StoreHandle`] |
+//!
+//! # Two kinds of map
 //!
 //! | | [`Kv`] | [`store::Store`] |
 //! |---|---|---|
@@ -61,16 +92,11 @@
 //! The [`store`] module describes leases, schedules and state machines. Nodes that hold no replica can use
 //! either map through [`RemoteKv`] and [`store::RemoteStore`].
 //!
-//! # Rate limits, presence and topics
-//!
-//! A [`Hub`] is a node without a disk that provides [rate limits](rate_limit), [`presence`] and [`topics`].
-//! See [`HubHandle`] for an example.
-//!
 //! # Feature flags
 //!
 //! - `page`: adds the `page` module, a live web page about the cluster that can be mounted in an axum
 //!   application.
-//! - `sessions`: adds the `sessions` module, a session store for `tower-sessions`.
+//! - `sessions`: adds the `sessions` module, a session store for `tower-sessions`, and `Services::sessions`.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -87,6 +113,7 @@ mod panic;
 pub mod presence;
 pub mod queue;
 pub mod rate_limit;
+mod services;
 #[cfg(feature = "sessions")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
 pub mod sessions;
@@ -111,3 +138,4 @@ pub use kv::notice::{Notice, Refusal};
 pub use kv::remote::{RemoteChanges, RemoteKv};
 pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};
+pub use services::Services;

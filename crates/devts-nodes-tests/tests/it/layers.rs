@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 39] = [
+const LAYERS: [&str; 41] = [
     "hash",
     "panic",
     "clock",
@@ -45,6 +45,9 @@ const LAYERS: [&str; 39] = [
     "queue::typed",
     "queue::handle",
     "queue::remote",
+    // The public API of the queues.
+    "queue",
+    "services",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.

@@ -18,6 +18,7 @@ mod process;
 mod queue;
 mod raft_core;
 mod remote_puts;
+mod services;
 mod sessions;
 mod sessions_axum;
 mod sessions_faults;

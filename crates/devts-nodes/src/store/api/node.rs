@@ -22,7 +22,7 @@ use crate::store::status::{AskRuns, AskStatus, Status};
 use crate::store::storage::backup::Piece;
 use bytes::Bytes;
 use devts::rt::{self, Disk};
-use devts::{Context, Deferred, PeerEvent, Result};
+use devts::{Context, Deferred, PeerEvent, Process, Result};
 use std::collections::BTreeMap;
 use std::io;
 use std::marker::PhantomData;
@@ -80,6 +80,12 @@ impl Store {
     /// Creates a node that stores its data on `disk`, such as a simulated disk.
     pub fn on(disk: Arc<dyn Disk>) -> Store {
         Store::new(PathBuf::new(), disk)
+    }
+
+    /// Creates a node that stores its data in the directory [`process.path(name)`](Process::path), or on the
+    /// simulated disk in a simulation. Unlike with [`Store::on`], logs and errors name the directory.
+    pub(crate) fn in_process(process: &Process, name: &str) -> Result<Store> {
+        Ok(Store::new(process.path(name)?, process.disk(name)?))
     }
 
     /// Adds a replicated [state machine](Machine) next to the map. All nodes of the store must use the same

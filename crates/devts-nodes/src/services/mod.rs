@@ -1,0 +1,219 @@
+//! [`Services`]: starts the three nodes that a web service needs, and delegates to their handles.
+
+use crate::hub::handle::HubHandle;
+use crate::hub::node::Hub;
+use crate::hub::support::error::HubError;
+use crate::kv::handle::KvHandle;
+use crate::kv::node::Kv;
+use crate::presence::Presence;
+use crate::queue::{Queue, Queues, QueuesHandle};
+use crate::rate_limit::RateLimiter;
+#[cfg(feature = "sessions")]
+use crate::sessions::SessionStore;
+use crate::store::{LeaseBuilder, Store, StoreHandle};
+use crate::topics::Subscription;
+use devts::{NodeHandle, Process};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+// The directory names must never change, because a new name is an empty disk.
+const KV_DIRECTORY: &str = "kv";
+/// Not `store`, which programs commonly use for a store with their own state machine.
+const STORE_DIRECTORY: &str = "queues";
+
+/// Sessions, rate limits, presence, topics, job queues and leases for one instance of a service. Cheap to
+/// clone.
+///
+/// | methods | node | needs a quorum | survives a restart of all instances |
+/// |---|---|---|---|
+/// | `sessions`, [`kv`](Services::kv) | [`Kv`] | no | yes |
+/// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`] | no | no |
+/// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`] with [`Queues`] | yes | yes |
+///
+/// # Examples
+///
+/// ```no_run
+/// use devts_nodes::Services;
+/// use std::time::Duration;
+///
+/// # async fn example() -> devts::Result {
+/// let process = devts::Process::from_env()?;
+/// let services = Services::start(&process).await?;
+///
+/// let mails = services.queue::<String>("mail");
+/// mails.workers(4, async |to| println!("sending to {to}"));
+/// if services.rate_limiter("signup", 5, Duration::from_secs(60)).check("ada").await?.is_allowed() {
+///     mails.push("ada@example.com".into()).await?;
+/// }
+/// process.run_until(std::future::pending::<()>()).await // or your HTTP server
+/// # }
+/// ```
+///
+/// In a test, pass [`Process::temporary`], or the process that the simulator provides.
+#[derive(Clone, Debug)]
+pub struct Services {
+    kv: KvHandle,
+    hub: HubHandle,
+    queues: QueuesHandle,
+}
+
+impl Services {
+    /// Joins a [`Kv`], a [`Hub`] and a [`Store`] with [`Queues`], in that order.
+    ///
+    /// Call it once per process, and before you join the nodes that use it. The data is kept in the
+    /// subdirectories `kv` and `queues` of the [data directory](Process::path). See the
+    /// [example](Services#examples).
+    ///
+    /// The call does not wait for the store's quorum, so that a rolling upgrade can add the services to one
+    /// instance at a time. [`Process::ready`] reports whether the store can serve.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::JoinError) of a
+    /// node. The nodes that this call has started are stopped first, so the call can be retried.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the nodes that have already joined running. [`Process::stop`] stops them.
+    pub async fn start(process: &Process) -> devts::Result<Services> {
+        // A problem with the data directory is found before the other instances see a new member.
+        let kv_directory = process.path(KV_DIRECTORY)?;
+        let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
+
+        // The order must never change, because all instances must found a cluster with the same kind of node.
+        // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
+        // store is last so that it stops first: work under its leases can use the other two until it ends.
+        let kv = process.join(Kv::default()).data(kv_directory).await?;
+        let hub = stop_on_error(&kv, process.join(Hub::default()).await).await?;
+        let store = stop_on_error(&hub, process.join(store).await).await;
+        let store = stop_on_error(&kv, store).await?;
+        Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
+    }
+
+    /// Combines nodes that you have joined yourself, for settings that [`Services::start`] does not offer.
+    ///
+    /// With the same order and directories as here, you can switch between the two in a rolling upgrade:
+    ///
+    /// ```no_run
+    /// use devts_nodes::{Hub, Kv, Services, queue::Queues, store::Store};
+    ///
+    /// # async fn example(process: devts::Process) -> devts::Result {
+    /// let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
+    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).await?;
+    /// let store = process.join(Store::open(process.path("queues")?)?.machine::<Queues>()).await?;
+    /// let services = Services::from_parts(kv.into(), hub.into(), store.into());
+    /// # Ok(()) }
+    /// ```
+    pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
+        Services { kv, hub, queues }
+    }
+
+    /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
+    ///
+    /// ```
+    /// fn app(services: &devts_nodes::Services) -> axum::Router {
+    ///     axum::Router::new().layer(tower_sessions::SessionManagerLayer::new(services.sessions()))
+    /// }
+    /// ```
+    #[cfg(feature = "sessions")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
+    #[must_use]
+    pub fn sessions(&self) -> SessionStore {
+        SessionStore::new(self.kv.clone())
+    }
+
+    /// Returns a limiter that allows each key a burst of `limit` checks, and then `limit` per `period`, on
+    /// all instances together. See [`RateLimiter`] for the guarantees and an example.
+    #[must_use]
+    pub fn rate_limiter(&self, name: impl Into<String>, limit: u32, period: Duration) -> RateLimiter {
+        self.hub.rate_limiter(name, limit, period)
+    }
+
+    /// Returns who is present in a topic, on all instances. See [`Presence`] for an example.
+    #[must_use]
+    pub fn presence(&self, topic: impl AsRef<str>) -> Presence {
+        self.hub.presence(topic)
+    }
+
+    /// Subscribes to the messages that are published to `topic` from now on, on any instance. See
+    /// [`Subscription`] for the guarantees and an example.
+    pub fn subscribe<T>(&self, topic: impl AsRef<str>) -> Subscription<T>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.hub.subscribe(topic)
+    }
+
+    /// Publishes a message to the subscribers of `topic` on all instances, including this one.
+    ///
+    /// ```no_run
+    /// # async fn example(services: devts_nodes::Services) -> devts::Result {
+    /// services.publish("prices/changed", String::from("tea")).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`HubHandle::publish`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the message is either published as usual or not at all.
+    pub async fn publish<T>(&self, topic: impl AsRef<str>, message: T) -> Result<(), HubError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        self.hub.publish(topic, message).await
+    }
+
+    /// Returns the durable job queue with this name. See [`Queue`] for an example.
+    #[must_use]
+    pub fn queue<T>(&self, name: impl Into<String>) -> Queue<T> {
+        self.queues.queue(name)
+    }
+
+    /// Returns a lease, for work or a schedule that must run on one instance at a time.
+    ///
+    /// ```no_run
+    /// # fn example(services: devts_nodes::Services) -> devts::Result {
+    /// services.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
+    ///     println!("writing the report for {due:.10}");
+    ///     Ok(())
+    /// });
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn lease(&self, name: &str) -> LeaseBuilder<Queues> {
+        self.store().lease(name)
+    }
+
+    /// Returns the eventually consistent map. Sessions use its keys that start with `session/`.
+    pub fn kv(&self) -> &KvHandle {
+        &self.kv
+    }
+
+    /// Returns the hub, which runs the rate limits, presence and topics.
+    pub fn hub(&self) -> &HubHandle {
+        &self.hub
+    }
+
+    /// Returns the handle to all queues, for their statistics and dead letters.
+    pub fn queues(&self) -> &QueuesHandle {
+        &self.queues
+    }
+
+    /// Returns the store, whose linearizable map is free for your own keys.
+    pub fn store(&self) -> &StoreHandle<Queues> {
+        self.queues.store()
+    }
+}
+
+/// Stops `node` if a later node has failed to join, and passes the result on.
+async fn stop_on_error<N: devts::Node, T, E>(node: &NodeHandle<N>, joined: Result<T, E>) -> Result<T, E> {
+    if joined.is_err() {
+        // The caller needs the error of the join. If `node` has failed too, it has logged why.
+        _ = node.stop().await;
+    }
+    joined
+}
