@@ -47,6 +47,17 @@ impl Browser {
         self.request("POST", &format!("{}/url", self.session), &json!({ "url": url }));
     }
 
+    /// Makes scripts run in the frame of the page that has this index.
+    pub(crate) fn enter_frame(&self, index: u16) {
+        self.leave_frames();
+        self.request("POST", &format!("{}/frame", self.session), &json!({ "id": index }));
+    }
+
+    /// Makes scripts run in the page itself again.
+    pub(crate) fn leave_frames(&self) {
+        self.request("POST", &format!("{}/frame", self.session), &json!({ "id": null }));
+    }
+
     /// Runs a script in the page, and returns its result.
     pub(crate) fn run(&self, script: &str) -> Value {
         self.request(

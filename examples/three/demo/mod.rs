@@ -1,0 +1,121 @@
+//! The demonstration around the service: it supervises three local processes, and serves the page with the
+//! kill and restart buttons. The buttons need no login, so the page is only available on this machine.
+
+mod instance;
+mod ports;
+
+use crate::service::{self, Settings};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::http::header::X_FRAME_OPTIONS;
+use axum::middleware::from_fn;
+use axum::response::Html;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use devts::{Error, Process, Result};
+use devts_examples::say;
+use devts_nodes::page::{same_site, this_machine};
+use instance::Instance;
+use ports::{INSTANCES, Ports};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, fs, io, thread};
+use tokio::net::TcpListener;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::sleep;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+type Instances = Arc<Mutex<Vec<Instance>>>;
+
+/// Runs the three instances and the page until ctrl-c.
+pub(crate) async fn run(ports: Ports) -> Result {
+    let stop = devts::ctrl_c();
+    let listener = TcpListener::bind(ports.page()).await;
+    let listener =
+        listener.map_err(|error| Error::msg(format!("cannot listen on {}: {error}", ports.page())))?;
+    let directory = env::temp_dir().join(format!("devts-three-{}", std::process::id()));
+    fs::create_dir(&directory)?;
+    let instances =
+        (0..INSTANCES).map(|index| Instance::new(ports, index, directory.join(index.to_string())));
+    let instances = Arc::new(Mutex::new(instances.collect()));
+
+    say(format_args!("open http://{}", ports.page()));
+    let result = tokio::select! {
+        served = axum::serve(listener, router(instances.clone())).into_future() => served,
+        failed = supervise(&instances) => failed,
+        () = stop => Ok(()),
+    };
+    let mut instances = instances.lock().await;
+    instances.iter_mut().for_each(Instance::stop);
+    instances.iter_mut().try_for_each(Instance::wait)?;
+    fs::remove_dir_all(directory)?;
+    Ok(result?)
+}
+
+/// Runs one instance in a child process of [`run`].
+pub(crate) async fn run_instance(ports: Ports, index: u16, directory: &str) -> Result {
+    if index >= INSTANCES {
+        return Err(Error::msg(format!("there is no instance {index}: the index is 0, 1 or 2")));
+    }
+    let seeds: Vec<String> = (0..INSTANCES).map(|index| ports.cluster(index).to_string()).collect();
+    let process = Process::from_vars([
+        ("DEVTS_SEEDS", seeds.join(",")),
+        ("DEVTS_EXPECT", INSTANCES.to_string()),
+        ("DEVTS_BIND", ports.cluster(index).to_string()),
+        ("DEVTS_DATA", directory.into()),
+    ])?;
+    let settings = Settings {
+        instance: (index + 1).to_string(),
+        address: ports.http(index),
+        origins: Settings::local_origins(ports.http(index).port()),
+        frame_ancestors: Settings::local_origins(ports.page().port()),
+        page_token: None,
+    };
+    tokio::select! {
+        result = service::run(&process, settings) => return result,
+        () = devts::ctrl_c() => {}
+        () = stdin_closed() => {}
+    }
+    process.stop().await
+}
+
+/// Completes when the parent process closes the pipe to stop this one, or dies.
+async fn stdin_closed() {
+    let (sender, closed) = oneshot::channel::<()>();
+    thread::spawn(move || {
+        _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        drop(sender);
+    });
+    _ = closed.await;
+}
+
+async fn supervise(instances: &Instances) -> io::Result<()> {
+    loop {
+        instances.lock().await.iter_mut().try_for_each(Instance::poll)?;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn router(instances: Instances) -> Router {
+    Router::new()
+        .route("/instances/{index}/{action}", post(act).layer(from_fn(same_site)))
+        .route("/instances", get(list))
+        .route("/", get(([(X_FRAME_OPTIONS, "DENY")], Html(include_str!("page.html")))))
+        .layer(from_fn(this_machine))
+        .with_state(instances)
+}
+
+async fn list(State(instances): State<Instances>) -> Json<Vec<Value>> {
+    Json(instances.lock().await.iter().map(Instance::describe).collect())
+}
+
+async fn act(State(instances): State<Instances>, Path((index, action)): Path<(usize, String)>) -> StatusCode {
+    match (instances.lock().await.get_mut(index), action.as_str()) {
+        (Some(instance), "kill") => instance.kill(),
+        (Some(instance), "restart") => instance.restart(),
+        _ => return StatusCode::NOT_FOUND,
+    }
+    StatusCode::NO_CONTENT
+}

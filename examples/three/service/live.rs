@@ -1,0 +1,117 @@
+//! The WebSocket that pushes updates to a browser, and keeps its user online. It accepts no commands.
+
+use super::chat::Line;
+use super::http::HttpError;
+use super::status::{self, Status};
+use super::{App, jobs};
+use axum::extract::State;
+use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::response::Response;
+use devts::{Error, FeedItem, Result};
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, interval, interval_at, timeout};
+use tower_sessions::Session;
+
+/// Browsers answer a Ping by themselves. Pings also keep a proxy from closing an idle connection.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// A client that does not read or respond for this long is disconnected, so that it does not stay online.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(45);
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_MESSAGE_BYTES: usize = 1 << 10;
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Update {
+    Hello {
+        instance: String,
+        user: Option<String>,
+        lines: VecDeque<Line>,
+    },
+    Line(Line),
+    Status(Status),
+    /// The instance that has sent a mail.
+    Sent(String),
+}
+
+/// Users who are logged out can watch, but are not listed as online.
+pub(super) async fn open(
+    State(app): State<App>,
+    session: Session,
+    upgrade: WebSocketUpgrade,
+) -> std::result::Result<Response, HttpError> {
+    let user = session.get("user").await?;
+    let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
+    Ok(upgrade.on_upgrade(async move |socket| {
+        if let Err(error) = push_updates(app, session, user, socket).await {
+            log::debug!("a WebSocket connection failed: {error}");
+        }
+    }))
+}
+
+/// Whenever this returns, the page reconnects and gets the current state.
+async fn push_updates(mut app: App, session: Session, user: Option<String>, mut socket: WebSocket) -> Result {
+    let instance = app.settings.instance.clone();
+    let _online = match &user {
+        Some(user) => Some(status::online(&app.services).track(user, &instance).await?),
+        None => None,
+    };
+    // Read the history and subscribe in the same turn, so that no line can fall between the two.
+    let (lines, mut new_lines) = app.chat.with(|chat, cx| (chat.lines.clone(), cx.follow::<Line>())).await?;
+    let mut sent_mails = jobs::sent_mails(&app.services);
+    send(&mut socket, Update::Hello { instance, user: user.clone(), lines }.encode()?).await?;
+    app.status.mark_changed();
+
+    let mut last_heard = Instant::now();
+    let mut pings = interval_at(last_heard + PING_INTERVAL, PING_INTERVAL);
+    let mut session_checks = interval(SESSION_CHECK_INTERVAL);
+    loop {
+        let message = tokio::select! {
+            line = new_lines.next() => match line {
+                Some(FeedItem::Item(line)) => Update::Line(line).encode()?,
+                Some(FeedItem::Lagged(_)) | None => return Ok(()),
+            },
+            sent = sent_mails.next() => match sent {
+                Some(FeedItem::Item(instance)) => Update::Sent(instance).encode()?,
+                Some(FeedItem::Lagged(_)) => continue, // the status has the exact totals
+                None => return Ok(()),
+            },
+            changed = app.status.changed() => {
+                changed?;
+                Update::Status(app.status.borrow_and_update().clone()).encode()?
+            }
+            // Reading also answers the client's Ping and Close frames.
+            received = socket.recv() => {
+                let Some(_) = received.transpose()? else { return Ok(()) };
+                last_heard = Instant::now();
+                continue;
+            }
+            _ = pings.tick() => match last_heard.elapsed() < CLIENT_TIMEOUT {
+                true => Message::Ping(Default::default()),
+                false => return Err(Error::msg("the client does not respond")),
+            },
+            _ = session_checks.tick(), if user.is_some() => match has_ended(&session).await? {
+                true => return Ok(()),
+                false => continue,
+            },
+        };
+        send(&mut socket, message).await?;
+    }
+}
+
+/// A socket outlives its request, so it has to reload the session to notice a logout. That read is local.
+async fn has_ended(session: &Session) -> Result<bool> {
+    session.load().await?;
+    Ok(session.get::<String>("user").await?.is_none())
+}
+
+async fn send(socket: &mut WebSocket, message: Message) -> Result {
+    Ok(timeout(CLIENT_TIMEOUT, socket.send(message)).await??)
+}
+
+impl Update {
+    fn encode(self) -> Result<Message> {
+        Ok(Message::text(serde_json::to_string(&self)?))
+    }
+}

@@ -1,0 +1,68 @@
+//! The HTTP settings of an instance. Its cluster settings belong to the `Process`.
+
+use devts::process::variable;
+use devts::{Error, Result};
+use std::net::SocketAddr;
+
+pub(crate) struct Settings {
+    /// The name under which the page shows this instance.
+    pub(crate) instance: String,
+    pub(crate) address: SocketAddr,
+    /// The origins at which users open the service. Requests from the pages of other origins are refused.
+    pub(crate) origins: Vec<String>,
+    /// The origins that may show the service in a frame.
+    pub(crate) frame_ancestors: Vec<String>,
+    /// The token of the live page. `None` admits all local requests, which is unsafe behind a proxy.
+    pub(crate) page_token: Option<String>,
+}
+
+impl Settings {
+    /// Reads these variables:
+    ///
+    /// | variable | meaning | default |
+    /// |---|---|---|
+    /// | `HTTP_ADDRESS` | the address to listen on | `127.0.0.1:8080` |
+    /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
+    /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
+    /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
+    pub(crate) fn from_env() -> Result<Settings> {
+        let address = variable("HTTP_ADDRESS")?.unwrap_or("127.0.0.1:8080".into());
+        let invalid = |_| Error::msg(format!("HTTP_ADDRESS is {address:?}: write it like 0.0.0.0:8080"));
+        let address: SocketAddr = address.parse().map_err(invalid)?;
+        let origins = match variable("ORIGIN")? {
+            Some(origin) => vec![parse_origin(&origin)?],
+            None if address.ip().is_loopback() => Settings::local_origins(address.port()),
+            None => return Err(Error::msg("ORIGIN is not set: set it to the address that users open")),
+        };
+        Ok(Settings {
+            instance: variable("INSTANCE")?.or(variable("HOSTNAME")?).unwrap_or("1".into()),
+            address,
+            origins,
+            frame_ancestors: Vec::new(),
+            page_token: Some(variable("PAGE_TOKEN")?.unwrap_or_default()),
+        })
+    }
+
+    pub(crate) fn local_origins(port: u16) -> Vec<String> {
+        vec![format!("http://127.0.0.1:{port}"), format!("http://localhost:{port}")]
+    }
+
+    /// Returns whether users reach the service over HTTPS, which a proxy in front of it provides.
+    pub(super) fn is_https(&self) -> bool {
+        self.origins.iter().any(|origin| origin.starts_with("https://"))
+    }
+}
+
+/// Returns the origin in the form in which browsers send it: in lower case, and without a default port.
+fn parse_origin(text: &str) -> Result<String> {
+    let origin = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
+    let (default_port, host) = match origin.split_once("://") {
+        Some(("https", host)) => (":443", host),
+        Some(("http", host)) => (":80", host),
+        _ => ("", ""),
+    };
+    if host.is_empty() || host.contains(['/', ',', ' ']) {
+        return Err(Error::msg(format!("ORIGIN is {text:?}: write it like https://chat.example.com")));
+    }
+    Ok(origin.strip_suffix(default_port).unwrap_or(&origin).into())
+}
