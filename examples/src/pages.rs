@@ -6,6 +6,9 @@ struct Readme;
 #[doc = include_str!("../../docs/testing-your-node.md")]
 struct Testing;
 
+#[doc = include_str!("../../docs/web-services.md")]
+struct WebServices;
+
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 
