@@ -315,7 +315,7 @@ fn stop_of_all_instances_at_once_records_the_running_job() {
         let begun = run.now();
         futures_util::future::try_join_all((0..3).map(stop)).await?;
         assert!(run.now() - begun < 15 * SECOND, "the stop waited for the whole grace period");
-        (0..3).for_each(|at| _ = run.start(at));
+        (0..3).for_each(|at| run.start(at));
         until(&run, || run.down() == 0).await;
         let stats = jobs(&run, 0).stats().await?;
         assert_eq!((stats.completed, stats.unfinished(), stats.failures), (1, 0, 0));
