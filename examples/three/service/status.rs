@@ -45,6 +45,7 @@ pub(super) fn watch(services: &Services) -> watch::Receiver<Status> {
             match collect(&services).await {
                 Ok(status) if status != *sender.borrow() => _ = sender.send_replace(status),
                 Ok(_) => {}
+                Err(_) if services.hub().node().is_stopping() => return,
                 Err(error) => log::warn!("cannot collect the status: {error}"),
             }
             sleep(INTERVAL).await;
