@@ -81,11 +81,11 @@ fn survivors_take_over_from_a_killed_instance_which_then_catches_up() {
     let has_moved = format!("!document.querySelector('#job').textContent.endsWith(' {owner}')");
     page.0.wait(TIMEOUT, &has_moved);
     page.wait(survivor, "#job", "on instance");
+    page.wait(survivor, "#queue", "0 waiting, 0 running, 6 sent");
 
     page.press(owner, "restart", "running");
     page.wait(owner, "#lines", "Ada <i>still here</i>");
     page.wait(owner, "#online", "Ada123");
-    page.wait(owner, "#queue", "0 waiting, 0 running, 6 sent");
     assert!(demo.terminate().success());
 }
 
