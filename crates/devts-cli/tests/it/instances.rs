@@ -226,7 +226,8 @@ fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
         std::fs::write(&path, pem).unwrap();
         (variable, format!("\"{}\"", path.display()))
     });
-    let process = Process::from_vars(variables.clone()).unwrap();
+    let single_instance = [("DEVTS_EXPECT", "1".to_owned())];
+    let process = Process::from_vars(variables.iter().cloned().chain(single_instance)).unwrap();
     let first = Member::of(process.join(Quiet).bind("127.0.0.1:0"));
     first.add(process.join(Kv::default()));
     assert_eq!(first.id().get(), 7);
