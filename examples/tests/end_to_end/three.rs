@@ -119,8 +119,8 @@ impl Response {
         self.stream.get_mut().write_all(&frame).unwrap();
     }
 
-    /// Returns the payload of the next frame of this kind that contains `text`, or `None` if the server closes
-    /// the connection first.
+    /// Returns the payload of the next frame of this kind that contains `text`, or `None` if the server
+    /// closes the connection first.
     fn find_frame(&mut self, kind: u8, text: &str) -> Option<String> {
         let end = Instant::now() + TIMEOUT;
         let mut read = |length: usize| {

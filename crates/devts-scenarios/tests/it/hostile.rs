@@ -19,8 +19,7 @@ const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
 const PORT: u16 = 4000;
 
-// ---- the nodes
-// ---------------------------------------------------------------------------------------------------------
+// ---- the nodes --------------------------------------------------------------------------------------------
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.note")]
@@ -261,8 +260,7 @@ fn bit_flips_corrupt_no_event_and_cause_no_member_failure() {
     });
 }
 
-// ---- silent connections
-// ------------------------------------------------------------------------------------------------
+// ---- silent connections -----------------------------------------------------------------------------------
 
 /// Repeatedly opens a connection that sends nothing, or one byte per second, and records how long the node
 /// keeps it open.
@@ -338,8 +336,7 @@ async fn connect_silently(world: World, clients: usize) {
     assert!(*longest <= 5 * S + 100 * MS, "a connection stayed open for {longest:?}");
 }
 
-// ---- clocks
-// ------------------------------------------------------------------------------------------------------------
+// ---- clocks -----------------------------------------------------------------------------------------------
 
 /// One clock runs 1 % fast and another 1 % slow for an hour, and no member is suspected.
 #[test]
@@ -358,8 +355,7 @@ fn clock_drift_causes_no_suspicion() {
     });
 }
 
-// ---- unknown events
-// ----------------------------------------------------------------------------------------------------
+// ---- unknown events ---------------------------------------------------------------------------------------
 
 /// A node that emits events for which its peers have no handler.
 struct UnknownEmitter;

@@ -48,8 +48,7 @@ enum Stage {
     Done(Result<u32, io::ErrorKind>),
 }
 
-// ---- listening
-// -------------------------------------------------------------------------------------------------
+// ---- listening --------------------------------------------------------------------------------------------
 
 impl State {
     /// Binds a port on a machine. Port 0 selects a free port. 127.0.0.1 and the unspecified address stand for

@@ -135,8 +135,7 @@ pub(super) fn fault_at<T>(line: &Line<T>, reason: Reason) -> StoryError {
     StoryError { line: line.number, text: line.text.clone(), reason }
 }
 
-// ---- times
-// -----------------------------------------------------------------------------------------------------
+// ---- times ------------------------------------------------------------------------------------------------
 
 /// Checks that all times fall within the scenario, that no time range is empty, and that lines are sorted by
 /// time.

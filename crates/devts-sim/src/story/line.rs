@@ -278,8 +278,7 @@ fn requests(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
     Ok(Expectation::Requests { of, or_told, within })
 }
 
-// ---- values
-// ----------------------------------------------------------------------------------------------------
+// ---- values -----------------------------------------------------------------------------------------------
 
 /// Returns whether a word looks like the start of a set of nodes.
 fn is_who(word: &str) -> bool {

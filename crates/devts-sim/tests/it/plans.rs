@@ -8,8 +8,7 @@ use proptest::prelude::*;
 
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 
-// ---- text
-// ------------------------------------------------------------------------------------------------------
+// ---- text -------------------------------------------------------------------------------------------------
 
 const MACHINES: usize = 9;
 
@@ -76,8 +75,7 @@ proptest! {
     }
 }
 
-// ---- generating
-// ------------------------------------------------------------------------------------------------
+// ---- generating -------------------------------------------------------------------------------------------
 
 /// Checks that a generated plan is valid, respects `most_down`, and repairs all faults in time.
 fn well_formed(plan: &Plan, machines: usize, most_down: usize, during: Duration) -> Result<(), String> {
@@ -169,8 +167,7 @@ fn no_faults_are_generated_without_enough_machines_or_time() {
     }
 }
 
-// ---- shrinking
-// -------------------------------------------------------------------------------------------------
+// ---- shrinking --------------------------------------------------------------------------------------------
 
 /// Generates a plan with at least `steps` steps.
 fn long_plan(seed: u64, steps: usize) -> Plan {

@@ -154,8 +154,7 @@ fn invalid_test(config: &RunConfig, world: &World, text: String) -> RunResult {
     }
 }
 
-// ---- phases
-// --------------------------------------------------------------------------------------------------
+// ---- phases -----------------------------------------------------------------------------------------------
 
 /// Forms the cluster, runs faults and workload, heals everything, and checks the result.
 async fn run_phases<N: Node>(

@@ -119,8 +119,7 @@ impl<N: Node> Sim<N> {
         self.rng.next_u64()
     }
 
-    // ---- nodes
-    // -----------------------------------------------------------------------------------------------
+    // ---- nodes --------------------------------------------------------------------------------------------
 
     /// Sets the number of nodes and the closure that constructs a node on every start and restart.
     ///
@@ -243,8 +242,7 @@ impl<N: Node> Sim<N> {
         observed
     }
 
-    // ---- faults
-    // ----------------------------------------------------------------------------------------------
+    // ---- faults -------------------------------------------------------------------------------------------
 
     /// Sets the kinds of faults to inject. The seed determines which faults occur and when.
     ///
@@ -302,8 +300,7 @@ impl<N: Node> Sim<N> {
         self.options.cold = true;
     }
 
-    // ---- workload
-    // --------------------------------------------------------------------------------------------
+    // ---- workload -----------------------------------------------------------------------------------------
 
     /// Adds a workload, which starts once the cluster has formed.
     ///
@@ -338,8 +335,7 @@ impl<N: Node> Sim<N> {
         self.workloads.push(Box::new(move |run| Box::pin(work(run))));
     }
 
-    // ---- invariants
-    // ------------------------------------------------------------------------------------------
+    // ---- invariants ---------------------------------------------------------------------------------------
 
     /// Adds an invariant that must hold from the time the cluster has formed until the end of the run.
     ///

@@ -110,8 +110,7 @@ fn sixty_three_nodes_join_at_once_through_one_seed() {
     });
 }
 
-// ---- snapshots
-// ---------------------------------------------------------------------------------------------------
+// ---- snapshots --------------------------------------------------------------------------------------------
 
 /// The number of notes from each incarnation, keyed by node id and boot number.
 type Notes = BTreeMap<(u64, u64), u64>;

@@ -38,8 +38,7 @@ impl<N: Node> Scene<N> {
         nodes.into_iter().take_while(move |n| *n <= machines).filter_map(|n| Some((n, self.run.node(n - 1)?)))
     }
 
-    // ---- time, faults, joins
-    // -------------------------------------------------------------------------------------
+    // ---- time, faults, joins ------------------------------------------------------------------------------
 
     /// Sleeps until the given time since the start of the scenario.
     pub async fn at(&self, at: &str) -> &Self {
@@ -181,8 +180,7 @@ impl<N: Node> Scene<N> {
         });
     }
 
-    // ---- assertions
-    // ----------------------------------------------------------------------------------------------
+    // ---- assertions ---------------------------------------------------------------------------------------
 
     /// Asserts that `nodes` are running and that each of their views contains exactly these processes.
     #[track_caller]
