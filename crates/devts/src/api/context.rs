@@ -65,7 +65,12 @@ pub struct Context<N> {
     handle: NodeHandle<N>,
     pub(crate) turn: Turn,
     rng: Rng,
+    /// One for each call of [`share_state`](crate::toolkit::share_state).
+    pub(crate) publishers: Vec<Publisher<N>>,
 }
+
+/// Runs between turns, and shows a part of the node to other tasks (`true`) or hides it (`false`).
+type Publisher<N> = Box<dyn Fn(&mut N, bool) + Send + Sync>;
 
 /// The state of the running turn.
 pub(crate) struct Turn {
@@ -178,7 +183,7 @@ impl<N> Deref for Context<N> {
 
 impl<N> Context<N> {
     pub(crate) fn new(handle: NodeHandle<N>, life: Life, seed: u64) -> Context<N> {
-        Context { handle, turn: Turn::new(life), rng: Rng::new(seed) }
+        Context { handle, turn: Turn::new(life), rng: Rng::new(seed), publishers: Vec::new() }
     }
 
     pub(crate) fn core(&self) -> &Arc<Core> {

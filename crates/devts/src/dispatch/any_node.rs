@@ -38,8 +38,9 @@ pub(crate) trait AnyNode: Send {
     fn turn(&mut self) -> &mut Turn;
     /// See [`Context::must_yield`].
     fn must_yield(&self) -> bool;
-    /// Lets each registered monitor inspect the node's state. Called while no handler is running.
-    fn after_turn(&mut self);
+    /// Lets each registered monitor inspect the node's state, and publishes its shared state if `is_readable`
+    /// is set. Called while no handler is running.
+    fn after_turn(&mut self, is_readable: bool);
 }
 
 /// A node that is about to join.
@@ -134,7 +135,8 @@ impl<N: Node> AnyNode for TypedNode<N> {
         self.cx.must_yield()
     }
 
-    fn after_turn(&mut self) {
+    fn after_turn(&mut self, is_readable: bool) {
+        self.cx.publishers.iter().for_each(|publish| publish(&mut self.node, is_readable));
         self.turns.iter_mut().for_each(|sees| sees(&self.node));
     }
 }

@@ -165,8 +165,11 @@ impl Dispatch {
             self.begin_item(&item);
             self.take(item).await;
             self.end_item().await;
+            // The state is not valid before the join.
             if self.joined {
-                self.node.after_turn(); // the state is not valid before the join
+                // Other tasks may read the state only while a closure that reads it could run too.
+                let is_readable = self.held.is_empty() && !self.transfer.awaits_snapshot();
+                self.node.after_turn(is_readable && self.ended.is_none());
             }
             if self.backlog.is_empty() && self.consumed.sum > 0 {
                 self.return_credit();

@@ -81,10 +81,16 @@ impl Drop for Enter {
     }
 }
 
-/// Runs a closure with `mark` set on the current thread. Catches a panic and returns its message.
-pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String> {
+/// Runs a closure with `mark` set on the current thread.
+#[inline]
+pub(crate) fn marked<T>(mark: Mark, part: impl FnOnce() -> T) -> T {
     let _before = Enter(TURN.replace(Some(mark)));
-    catch_unwind(AssertUnwindSafe(part)).map_err(|panic| text(&*panic))
+    part()
+}
+
+/// Like [`marked`], but catches a panic and returns its message.
+pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String> {
+    marked(mark, || catch_unwind(AssertUnwindSafe(part)).map_err(|panic| text(&*panic)))
 }
 
 pub(crate) fn text(panic: &(dyn Any + Send)) -> String {

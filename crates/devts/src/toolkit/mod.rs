@@ -8,6 +8,8 @@
 //! | log without blocking the node | [`log_line`], [`warn_throttled`] |
 //! | format values as devts does in its own logs | [`format_size`], [`format_utc`] |
 //! | stream changes to subscribers | [`FeedQueue`], [`feed_from_queue`] |
+//! | let other tasks read state without a turn | [`SharedState`], [`share_state`], [`StateReader`] |
+//! | send a request from a handler, and await it elsewhere | [`poll_detached`] |
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
@@ -18,20 +20,24 @@
 
 #[cfg(feature = "cbor")]
 mod cbor;
+mod detached;
 mod disk;
 mod extension;
 mod feed;
 mod logging;
 mod schema;
 mod seeds;
+mod shared_state;
 
 pub use crate::date::format_utc;
 pub use crate::sync::feed::FeedQueue;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
+pub use detached::poll_detached;
 pub use disk::{open_when_unlocked, unblock_disk};
 pub use extension::extension;
 pub use feed::feed_from_queue;
 pub use logging::{format_size, log_line, warn_throttled};
 pub use schema::schema_of;
 pub use seeds::{InvalidSeed, validate_seeds};
+pub use shared_state::{SharedState, StateReader, share_state};

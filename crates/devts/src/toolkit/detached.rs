@@ -1,0 +1,33 @@
+//! Starts work in a handler that another task then awaits.
+
+use crate::Cluster;
+use crate::node_core::turn::{self, Mark};
+use futures_util::FutureExt;
+
+/// Polls a future once, on behalf of a handler that does not wait for it. Returns its output if it completes.
+///
+/// Use this to send a request in the same network write as the events that the handler has just emitted, and
+/// pass the future to the task that awaits the response. Polling the request directly would tell deadlock
+/// detection that the handler is blocked on it.
+///
+/// # Examples
+///
+/// ```
+/// use devts::{Context, Event, NodeId};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize, Event)]
+/// #[event("shop.flush")]
+/// struct Flush;
+///
+/// fn flush<N>(peer: NodeId, cx: &mut Context<N>) {
+///     let node = cx.handle();
+///     let mut flushed = Box::pin(async move { _ = node.request(peer, Flush).await });
+///     if devts::toolkit::poll_detached(cx, &mut flushed).is_none() {
+///         cx.spawn(flushed);
+///     }
+/// }
+/// ```
+pub fn poll_detached<F: Future + Unpin>(cluster: &Cluster, future: &mut F) -> Option<F::Output> {
+    turn::marked(Mark::concurrent(&cluster.core), || future.now_or_never())
+}
