@@ -38,6 +38,11 @@ impl<T: Clone + Send + 'static> Listeners<T> {
         feed_from_queue(queue, self.cluster.clone())
     }
 
+    /// Returns whether a listener may receive items with this name.
+    pub(crate) fn is_watched(&self, name: &str) -> bool {
+        self.listeners.iter().any(|(prefix, _)| name.starts_with(prefix.as_str()))
+    }
+
     /// Queues the item for every listener whose prefix matches `name`.
     pub(crate) fn notify(&self, name: &str, item: &T, bytes: usize) {
         let listeners = self.listeners.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));

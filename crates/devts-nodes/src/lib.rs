@@ -131,9 +131,11 @@ pub use kv::deprecated::ClockTooFarAhead;
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use kv::deprecated::{Clock, Store};
 pub use kv::entry::{Entry, Saw, Version};
+pub use kv::error::KvError;
 pub use kv::handle::KvHandle;
+pub use kv::job::Written;
 pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
-pub use kv::node::{Kv, KvConfig, KvError, KvInfo, Written};
+pub use kv::node::{Kv, KvConfig, KvInfo};
 pub use kv::notice::{Notice, Refusal};
 pub use kv::remote::{RemoteChanges, RemoteKv};
 pub use kv::writing::{Writing, WritingIf};

@@ -1,9 +1,12 @@
 //! Tests of `Writing::everywhere`, which waits until all members have applied a write, in virtual time.
 
-use devts::Result;
-use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts_nodes::{Kv, KvError, KvHandle};
-use futures_util::future::join;
+use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
+use devts::{Event, Node, Result};
+use devts_nodes::{Kv, KvError, KvHandle, Version, Written};
+use futures_util::future::{join, select, try_join_all};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -73,4 +76,131 @@ fn unconfirmed_write_names_the_slow_nodes_and_still_reaches_them() {
         }
         Ok(())
     });
+}
+
+/// Gives every link the same latency.
+fn set_latency(cluster: &SimCluster<Kv>, latency: Duration) -> Result {
+    for node in (0..3).map(MachineId) {
+        let from = Nodes::from(node);
+        let to = from.others(3);
+        cluster.apply(&Fault::Slow { from, to, both: false, latency, jitter: Duration::ZERO, rate: None })?;
+    }
+    Ok(())
+}
+
+async fn calls_sent(kv: &KvHandle) -> Result<u64> {
+    Ok(kv.node().stats().await?.counted.engine.calls_sent)
+}
+
+/// All nodes write at once, so each waits for the others while they wait for it.
+#[test]
+fn concurrent_writes_are_confirmed_together_in_one_round_trip() {
+    const LATENCY: Duration = Duration::from_millis(20);
+    run(async |world, cluster| {
+        set_latency(&cluster, LATENCY)?;
+        let nodes = nodes(&cluster);
+        let before = calls_sent(&nodes[0]).await?;
+        let started = world.now();
+        try_join_all((0..300).map(|key| nodes[key % 3].put(key.to_string(), "v").everywhere())).await?;
+        assert!(world.now() - started < 3 * LATENCY, "{:?}", world.now() - started);
+        assert!(calls_sent(&nodes[0]).await? - before <= 4, "two rounds, with one request per member");
+        for node in &nodes {
+            assert_eq!(node.scan("").await?.len(), 300);
+            assert_eq!(node.node().stats().await?.counted.engine.deadlocks, 0);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn cancelled_write_does_not_stall_the_writes_of_its_round() {
+    run(async |world, cluster| {
+        set_latency(&cluster, SECOND / 10)?;
+        let nodes = nodes(&cluster);
+        let write = |key: &'static str| nodes[0].put(key, "v").everywhere();
+        let cancelled = async {
+            let writes = join(write("first round"), write("second round"));
+            select(pin!(writes), pin!(world.sleep(SECOND / 100))).await;
+        };
+        join(cancelled, write("kept")).await.1?;
+        assert_eq!(nodes[2].get("kept").await?, Some("v".into()));
+        Ok(())
+    });
+}
+
+/// A later write of the first key reaches a member before the batch does, and must not confirm the batch.
+#[test]
+fn batch_is_confirmed_only_when_all_of_its_keys_have_arrived() {
+    run(async |world, cluster| {
+        let nodes = nodes(&cluster);
+        // The request overtakes the batch, which is queued behind a large event.
+        let to = MachineId(2).into();
+        let rate = Some(200_000);
+        let from = MachineId(0).into();
+        cluster.apply(&Fault::Slow {
+            from,
+            to,
+            both: false,
+            latency: SECOND / 10,
+            jitter: Duration::ZERO,
+            rate,
+        })?;
+        nodes[0].put("large", vec![0; 600_000]).await?;
+        let batch = async {
+            nodes[0].put_all([("a", "batch"), ("b", "batch")]).everywhere().await?;
+            nodes[2].get("b").await
+        };
+        let overwrite = async {
+            world.sleep(SECOND / 100).await;
+            nodes[1].put("a", "later").await
+        };
+        let (second_key, overwritten) = join(batch, overwrite).await;
+        overwritten?;
+        assert_eq!(second_key?, Some("batch".into()));
+        Ok(())
+    });
+}
+
+/// The request with which the previous release confirms one write.
+#[derive(Serialize, Deserialize, Event)]
+#[event("kv.has", codec = "cbor", reply = bool)]
+struct Has {
+    key: String,
+    version: Version,
+}
+
+/// Mimics a `Kv` of a release that confirms writes one at a time. It denies each write once.
+#[derive(Default)]
+struct PreviousKv {
+    denied: BTreeSet<String>,
+    confirmed: BTreeSet<String>,
+}
+
+#[devts::node("kv")]
+impl Node for PreviousKv {
+    #[on]
+    fn written(&mut self, _: Written) {}
+
+    #[on]
+    fn has(&mut self, Has { key, .. }: Has) -> bool {
+        let has = !self.denied.insert(key.clone());
+        self.confirmed.extend(has.then_some(key));
+        has
+    }
+}
+
+#[test]
+fn member_of_the_previous_release_confirms_each_write() {
+    let world = World::new(1);
+    let ran = world.block_on(async {
+        let kv = KvHandle::from(devts::join((), Kv::default()).runtime(world.machine("a")).await?);
+        let old = devts::join(kv.node().address(), PreviousKv::default()).runtime(world.machine("b")).await?;
+        world.sleep(SECOND).await;
+        kv.put("first", "v").everywhere().await?;
+        try_join_all((0..200).map(|key| kv.put(key.to_string(), "v").everywhere())).await?;
+        assert_eq!(old.with(|old, _| old.confirmed.len()).await?, 201);
+        assert_eq!(old.counted().unknown, 1, "the new request is tried only once");
+        Result::Ok(())
+    });
+    ran.unwrap().unwrap();
 }

@@ -17,6 +17,7 @@ mod on_disk;
 mod process;
 mod queue;
 mod raft_core;
+mod reads;
 mod remote_puts;
 mod services;
 mod sessions;

@@ -10,8 +10,9 @@
 //!   because `create` backdates its timestamp.
 
 use super::entry::{Entry, Version};
+use super::error::KvError;
 use super::map::{KvMap, Write};
-use super::node::{Kv, KvError};
+use super::node::Kv;
 use crate::clock::Stamp;
 use crate::limits::WriteError;
 use bytes::Bytes;

@@ -1,11 +1,15 @@
 //! A replicated write: its value, its version, and its causal context (the earlier writes that its writer had
 //! seen).
 
-use super::revision::Revision;
+mod revision;
+
 use crate::clock::Stamp;
 use crate::hash::hash_bytes;
 use bytes::Bytes;
+use revision::Revision;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::cmp::Ordering;
 use std::fmt;
 use std::time::Duration;
 
@@ -69,7 +73,10 @@ const MAX_WRITERS: usize = 8;
 /// concurrently and C overwrites B, B's timestamp does not show whether C had also seen A's write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Version>")]
-pub struct Saw(Vec<Version>);
+pub struct Saw(Versions);
+
+/// A key with one writer and a TTL needs two versions, which therefore do not allocate.
+type Versions = SmallVec<[Version; 2]>;
 
 impl Saw {
     /// Returns whether the write with this version has been seen.
@@ -190,7 +197,9 @@ impl Entry {
     pub(crate) fn known(&self) -> Saw {
         let mut known = Saw::default();
         known.merge(&self.saw);
-        known.merge(&Saw(vec![self.version]));
+        if !self.version.is_derived() {
+            known.add(self.version);
+        }
         known
     }
 
@@ -206,6 +215,11 @@ impl Entry {
     /// The hash of the value breaks the tie if two processes write with the same node id and boot number.
     pub fn order(&self) -> (Version, u64) {
         (self.version, self.value_hash())
+    }
+
+    /// Compares the [`order`](Entry::order) of two entries, and hashes their values only if that is needed.
+    pub(crate) fn compare(&self, other: &Entry) -> Ordering {
+        self.version.cmp(&other.version).then_with(|| self.value_hash().cmp(&other.value_hash()))
     }
 
     /// Returns whether the writer of this entry had seen `other`, and therefore replaced it intentionally.

@@ -1,12 +1,15 @@
 //! `KvHandle`: async access to a `Kv` node, with backpressure when the node's outgoing buffer is full.
 
-use super::job::{Condition, Job};
-use super::map::Change;
-use super::node::{Kv, KvError, Written};
+use super::error::KvError;
+use super::job::{Condition, Job, Written};
+use super::map::{Change, KvMap};
+use super::node::Kv;
 use super::notice::Notice;
+use super::ttl::renewal::Renewal;
 use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
-use devts::{Feed, NodeHandle};
+use devts::toolkit::StateReader;
+use devts::{Cluster, Feed, NodeHandle};
 use std::time::Duration;
 
 /// A handle to a [`Kv`] node, for use from any task. Cheap to clone.
@@ -29,11 +32,12 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct KvHandle {
     node: NodeHandle<Kv>,
+    map: StateReader<KvMap>,
 }
 
 impl From<NodeHandle<Kv>> for KvHandle {
     fn from(node: NodeHandle<Kv>) -> KvHandle {
-        KvHandle { node }
+        KvHandle { map: StateReader::new(&node), node }
     }
 }
 
@@ -173,7 +177,8 @@ impl KvHandle {
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
     ///
-    /// A concurrent write of the key on another node wins over the renewal. See [`Kv::touch`].
+    /// A concurrent write of the key on another node wins over the renewal. Every call replicates the value
+    /// again, so use [`get_and_renew`](KvHandle::get_and_renew) to renew a key each time it is read.
     ///
     /// # Errors
     ///
@@ -213,7 +218,9 @@ impl KvHandle {
 
     /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
     ///
-    /// If the node has a data directory, this waits until the node's earlier writes are durable.
+    /// The read runs in the caller's task, in parallel with other reads. It waits for the node only while the
+    /// node is changing the map. If the node has a data directory, the read also waits until the node's earlier
+    /// writes are durable.
     ///
     /// # Examples
     ///
@@ -227,15 +234,71 @@ impl KvHandle {
     ///
     /// # Errors
     ///
-    /// Returns [`KvError::Turn`] if the node is stopping, or if this is awaited in one of the node's own
-    /// turns.
+    /// Returns [`KvError::Turn`] if the node has stopped, or if this is awaited in one of the node's own
+    /// turns. While the node is stopping, the call may fail too.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe. It has no side effects.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, KvError> {
+        self.read(key, |map, key, _| map.get(key).cloned()).await
+    }
+
+    /// Returns the value of a key, and keeps the key from expiring for about `ttl` (*sliding expiry*).
+    ///
+    /// The renewal is replicated only once a minute has passed since the last one, or a tenth of `ttl` if that
+    /// is shorter. All other calls are as fast as [`get`](KvHandle::get). In exchange, an unused key can expire
+    /// early by up to that interval. Like [`touch`](KvHandle::touch), a renewal also shortens a longer TTL,
+    /// gives a TTL to a key without one, and never overwrites a concurrent write.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// use std::time::Duration;
+    ///
+    /// // The token expires after half an hour without a request.
+    /// let user = kv.get_and_renew("token/7", Duration::from_secs(30 * 60)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get`], and the same as [`KvHandle::put`] if a renewal is due.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If the future is dropped, the key may or may not have been renewed.
+    pub async fn get_and_renew(&self, key: &str, ttl: Duration) -> Result<Option<Bytes>, KvError> {
+        let Some((value, remaining)) = self.get_unexpired(key).await? else { return Ok(None) };
+        if Renewal::choose(remaining, ttl) != Renewal::Skip {
+            self.touch(key, ttl).await?;
+        }
+        Ok(Some(value))
+    }
+
+    /// Returns the value of a key and its remaining TTL, which is `Duration::MAX` if it has none.
+    pub(crate) async fn get_unexpired(&self, key: &str) -> Result<Option<(Bytes, Duration)>, KvError> {
+        self.read(key, |map, key, cluster| {
+            let (entry, remaining) = map.entry_with_ttl(key, cluster.now())?;
+            let remaining = remaining.unwrap_or(Duration::MAX);
+            // An entry outlives its deadline until a node emits the tombstone.
+            Some((entry.value.clone()?, remaining)).filter(|_| !remaining.is_zero())
+        })
+        .await
+    }
+
+    /// Looks up a key in the caller's task, or in a turn if the map cannot be read right now.
+    async fn read<R: Send + 'static>(
+        &self,
+        key: &str,
+        lookup: fn(&KvMap, &str, &Cluster) -> R,
+    ) -> Result<R, KvError> {
+        if let Some(found) = self.map.try_read(|map| lookup(map, key, &self.node)).await {
+            return Ok(found);
+        }
         let key = key.to_owned();
-        Ok(self.node.with(move |kv, _| kv.store().get(&key).cloned()).await?)
+        Ok(self.node.with(move |kv, cx| lookup(kv.store(), &key, cx)).await?)
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the

@@ -1,18 +1,17 @@
-//! Pending writes to the map, and the request that checks whether a write has been replicated.
+//! The writes that callers request, and the event that replicates them.
 
-use super::entry::Version;
+use super::map::Write;
 use super::remote::{Lend, Put};
 use bytes::Bytes;
 use devts::Event;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Queries whether a node has applied this version of a key, or a later one.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("kv.has", codec = "cbor", reply = bool)]
-pub(crate) struct Has {
-    pub(crate) key: String,
-    pub(crate) version: Version,
+/// The event that replicates one write or a batch of writes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Event)]
+#[event("kv.write")]
+pub struct Written {
+    pub(crate) writes: Vec<Write>,
 }
 
 /// A write that a local task or a remote client has requested.
@@ -52,12 +51,11 @@ impl From<Lend> for Job {
 }
 
 impl Job {
-    /// Returns the first key. All keys of a job travel in one event, so one key is enough to confirm its
-    /// replication.
-    pub(crate) fn key(&self) -> Option<&str> {
+    /// Returns the keys that the job writes.
+    pub(crate) fn keys(&self) -> Vec<&str> {
         match self {
-            Job::Write(values, _) => values.first().map(|(key, _)| key.as_str()),
-            Job::WriteIf(_, key, ..) | Job::Delete(key) | Job::Touch(key, _) => Some(key),
+            Job::Write(values, _) => values.iter().map(|(key, _)| key.as_str()).collect(),
+            Job::WriteIf(_, key, ..) | Job::Delete(key) | Job::Touch(key, _) => vec![key],
         }
     }
 }

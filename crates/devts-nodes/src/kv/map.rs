@@ -1,15 +1,21 @@
 //! The last-writer-wins map as a plain data type. Replicas that have applied the same writes are equal,
 //! regardless of order.
 
+pub(crate) mod deadlines;
+mod table;
+mod ttl;
+
 use super::entry::{Entry, Saw, Version};
 use crate::clock::Stamp;
 use crate::hash::{hash_bytes, hash_words};
 use crate::limits::{Limits, WriteError, check_lengths};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
+use table::{Slot, Table};
 
 /// The maximum number of tombstones, counted separately for deletes and for expired keys. A tombstone keeps
 /// an older value from reappearing when it arrives late, for example after a partition.
@@ -53,14 +59,21 @@ pub struct Applied {
     pub lost: Option<Overwrote>,
 }
 
-/// The state of one key.
+/// What applying a write did. Unlike [`Applied`], it does not clone the value, which only watchers need.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    /// Whether readers can see a change.
+    pub(crate) is_change: bool,
+    pub(crate) lost: Option<Box<Overwrote>>,
+}
+
+/// The state of one key in a snapshot.
 // Like `Entry`, this is stored with postcard, so its fields cannot change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Cell {
     /// The winning write.
     entry: Entry,
-    /// The causal context of the key: every write that arrived here, and every write that their writers had
-    /// seen.
+    /// See [`Slot::known`].
     #[serde(rename = "seen")] // the name is part of the schema fingerprint
     known: Saw,
 }
@@ -87,7 +100,7 @@ impl Snapshot {
 /// keys, and as many of expired keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvMap {
-    cells: BTreeMap<String, Cell>,
+    table: Table,
     /// The tombstones of deleted keys, oldest first.
     deletes: BTreeSet<(Version, String)>,
     /// The tombstones of expired keys. They have their own limit, because there are usually many and they
@@ -109,12 +122,12 @@ impl KvMap {
 
     /// Returns the value of a key.
     pub fn get(&self, key: &str) -> Option<&Bytes> {
-        self.cells.get(key)?.entry.value.as_ref()
+        self.entry(key)?.value.as_ref()
     }
 
     /// Returns the current write of a key, which may be a tombstone.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
-        self.cells.get(key).map(|cell| &cell.entry)
+        self.table.get(key).map(Slot::entry)
     }
 
     /// Returns whether this version of the key, or a later one, has been applied.
@@ -123,11 +136,6 @@ impl KvMap {
             Some(entry) => entry.version >= version,
             None => self.forgotten >= Some(version.stamp), // a later tombstone may have been evicted
         }
-    }
-
-    /// Returns the current write of each key, including tombstones.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, &Entry)> {
-        self.cells.iter().map(|(key, cell)| (key.as_str(), &cell.entry))
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key.
@@ -142,20 +150,20 @@ impl KvMap {
         after: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
         let after = after.filter(|after| *after >= prefix);
-        self.cells
-            .range::<str, _>((after.map_or(Bound::Included(prefix), Bound::Excluded), Bound::Unbounded))
+        self.table
+            .sorted(after.map_or(Bound::Included(prefix), Bound::Excluded))
             .take_while(move |(key, _)| key.starts_with(prefix))
-            .filter_map(|(key, cell)| Some((key.as_str(), cell.entry.value.as_ref()?)))
+            .filter_map(|(key, slot)| Some((key, slot.entry().value.as_ref()?)))
     }
 
     /// Returns the number of keys, including tombstones.
     pub fn entries(&self) -> usize {
-        self.cells.len()
+        self.table.len()
     }
 
     /// Returns the number of keys that have a value.
     pub(crate) fn live_keys(&self) -> usize {
-        self.cells.len() - self.deletes.len() - self.expired.len()
+        self.table.len() - self.deletes.len() - self.expired.len()
     }
 
     /// Returns the total size of all keys and values in bytes, excluding tombstones.
@@ -217,7 +225,7 @@ impl KvMap {
         let values: BTreeMap<String, Option<Bytes>> = values.into_iter().collect();
         self.check_limits(values.iter().map(|(key, value)| (key.as_str(), value.as_ref())))?;
         let write = |(key, value): (String, Option<Bytes>)| {
-            let known = self.cells.get(&key).map(|cell| cell.known.clone()).unwrap_or_default();
+            let known = self.table.get(&key).map(Slot::known).unwrap_or_default();
             Write { entry: Entry::new(version, value, &known, lifetime), key }
         };
         Ok(values.into_iter().map(write).collect())
@@ -254,13 +262,27 @@ impl KvMap {
     /// Fails if the key or the value is too long. [`Limits`] are not checked, so that replicas always
     /// converge.
     pub fn apply(&mut self, write: Write) -> Result<Applied, WriteError> {
-        check_lengths(&write.key, write.entry.value.as_ref())?;
-        Ok(self.apply_cell(write.key, Cell { known: write.entry.known(), entry: write.entry }))
+        let outcome = self.apply_entry(&write.key, write.entry)?;
+        Ok(self.describe(write.key, outcome))
+    }
+
+    /// Like [`KvMap::apply`], but returns only the outcome.
+    pub(crate) fn apply_entry(&mut self, key: &str, entry: Entry) -> Result<Outcome, WriteError> {
+        check_lengths(key, entry.value.as_ref())?;
+        Ok(self.apply_cell(key, Cell { known: entry.known(), entry }))
+    }
+
+    fn describe(&self, key: String, Outcome { is_change, lost }: Outcome) -> Applied {
+        let change = is_change.then(|| Change { value: self.get(&key).cloned(), key });
+        Applied { change, lost: lost.map(|lost| *lost) }
     }
 
     /// Returns a copy of the whole map, which another replica can [merge](KvMap::merge).
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot(self.cells.iter().map(|(key, cell)| (key.clone(), cell.clone())).collect())
+        let cell = |slot: &Slot| Cell { entry: slot.entry().clone(), known: slot.known() };
+        Snapshot(
+            self.table.sorted(Bound::Unbounded).map(|(key, slot)| (key.to_owned(), cell(slot))).collect(),
+        )
     }
 
     /// Merges the snapshot of another map, and calls `applied` with the result for each key.
@@ -269,8 +291,20 @@ impl KvMap {
     ///
     /// Fails without merging anything if a key or a value is too long.
     pub fn merge(&mut self, snapshot: Snapshot, mut applied: impl FnMut(Applied)) -> Result<(), WriteError> {
+        self.merge_cells(snapshot, |map, key, outcome| applied(map.describe(key, outcome)))
+    }
+
+    /// Like [`KvMap::merge`], but reports only the outcome for each key.
+    pub(crate) fn merge_cells(
+        &mut self,
+        snapshot: Snapshot,
+        mut applied: impl FnMut(&KvMap, String, Outcome),
+    ) -> Result<(), WriteError> {
         snapshot.writes().try_for_each(|(key, entry)| check_lengths(key, entry.value.as_ref()))?;
-        snapshot.0.into_iter().for_each(|(key, cell)| applied(self.apply_cell(key, cell)));
+        for (key, cell) in snapshot.0 {
+            let outcome = self.apply_cell(&key, cell);
+            applied(self, key, outcome);
+        }
         Ok(())
     }
 
@@ -280,50 +314,47 @@ impl KvMap {
     /// from it only because it was deleted and its tombstone was evicted.
     pub fn retain(&mut self, snapshot: &Snapshot, mut removed: impl FnMut(Change)) {
         let keys: BTreeSet<&str> = snapshot.writes().map(|(key, _)| key).collect();
-        let is_missing = |key: &&String| !keys.contains(key.as_str());
-        for key in self.cells.keys().filter(is_missing).cloned().collect::<Vec<_>>() {
+        let missing =
+            self.table.sorted(Bound::Unbounded).map(|(key, _)| key).filter(|key| !keys.contains(key));
+        for key in missing.map(str::to_owned).collect::<Vec<_>>() {
             if self.forget(&key).is_some_and(|entry| entry.value.is_some()) {
                 removed(Change { key, value: None });
             }
         }
     }
 
-    fn apply_cell(&mut self, key: String, new: Cell) -> Applied {
-        let Some(cell) = self.cells.get_mut(&key) else {
-            return self.insert(key, new);
+    fn apply_cell(&mut self, key: &str, new: Cell) -> Outcome {
+        let Some(slot) = self.table.get(key) else {
+            let outcome = Outcome { is_change: new.entry.value.is_some(), lost: None };
+            self.store(key, Slot::new(new.entry, new.known));
+            return outcome;
         };
-        let was_known = cell.known.covers(new.entry.origin());
-        cell.known.merge(&new.known);
-        if new.entry.order() > cell.entry.order() {
-            let loser = std::mem::replace(&mut cell.entry, new.entry);
-            let winner = cell.entry.clone();
-            return self.replaced(key, winner, loser);
+        let current = slot.entry();
+        let mut known = slot.known();
+        let was_known = known.covers(new.entry.origin());
+        known.merge(&new.known);
+        let order = new.entry.compare(current);
+        if order == Ordering::Greater {
+            let is_renewal = new.entry.version.is_derived() && new.entry.value == current.value;
+            let is_change = !is_renewal && (new.entry.value.is_some() || current.value.is_some());
+            let outcome = Outcome { is_change, lost: conflict(key, &new.entry, current) };
+            self.store(key, Slot::new(new.entry, known));
+            return outcome;
         }
-        // The new write has lost. That is a conflict only if it is not a duplicate and the winner's writer
-        // had not seen it.
-        let unseen =
-            !was_known && !cell.entry.has_seen(&new.entry) && new.entry.order() != cell.entry.order();
-        let lost = unseen.then(|| Overwrote { key, winner: cell.entry.clone(), loser: new.entry });
-        Applied { change: None, lost }
+        // The new write has lost. A duplicate of a write that has arrived before is not reported again.
+        let is_duplicate = was_known || order == Ordering::Equal;
+        let lost = if is_duplicate { None } else { conflict(key, current, &new.entry) };
+        self.table.set_known(key, known);
+        Outcome { is_change: false, lost }
     }
 
-    fn insert(&mut self, key: String, new: Cell) -> Applied {
-        let change = new.entry.value.clone().map(|value| Change { key: key.clone(), value: Some(value) });
-        self.add_to_totals(&key, &new.entry);
-        self.cells.insert(key, new);
+    /// Makes `slot` the state of a key, and updates the totals.
+    fn store(&mut self, key: &str, slot: Slot) {
+        self.add_to_totals(key, slot.entry());
+        if let Some(replaced) = self.table.insert(key, slot) {
+            self.remove_from_totals(key, replaced.entry());
+        }
         self.evict_tombstones();
-        Applied { change, lost: None }
-    }
-
-    fn replaced(&mut self, key: String, winner: Entry, loser: Entry) -> Applied {
-        self.remove_from_totals(&key, &loser);
-        self.add_to_totals(&key, &winner);
-        self.evict_tombstones();
-        let is_renewal = winner.version.is_derived() && winner.value == loser.value;
-        let visible = !is_renewal && (winner.value.is_some() || loser.value.is_some());
-        let change = visible.then(|| Change { key: key.clone(), value: winner.value.clone() });
-        let lost = (!winner.has_seen(&loser)).then_some(Overwrote { key, winner, loser });
-        Applied { change, lost }
     }
 
     /// Evicts the oldest tombstones in excess of [`MAX_TOMBSTONES`].
@@ -340,9 +371,9 @@ impl KvMap {
     }
 
     fn forget(&mut self, key: &str) -> Option<Entry> {
-        let cell = self.cells.remove(key)?;
-        self.remove_from_totals(key, &cell.entry);
-        Some(cell.entry)
+        let entry = self.table.remove(key)?.into_entry();
+        self.remove_from_totals(key, &entry);
+        Some(entry)
     }
 
     /// Adds an entry to the digest, and to the byte count or the tombstone index.
@@ -367,6 +398,12 @@ impl KvMap {
     fn tombstones(&mut self, version: Version) -> &mut BTreeSet<(Version, String)> {
         if version.is_derived() { &mut self.expired } else { &mut self.deletes }
     }
+}
+
+/// Returns the lost write, unless the writer of `winner` had seen `loser` and replaced it intentionally.
+fn conflict(key: &str, winner: &Entry, loser: &Entry) -> Option<Box<Overwrote>> {
+    let overwrote = || Overwrote { key: key.to_owned(), winner: winner.clone(), loser: loser.clone() };
+    (!winner.has_seen(loser)).then(|| Box::new(overwrote()))
 }
 
 fn digest(key: &str, entry: &Entry) -> u64 {

@@ -4,12 +4,13 @@
 mod conditional;
 pub(crate) mod deprecated;
 pub(crate) mod entry;
+pub(crate) mod error;
+mod everywhere;
 pub(crate) mod handle;
-mod job;
+pub(crate) mod job;
 pub(crate) mod map;
 pub(crate) mod node;
 pub(crate) mod notice;
 pub(crate) mod remote;
-mod revision;
-mod ttl;
+pub(crate) mod ttl;
 pub(crate) mod writing;

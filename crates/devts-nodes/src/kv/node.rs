@@ -1,25 +1,26 @@
 //! The `Kv` node, which replicates a `KvMap` through events and snapshots. None of its handlers awaits.
 
-use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
-
-use super::job::{Condition, Has, Job};
-use super::map::{Applied, Change, KvMap, Snapshot, Write};
+use super::error::KvError;
+use super::everywhere::events::{Has, HasAll};
+use super::everywhere::pending::PendingConfirmations;
+use super::everywhere::rounds::{Round, Rounds};
+use super::job::{Condition, Job, Written};
+use super::map::deadlines::Source;
+use super::map::{Change, KvMap, Snapshot, Write};
 use super::notice::{Notice, Reports};
 use super::remote::{self, Follow, Lend, Page, Put, Read};
 use super::ttl::countdowns;
-use super::ttl::deadlines::Source;
 use super::ttl::estimates::{AskRemaining, Remaining};
 use super::ttl::expiry::Expiry;
 use crate::clock::Stamp;
-use crate::limits::{KEY_MAX, Limits, WriteError};
+use crate::limits::{KEY_MAX, Limits};
 use bytes::Bytes;
-use devts::toolkit::log_line;
-use devts::{Context, Deferred, EmitError, Event, Feed, Node, NodeId, Reply, TurnError};
+use devts::toolkit::{SharedState, log_line, share_state};
+use devts::{Context, Deferred, EmitError, Feed, Node, Reply};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
 
 /// The interval at which a node expires entries and publishes its digest. Only operators and tests read the
@@ -62,82 +63,6 @@ pub struct KvInfo {
     pub digest: u64,
 }
 
-/// The event that replicates one write or a batch of writes.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, Event)]
-#[event("kv.write")]
-pub struct Written {
-    writes: Vec<Write>,
-}
-
-/// An error from a [`Kv`] operation.
-///
-/// The write was not applied, with two exceptions: after [`KvError::Unconfirmed`] it was, and after
-/// [`TurnError::Unacknowledged`] it may have been.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum KvError {
-    /// The key or value is too long, or the map is full.
-    Write(WriteError),
-    /// This node's clock was set back. Never returned.
-    #[deprecated = "no write is refused for its timestamp"]
-    Clock(ClockTooFarAhead),
-    /// The event that replicates the write could not be emitted.
-    Emit(EmitError<Written>),
-    /// The node is stopping, or the call was awaited in one of the node's own turns.
-    Turn(TurnError),
-    /// The write was applied locally, but these members did not confirm it in time. See
-    /// [`Writing::everywhere`](crate::Writing::everywhere).
-    Unconfirmed(Vec<NodeId>),
-}
-
-impl KvError {
-    /// Returns whether the error is transient, so that the call can be retried.
-    pub fn is_retryable(&self) -> bool {
-        matches!(self, KvError::Emit(error) if error.is_retryable())
-    }
-}
-
-#[allow(deprecated, reason = "users can still construct the deprecated variant")]
-impl fmt::Display for KvError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            KvError::Write(error) => error.fmt(f),
-            KvError::Clock(error) => error.fmt(f),
-            KvError::Emit(error) => error.fmt(f),
-            KvError::Turn(error) => error.fmt(f),
-            KvError::Unconfirmed(nodes) => {
-                let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-                let nodes = nodes.join(", ");
-                write!(
-                    f,
-                    "the write was applied locally, but these members did not confirm it in time: {nodes}. \
-                     Replication continues, so do not retry it. `devts why` shows what is delaying a member"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for KvError {}
-
-impl From<WriteError> for KvError {
-    fn from(error: WriteError) -> KvError {
-        KvError::Write(error)
-    }
-}
-
-impl From<EmitError<Written>> for KvError {
-    fn from(error: EmitError<Written>) -> KvError {
-        KvError::Emit(error)
-    }
-}
-
-impl From<TurnError> for KvError {
-    fn from(error: TurnError) -> KvError {
-        KvError::Turn(error)
-    }
-}
-
 /// An eventually consistent key-value map. Every node holds a full replica in memory.
 ///
 /// `Kv` is a last-writer-wins (LWW) CRDT with tombstones. Reads and writes are local, so it stays available
@@ -176,12 +101,16 @@ impl From<TurnError> for KvError {
 /// ```
 #[derive(Debug)]
 pub struct Kv {
-    pub(crate) map: KvMap,
+    pub(crate) map: SharedState<KvMap>,
     pub(crate) reports: Reports,
     pub(crate) expiry: Expiry,
     /// This process's boot number, known once it has joined.
     pub(crate) boot: u64,
     published: Option<KvInfo>,
+    /// The confirmations that this node's writers wait for.
+    rounds: Rounds,
+    /// The confirmations that other nodes wait for.
+    confirmations: PendingConfirmations,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
     jobs: VecDeque<(Job, Reply<bool>)>,
@@ -218,6 +147,7 @@ impl Node for Kv {
         self.reports.cluster = Some((**cx).clone());
         self.reports.changes.wait_for_disk(cx);
         self.boot = cx.origin().boot;
+        share_state(cx, |kv| &mut kv.map);
         self.resume_countdowns(true);
         self.tick(cx);
         cx.every(PERIOD, Kv::tick);
@@ -233,6 +163,7 @@ impl Node for Kv {
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { Source::Assumed } else { Source::Measured };
         event.writes.into_iter().for_each(|write| self.apply(write, source));
+        self.confirmations.applied(cx.from(), &self.map);
     }
 
     #[on]
@@ -248,6 +179,13 @@ impl Node for Kv {
     #[on]
     fn has(&mut self, Has { key, version }: Has) -> bool {
         self.map.has(&key, version)
+    }
+
+    #[on]
+    fn has_all(&mut self, request: HasAll, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, deferred) = cx.defer();
+        self.confirmations.add(cx.from(), request, reply, &self.map);
+        deferred
     }
 
     #[on]
@@ -292,7 +230,7 @@ impl Node for Kv {
     #[merge]
     fn merge(&mut self, Given { map, refused }: Given) -> devts::Result {
         let countdowns = countdowns::decode(&map, &refused);
-        self.map.merge(map, |applied| Kv::record(applied, &self.reports, &mut self.expiry))?;
+        self.map.merge_cells(map, |map, key, outcome| self.reports.applied(map, &key, outcome))?;
         self.expiry.received.extend(countdowns);
         for (write, forgotten) in refused.into_iter().filter(|(write, _)| !countdowns::is_marker(write)) {
             // In a snapshot of release 0.1 the number is an age. That is harmless, because an age is lower
@@ -310,11 +248,13 @@ impl Kv {
     /// Creates an empty map.
     pub fn new(config: KvConfig) -> Kv {
         Kv {
-            map: KvMap::new(config.limits),
+            map: SharedState::new(KvMap::new(config.limits)),
             reports: Reports::new(config.watch_bound),
             expiry: Expiry::default(),
             boot: 0,
             published: None,
+            rounds: Rounds::default(),
+            confirmations: PendingConfirmations::default(),
             jobs: VecDeque::new(),
             awaits_capacity: false,
         }
@@ -415,6 +355,14 @@ impl Kv {
         }
     }
 
+    /// Returns the round that confirms the current version of each key that a job has just written.
+    pub(crate) fn confirm(&mut self, job: &Job, cx: &Context<Kv>) -> Round {
+        // The keys travel in one event, but one of them cannot stand for the others: a member also confirms a
+        // key if it has a later write of that key from another node.
+        let write_id = |key: &str| Some((key.to_owned(), self.map.entry(key)?.version));
+        self.rounds.join(job.keys().into_iter().filter_map(write_id).collect(), cx)
+    }
+
     /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.
     fn run_remote_jobs(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
         // Drop the writes whose caller has timed out. It may have written the key again, even through another
@@ -448,32 +396,26 @@ impl Kv {
     fn apply(&mut self, write: Write, source: Source) {
         let version = write.entry.version;
         let key = self.apply_to_map(write);
-        self.start_countdown(&key, version, source);
+        // During replay the node has no clock yet, and `joined` estimates the deadline instead.
+        if let Some(cluster) = &self.reports.cluster {
+            self.map.start_countdown(&key, version, source, cluster.now());
+        }
     }
 
     /// Applies a write and reports the outcome. Returns its key.
-    fn apply_to_map(&mut self, write: Write) -> String {
-        let key = write.key.clone();
-        let version = write.entry.version;
-        match self.map.apply(write) {
-            Ok(applied) => Kv::record(applied, &self.reports, &mut self.expiry),
+    fn apply_to_map(&mut self, Write { key, entry }: Write) -> String {
+        let version = entry.version;
+        match self.map.apply_entry(&key, entry) {
+            Ok(outcome) => self.reports.applied(&self.map, &key, outcome),
             Err(error) => self.reports.refused(key.clone(), version, error),
         }
         key
     }
 
-    /// Reports the outcome of a write, and discards the deadline of the value that it replaced.
-    fn record(applied: Applied, reports: &Reports, expiry: &mut Expiry) {
-        // Deadlines are looked up by version, but concurrent updates can have the same version.
-        if let Some(change) = &applied.change {
-            expiry.deadlines.remove(&change.key);
-        }
-        reports.applied(applied);
-    }
-
     fn tick(&mut self, cx: &mut Context<Self>) {
         self.check_estimates(cx);
         self.expire_entries(cx);
+        self.confirmations.flush(&self.map);
         self.publish(cx);
         self.set_gauges(cx);
     }

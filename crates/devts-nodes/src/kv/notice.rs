@@ -2,7 +2,7 @@
 
 use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
-use super::map::{Applied, Change, Overwrote};
+use super::map::{Change, KvMap, Outcome, Overwrote};
 use crate::feed::Listeners;
 use crate::limits::WriteError;
 use bytes::Bytes;
@@ -82,13 +82,14 @@ impl Reports {
         Reports { cluster: None, changes: Listeners::new(bound), notices: Listeners::new(bound) }
     }
 
-    pub(crate) fn applied(&self, Applied { change, lost }: Applied) {
-        if let Some(change) = change {
-            self.changed(&change);
+    /// Reports a write of `key` that has just been applied to `map`.
+    pub(crate) fn applied(&self, map: &KvMap, key: &str, Outcome { is_change, lost }: Outcome) {
+        if is_change && self.changes.is_watched(key) {
+            self.changed(&Change { key: key.to_owned(), value: map.get(key).cloned() });
         }
         if let Some(lost) = lost {
             let bytes = ITEM_BYTES + lost.key.len() + lost.winner.len() + lost.loser.len();
-            self.notice("lost", &Notice::Overwrote(lost), bytes);
+            self.notice("lost", &Notice::Overwrote(*lost), bytes);
         }
     }
 

@@ -1,25 +1,15 @@
 //! The future of a write through a [`KvHandle`], which can also wait until the write is replicated.
 
-use super::entry::Version;
+use super::error::KvError;
 use super::handle::KvHandle;
-use super::job::{Has, Job};
-use super::node::{Kv, KvError};
-use super::remote::RemoteKv;
-
-use devts::{Context, Member, Node, NodeId, RequestError};
-use futures_util::future::join_all;
-
-use std::collections::BTreeSet;
+use super::job::Job;
+use super::node::Kv;
+use devts::Context;
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-
-/// How long other members have to confirm a write. An unreachable member is declared failed within 4 s, and
-/// is no longer waited for after that.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The initial and the maximum backoff between two queries to a member.
-const BACKOFF: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
 
 /// The future of a write through a [`KvHandle`]. Set its options before awaiting it.
 ///
@@ -39,7 +29,7 @@ const BACKOFF: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(
 #[must_use = "nothing is written until this is awaited"]
 pub struct Writing<'a, T = ()> {
     kv: &'a KvHandle,
-    job: Job,
+    job: Arc<Job>,
     is_everywhere: bool,
     output: fn(bool) -> T,
     /// Set at the first poll.
@@ -50,7 +40,7 @@ type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + '
 
 impl<'a, T> Writing<'a, T> {
     pub(crate) fn new(kv: &'a KvHandle, job: Job, output: fn(bool) -> T) -> Writing<'a, T> {
-        Writing { kv, job, is_everywhere: false, output, running: None }
+        Writing { kv, job: Arc::new(job), is_everywhere: false, output, running: None }
     }
 
     /// Makes the write wait until every current `Kv` member has applied it. A read on any of them then
@@ -75,7 +65,7 @@ impl<'a> Writing<'a> {
     ///
     /// Every write replaces the TTL, so a later write without one makes the key permanent.
     pub fn ttl(mut self, ttl: Duration) -> Writing<'a> {
-        if let Job::Write(_, lifetime) = &mut self.job {
+        if let Job::Write(_, lifetime) = Arc::make_mut(&mut self.job) {
             *lifetime = Some(ttl);
         }
         self
@@ -93,7 +83,7 @@ pub struct WritingIf<'a>(pub(crate) Writing<'a, bool>);
 impl<'a> WritingIf<'a> {
     /// Makes the key expire on all nodes after `ttl`. See [`Writing::ttl`].
     pub fn ttl(mut self, ttl: Duration) -> WritingIf<'a> {
-        if let Job::WriteIf(.., lifetime) = &mut self.0.job {
+        if let Job::WriteIf(.., lifetime) = Arc::make_mut(&mut self.0.job) {
             *lifetime = Some(ttl);
         }
         self
@@ -119,12 +109,9 @@ impl<T> Future for Writing<'_, T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let running = this.running.get_or_insert_with(|| {
-            let kv = this.kv;
-            let job = this.job.clone();
-            let is_everywhere = this.is_everywhere;
-            Box::pin(async move { write(kv, job, is_everywhere).await })
-        });
+        let running = this
+            .running
+            .get_or_insert_with(|| Box::pin(write(this.kv, this.job.clone(), this.is_everywhere)));
         running.as_mut().poll(cx).map_ok(this.output)
     }
 }
@@ -135,71 +122,25 @@ impl<T> fmt::Debug for Writing<'_, T> {
     }
 }
 
-async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvError> {
+async fn write(kv: &KvHandle, job: Arc<Job>, is_everywhere: bool) -> Result<bool, KvError> {
     loop {
-        let attempt = job.clone();
+        let job = job.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had_value = kv.run_job(&attempt, cx)?;
-            let written =
-                attempt.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
-            Ok((had_value, written))
+            let had_value = kv.run_job(&job, cx)?;
+            Ok((had_value, is_everywhere.then(|| kv.confirm(&job, cx))))
         };
         match kv.node().with(turn).await? {
-            Ok((had_value, Some((key, version)))) if is_everywhere => {
-                return confirm(kv, &key, version).await.map(|()| had_value);
+            Ok((had_value, None)) => return Ok(had_value),
+            Ok((had_value, Some(round))) => {
+                let unconfirmed = round.await;
+                return if unconfirmed.is_empty() {
+                    Ok(had_value)
+                } else {
+                    Err(KvError::Unconfirmed(unconfirmed))
+                };
             }
-            Ok((had_value, _)) => return Ok(had_value),
             Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.wait_for_capacity().await?,
             Err(error) => return Err(error),
         }
     }
-}
-
-/// Waits until every member has applied a write. The view is read again after each round, because a member
-/// that became ready in the meantime may be missing the write too.
-async fn confirm(kv: &KvHandle, key: &str, version: Version) -> Result<(), KvError> {
-    let node = kv.node();
-    let deadline = kv.node().now() + CONFIRM_TIMEOUT;
-    let mut queried = BTreeSet::from([node.id()]);
-    let mut missing = Vec::new();
-    loop {
-        let view = node.view();
-        let is_new =
-            |member: &&Member| member.kind == Kv::kind() && member.ready && queried.insert(member.id);
-        let new: Vec<NodeId> = view.iter().filter(is_new).map(|member| member.id).collect();
-        if new.is_empty() {
-            return if missing.is_empty() { Ok(()) } else { Err(KvError::Unconfirmed(missing)) };
-        }
-        let responses = join_all(new.iter().map(|member| has(kv, *member, key, version, deadline))).await;
-        missing.extend(new.into_iter().zip(responses).filter(|(_, has)| !has).map(|(member, _)| member));
-    }
-}
-
-/// Polls a member until it has applied the write or is gone. Returns `false` on timeout, or if this node
-/// stops.
-async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, deadline: Duration) -> bool {
-    use RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
-    let node = kv.node();
-    let [mut backoff, max_backoff] = BACKOFF;
-    loop {
-        let remaining = deadline.saturating_sub(node.now());
-        if remaining.is_zero() {
-            return false;
-        }
-        match node.request(member, Has { key: key.into(), version }).timeout(remaining).await {
-            Ok(true) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => return true,
-            Err(NoHandler { .. }) if has_value(kv, member, key).await => return true,
-            Err(Stopped) => return false,
-            _ => node.sleep(backoff).await,
-        }
-        backoff = max_backoff.min(2 * backoff);
-    }
-}
-
-/// Returns whether a member has the same value as this node. This is the fallback for older releases, which
-/// cannot report versions.
-async fn has_value(kv: &KvHandle, member: NodeId, key: &str) -> bool {
-    let theirs = RemoteKv::new(kv.node(), member).get(key).await;
-    let ours = kv.get(key).await;
-    matches!((ours, theirs), (Ok(ours), Ok(theirs)) if ours == theirs)
 }

@@ -32,7 +32,7 @@ pub(super) struct Stored {
 /// What a request saw when it loaded its session.
 #[derive(Debug, Deserialize)]
 pub(super) struct Baseline {
-    /// A random number that identifies the load.
+    /// A number that identifies the load.
     load_id: u64,
     data: Data,
 }

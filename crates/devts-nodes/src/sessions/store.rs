@@ -1,14 +1,17 @@
 //! `SessionStore`: maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
 use super::data::{Baseline, Stored};
-use super::expiry::{Renewal, date_after, ttl_until};
+use super::expiry::{date_after, ttl_until};
+use crate::hash::hash_words;
+use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
-use crate::kv::node::{Kv, KvError};
+use crate::kv::ttl::renewal::Renewal;
 use async_trait::async_trait;
-use devts::toolkit::warn_throttled;
-use devts::{Context, Runtime};
+use devts::Runtime;
+use devts::toolkit::{extension, warn_throttled};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{Error, Result};
@@ -46,7 +49,7 @@ const ID_ATTEMPTS: usize = 3;
 /// the partition heals, that instance still accepts sessions that were logged out elsewhere. It also cannot
 /// log out a session that it has not received, because `tower-sessions` forgets an id that fails to load.
 ///
-/// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`] apply. The data of a
+/// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`](crate::Kv) apply. The data of a
 /// loaded record has the additional key `devts.loaded`, from which a save learns what its request changed. Do
 /// not wrap this store in a `CachingSessionStore`, which would hide the logouts of other instances.
 ///
@@ -64,20 +67,23 @@ pub struct SessionStore {
     kv: KvHandle,
     /// Generates session ids in place of `tower-sessions`, if it is set.
     id_source: Option<Arc<dyn Runtime>>,
+    loads: Arc<LoadCount>,
 }
+
+/// The number of sessions that have been loaded from a node, through any store.
+#[derive(Default)]
+struct LoadCount(AtomicU64);
 
 /// A session in the local replica that has not expired.
 struct Current {
     stored: Stored,
     remaining: Duration,
-    /// A number from the node's generator, which is deterministic in the simulator.
-    random: u64,
 }
 
 impl SessionStore {
     /// Creates a store that keeps its sessions in `kv`. The map can hold other keys as well.
     pub fn new(kv: KvHandle) -> SessionStore {
-        SessionStore { kv, id_source: None }
+        SessionStore { loads: extension(kv.node()), kv, id_source: None }
     }
 
     /// Makes the store draw the ids of new sessions from `runtime`.
@@ -109,16 +115,17 @@ impl SessionStore {
     }
 
     async fn read(&self, id: &Id) -> Result<Option<Current>> {
-        let key = key(id);
-        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let value = kv.store().get(&key)?.clone();
-            let remaining = kv.remaining_ttl(&key, cx).unwrap_or(Duration::MAX);
-            // An entry outlives its deadline until a node emits the tombstone.
-            (!remaining.is_zero()).then(|| (value, remaining, cx.random()))
-        };
-        let found = self.kv.node().with(turn).await.map_err(|error| failed("read", error.into()))?;
-        let Some((value, remaining, random)) = found else { return Ok(None) };
-        Ok(Some(Current { stored: Stored::decode(&value)?, remaining, random }))
+        let found = self.kv.get_unexpired(&key(id)).await.map_err(|error| failed("read", error))?;
+        let Some((value, remaining)) = found else { return Ok(None) };
+        Ok(Some(Current { stored: Stored::decode(&value)?, remaining }))
+    }
+
+    /// Returns a number that differs from that of every other load on any node. It uses no randomness, so that
+    /// simulations are deterministic.
+    fn next_load_id(&self) -> u64 {
+        let node = self.kv.node();
+        // The time distinguishes the processes of a node, each of which counts from zero.
+        hash_words(&[node.id().get(), node.wall().as_nanos() as u64, self.loads.0.fetch_add(1, Relaxed)])
     }
 
     /// Renews the value that the replica has by now, which may be newer than the one that the request read.
@@ -191,7 +198,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
         Ok(self.read(id).await?.map(|current| Record {
             id: *id,
-            data: current.stored.into_loaded(current.random).collect(),
+            data: current.stored.into_loaded(self.next_load_id()).collect(),
             expiry_date: date_after(current.remaining),
         }))
     }

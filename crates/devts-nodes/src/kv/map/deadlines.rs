@@ -1,9 +1,12 @@
 //! The expiry deadlines of one node's entries, on its monotonic clock.
 
-use crate::kv::entry::Version;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// The number of consecutive slots that share one element of [`DeadlineIndex::earliest`].
+const BLOCK: usize = 64;
 
 /// How a deadline was determined. More reliable sources sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,76 +20,115 @@ pub(crate) enum Source {
     Assumed,
 }
 
-/// The time at which one version of an entry expires.
+/// The time at which an entry expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Deadline {
-    pub(crate) version: Version,
     pub(crate) source: Source,
-    pub(crate) at: Duration,
+    /// The two parts of the time. A `Duration` has padding, which would cost 8 more bytes per entry.
+    seconds: u64,
+    nanos: u32,
+    /// Whether this node expires the entry at that time. An estimate is armed only after it has been compared
+    /// with the deadlines of other members, because a node that restarts with a wrong wall clock would
+    /// otherwise delete live entries on all nodes.
+    pub(super) is_armed: bool,
 }
 
-/// The deadlines of all entries with a TTL. Each key of `by_key` is in either `armed` or `unchecked`.
-#[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    by_key: BTreeMap<String, Deadline>,
-    /// The deadlines at which this node expires entries, earliest first.
-    armed: BTreeSet<(Duration, String)>,
-    /// Estimates that have not been compared with the deadlines of other members yet. They expire nothing,
-    /// because a node that restarts with a wrong wall clock would delete live entries on all nodes.
-    unchecked: BTreeSet<String>,
-}
-
-impl Deadlines {
-    /// Returns the deadline of this version of a key.
-    pub(crate) fn get(&self, key: &str, version: Version) -> Option<Deadline> {
-        self.by_key.get(key).copied().filter(|deadline| deadline.version == version)
+impl Deadline {
+    pub(crate) fn new(source: Source, at: Duration) -> Deadline {
+        Deadline {
+            source,
+            seconds: at.as_secs(),
+            nanos: at.subsec_nanos(),
+            is_armed: source == Source::Measured,
+        }
     }
 
-    /// Records a deadline, unless one from a better source, or an earlier one from an equal source, is known.
+    pub(crate) fn at(self) -> Duration {
+        Duration::new(self.seconds, self.nanos)
+    }
+
+    /// Returns whether this deadline has a better source than `other`, or an equal source and an earlier time.
     /// Delays in transit only ever make a deadline late, so the earlier one is the more accurate.
-    pub(crate) fn offer(&mut self, key: &str, new: Deadline) {
-        if self.get(key, new.version).is_some_and(|known| (known.source, known.at) <= (new.source, new.at)) {
+    pub(super) fn is_better_than(self, other: Deadline) -> bool {
+        (self.source, self.at()) < (other.source, other.at())
+    }
+
+    /// Arms an estimate, after replacing it with the median of itself and the estimates of other members. With
+    /// the median, a single wrong wall clock cannot expire an entry early.
+    pub(super) fn armed(self, others: &[Duration]) -> Deadline {
+        let mut estimates = others.to_vec();
+        if self.source == Source::Estimated {
+            estimates.push(self.at());
+        }
+        estimates.sort_unstable();
+        let at = estimates.get(estimates.len() / 2).copied().unwrap_or(self.at());
+        Deadline { is_armed: true, ..Deadline::new(self.source, at) }
+    }
+}
+
+/// Finds the slots whose deadlines have passed or are not armed. The deadlines themselves are in the slots.
+///
+/// Most deadlines are replaced by a renewal long before they pass, so they are not kept sorted. The index only
+/// has a lower bound for each block of slots, and scans a block once its bound has passed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DeadlineIndex {
+    /// For each block, a time that is no later than any of its armed deadlines.
+    earliest: Vec<Duration>,
+    /// The keys whose deadlines are not armed.
+    unarmed: BTreeSet<Arc<str>>,
+}
+
+impl DeadlineIndex {
+    /// Records that the slot at `position` has this key and deadline.
+    pub(super) fn insert(&mut self, key: &Arc<str>, position: usize, deadline: Deadline) {
+        if !deadline.is_armed {
+            self.unarmed.insert(key.clone());
             return;
         }
-        self.remove(key);
-        self.by_key.insert(key.to_owned(), new);
-        match new.source {
-            Source::Measured => self.armed.insert((new.at, key.to_owned())),
-            Source::Estimated | Source::Assumed => self.unchecked.insert(key.to_owned()),
-        };
+        let block = position / BLOCK;
+        if block >= self.earliest.len() {
+            self.earliest.resize(block + 1, Duration::MAX);
+        }
+        self.earliest[block] = self.earliest[block].min(deadline.at());
     }
 
-    /// Arms an unchecked deadline, after replacing it with the median of the local estimate and those of
-    /// other members. With the median, a single wrong wall clock cannot expire an entry early.
-    pub(crate) fn arm(&mut self, key: &str, version: Version, others: &[Duration]) {
-        if let Some(deadline) = self.by_key.get_mut(key).filter(|deadline| deadline.version == version)
-            && let Some(key) = self.unchecked.take(key)
-        {
-            let mut estimates = others.to_vec();
-            if deadline.source == Source::Estimated {
-                estimates.push(deadline.at);
+    /// Records that a key no longer has this deadline. The bound of its block remains a valid lower bound.
+    pub(super) fn remove(&mut self, key: &str, deadline: Option<Deadline>) {
+        if deadline.is_some_and(|deadline| !deadline.is_armed) {
+            self.unarmed.remove(key);
+        }
+    }
+
+    /// Returns up to `limit` positions whose armed deadlines have passed at `now`, and tightens the bounds of
+    /// the blocks that it scans.
+    pub(super) fn due(
+        &mut self,
+        now: Duration,
+        limit: usize,
+        deadline_at: impl Fn(usize) -> Option<Deadline>,
+    ) -> Vec<usize> {
+        let mut due = Vec::new();
+        for (block, earliest) in self.earliest.iter_mut().enumerate() {
+            if due.len() >= limit {
+                break;
             }
-            estimates.sort_unstable();
-            deadline.at = estimates.get(estimates.len() / 2).copied().unwrap_or(deadline.at);
-            self.armed.insert((deadline.at, key));
+            if *earliest > now {
+                continue;
+            }
+            *earliest = Duration::MAX;
+            for position in block * BLOCK..(block + 1) * BLOCK {
+                if let Some(deadline) = deadline_at(position).filter(|deadline| deadline.is_armed) {
+                    // A deadline that has passed counts too, because the caller may fail to expire its entry.
+                    *earliest = deadline.at().min(*earliest);
+                    due.extend((deadline.at() <= now).then_some(position));
+                }
+            }
         }
+        due.truncate(limit);
+        due
     }
 
-    pub(crate) fn remove(&mut self, key: &str) {
-        if let Some((key, deadline)) = self.by_key.remove_entry(key) {
-            self.unchecked.remove(&key);
-            self.armed.remove(&(deadline.at, key));
-        }
-    }
-
-    /// Returns the entries that have expired by `now`.
-    pub(crate) fn due(&self, now: Duration) -> impl Iterator<Item = (String, Version)> {
-        let due = self.armed.iter().take_while(move |(at, _)| *at <= now);
-        due.map(|(_, key)| (key.clone(), self.by_key[key].version))
-    }
-
-    /// Returns the entries whose deadlines are not armed yet.
-    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (String, Version)> {
-        self.unchecked.iter().map(|key| (key.clone(), self.by_key[key].version))
+    pub(super) fn unarmed(&self) -> impl Iterator<Item = &str> {
+        self.unarmed.iter().map(|key| &**key)
     }
 }

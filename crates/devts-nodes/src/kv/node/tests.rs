@@ -39,7 +39,7 @@ fn remote_watcher_is_unregistered_when_dropped_or_disconnected() -> devts::Resul
 /// immediately.
 #[test]
 fn new_tombstone_is_not_evicted_after_a_clock_was_ahead() {
-    let mut map = Kv::default().map;
+    let mut map = KvMap::default();
     let mut delete = |key: String, stamp| {
         let entry = Entry { version: Version { stamp, node: 1, boot: 1 }, value: None, saw: Saw::default() };
         map.apply(Write { key: key.clone(), entry }).unwrap();
@@ -65,7 +65,7 @@ fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Resu
     (1..=100_000).for_each(|key| write(key, 200_000, Some("used again".into())));
     let mut joiner = Kv::default();
     joiner.restore(donor.snapshot())?;
-    assert_eq!(joiner.map, donor.map);
+    assert_eq!(*joiner.map, *donor.map);
     assert!(joiner.map.stamp(["0"], Duration::ZERO) > Stamp::at(Duration::from_millis(5)));
     Ok(())
 }
@@ -84,7 +84,7 @@ fn write_at(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> 
 #[test]
 fn expiry_loses_to_renewal_and_both_lose_to_a_later_write() {
     let lifetime = Duration::from_secs(1);
-    let mut map = Kv::default().map;
+    let mut map = KvMap::default();
     let first = write_at(&map, "k", 1_000_000, Some(lifetime));
     map.apply(first.clone()).unwrap();
     // The next writer's clock is behind.
@@ -106,7 +106,7 @@ fn expiry_loses_to_renewal_and_both_lose_to_a_later_write() {
 
 #[test]
 fn expired_keys_do_not_evict_tombstones_of_deletes() {
-    let mut map = Kv::default().map;
+    let mut map = KvMap::default();
     let version = Version { stamp: Stamp::at(Duration::from_millis(1)), node: 1, boot: 1 };
     map.apply(map.prepare(version, [("deleted".to_owned(), None)]).unwrap().remove(0)).unwrap();
     for key in 0..=100_000 {

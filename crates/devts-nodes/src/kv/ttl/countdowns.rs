@@ -10,9 +10,9 @@
 //! | the first | the id of the node that took the snapshot | `-1 -` its wall time in ms |
 //! | then one for each entry with a TTL, in key order | 0 if measured, 1 if estimated, 2 if assumed | `-1 -` the remaining ms |
 
-use super::deadlines::Source;
 use crate::clock::Stamp;
 use crate::kv::entry::{Entry, Saw, Version};
+use crate::kv::map::deadlines::Source;
 use crate::kv::map::{Snapshot, Write};
 use std::time::Duration;
 

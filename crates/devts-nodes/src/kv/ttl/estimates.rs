@@ -3,8 +3,8 @@
 //! A node can only estimate the deadlines of entries from its own disk, or from a snapshot without
 //! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
-use super::deadlines::{Deadline, Source};
 use crate::kv::entry::Version;
+use crate::kv::map::deadlines::{Deadline, Source};
 use crate::kv::node::Kv;
 use devts::{Cluster, Context, Event, Member, Node, NodeId};
 use serde::{Deserialize, Serialize};
@@ -34,50 +34,50 @@ pub(crate) struct Remaining {
 
 impl Kv {
     pub(crate) fn remaining_ttls(&self, request: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
-        let remaining =
-            |deadline: Deadline| Remaining { time: deadline.at.saturating_sub(now), source: deadline.source };
-        let deadlines = &self.expiry.deadlines;
-        request.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
+        let remaining = |deadline: Deadline| Remaining {
+            time: deadline.at().saturating_sub(now),
+            source: deadline.source,
+        };
+        request.entries.iter().map(|(key, version)| self.map.deadline(key, *version).map(remaining)).collect()
     }
 
-    /// Starts checking the unchecked deadlines with other members, unless a check is already running.
+    /// Starts checking the unarmed deadlines with other members, unless a check is already running.
     pub(crate) fn check_estimates(&mut self, cx: &mut Context<Self>) {
-        if !self.expiry.is_checking && self.expiry.deadlines.unchecked().next().is_some() {
+        if !self.expiry.is_checking && self.map.unarmed().next().is_some() {
             self.check_next_batch(peers(cx), cx);
         }
     }
 
     fn check_next_batch(&mut self, peers: VecDeque<NodeId>, cx: &mut Context<Self>) {
         if peers.is_empty() {
-            let unchecked: Vec<_> = self.expiry.deadlines.unchecked().collect();
-            unchecked.iter().for_each(|(key, version)| self.expiry.deadlines.arm(key, *version, &[]));
+            let unarmed: Vec<_> = self.map.unarmed().collect();
+            unarmed.iter().for_each(|(key, version)| self.map.arm_deadline(key, *version, &[]));
         }
         let mut bytes = 0;
         let fits = |(key, _): &(String, Version)| {
             bytes += key.len() + ENTRY_BYTES;
             bytes <= REQUEST_BYTES
         };
-        let entries: Vec<_> = self.expiry.deadlines.unchecked().take_while(fits).collect();
+        let entries: Vec<_> = self.map.unarmed().take_while(fits).collect();
         self.expiry.is_checking = !entries.is_empty();
         if entries.is_empty() {
             return;
         }
         let responses = query_peers((**cx).clone(), peers, entries.clone());
         cx.then(responses, move |kv, cx, (peers, found)| {
-            let deadlines = &mut kv.expiry.deadlines;
             let mut estimates: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
-            for (key, deadline) in found {
+            for (key, version, deadline) in found {
                 // The entry may have been overwritten meanwhile, and its new deadline must stay.
-                if deadlines.get(&key, deadline.version).is_none() {
+                if kv.map.deadline(&key, version).is_none() {
                     continue;
                 }
                 match deadline.source {
-                    Source::Measured | Source::Assumed => deadlines.offer(&key, deadline),
-                    Source::Estimated => estimates.entry(key).or_default().push(deadline.at),
+                    Source::Measured | Source::Assumed => kv.map.offer_deadline(&key, version, deadline),
+                    Source::Estimated => estimates.entry(key).or_default().push(deadline.at()),
                 }
             }
             for (key, version) in &entries {
-                deadlines.arm(key, *version, &estimates.remove(key).unwrap_or_default());
+                kv.map.arm_deadline(key, *version, &estimates.remove(key).unwrap_or_default());
             }
             kv.check_next_batch(peers, cx);
         });
@@ -101,7 +101,7 @@ async fn query_peers(
     cluster: Cluster,
     mut peers: VecDeque<NodeId>,
     mut entries: Vec<(String, Version)>,
-) -> (VecDeque<NodeId>, Vec<(String, Deadline)>) {
+) -> (VecDeque<NodeId>, Vec<(String, Version, Deadline)>) {
     let mut found = Vec::new();
     for peer in peers.clone() {
         let Ok(responses) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
@@ -112,7 +112,7 @@ async fn query_peers(
         let mut responses = responses.into_iter();
         entries.retain(|(key, version)| {
             let Some(Remaining { time, source }) = responses.next().flatten() else { return true };
-            found.push((key.clone(), Deadline { version: *version, source, at: now.saturating_add(time) }));
+            found.push((key.clone(), *version, Deadline::new(source, now.saturating_add(time))));
             source != Source::Measured
         });
         if entries.is_empty() {

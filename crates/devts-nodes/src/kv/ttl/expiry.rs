@@ -8,10 +8,11 @@
 //! not.
 
 use super::countdowns::{self, Countdowns};
-use super::deadlines::{Deadline, Deadlines, Source};
-use crate::kv::entry::{Entry, Version};
+use crate::kv::entry::Entry;
+use crate::kv::error::KvError;
+use crate::kv::map::deadlines::{Deadline, Source};
 use crate::kv::map::{Snapshot, Write};
-use crate::kv::node::{Kv, KvError};
+use crate::kv::node::Kv;
 use bytes::Bytes;
 use devts::{Cluster, Context, Member, Node};
 use std::time::Duration;
@@ -27,7 +28,6 @@ const BATCH: usize = 1000;
 /// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
-    pub(crate) deadlines: Deadlines,
     /// Countdowns from snapshots that have not been converted to deadlines yet, because a node has no clock
     /// until it has joined.
     pub(crate) received: Vec<Countdowns>,
@@ -80,25 +80,7 @@ impl Kv {
     /// # Ok(()) }
     /// ```
     pub fn remaining_ttl(&self, key: &str, cx: &Context<Self>) -> Option<Duration> {
-        let entry = self.map.entry(key)?;
-        let lifetime = entry.lifetime()?;
-        let deadline = self.expiry.deadlines.get(key, entry.version);
-        Some(deadline.map_or(lifetime, |deadline| deadline.at.saturating_sub(cx.now())))
-    }
-
-    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
-    pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source) {
-        let Some(cluster) = &self.reports.cluster else { return }; // `joined` estimates the deadline
-        let deadlines = &mut self.expiry.deadlines;
-        match self.map.entry(key).map(|entry| (entry.version, entry.lifetime())) {
-            Some((current, Some(ttl))) => {
-                // A duplicate says nothing about when the entry was written.
-                if current == version && deadlines.get(key, version).is_none() {
-                    deadlines.offer(key, Deadline { version, source, at: cluster.now().saturating_add(ttl) });
-                }
-            }
-            _ => deadlines.remove(key),
-        }
+        self.map.entry_with_ttl(key, cx.now())?.1
     }
 
     /// Returns the remaining TTLs of the entries in a snapshot, encoded as markers.
@@ -106,8 +88,8 @@ impl Kv {
         let Some(cluster) = &self.reports.cluster else { return Vec::new() };
         let now = cluster.now();
         countdowns::encode(map, cluster.id().get(), cluster.wall(), |key, entry| {
-            match self.expiry.deadlines.get(key, entry.version) {
-                Some(deadline) => (deadline.source, deadline.at.saturating_sub(now)),
+            match self.map.deadline(key, entry.version) {
+                Some(deadline) => (deadline.source, deadline.at().saturating_sub(now)),
                 None => (Source::Assumed, entry.lifetime().unwrap_or_default()),
             }
         })
@@ -129,14 +111,10 @@ impl Kv {
         let downtime = if is_from_disk { cluster.wall().saturating_sub(wall) } else { Duration::ZERO };
         let now = cluster.now();
         for countdown in entries {
-            if self.map.entry(&countdown.key).is_some_and(|entry| entry.version == countdown.version) {
-                let source =
-                    if is_from_disk { countdown.source.max(Source::Estimated) } else { countdown.source };
-                let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
-                self.expiry
-                    .deadlines
-                    .offer(&countdown.key, Deadline { version: countdown.version, source, at });
-            }
+            let source =
+                if is_from_disk { countdown.source.max(Source::Estimated) } else { countdown.source };
+            let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
+            self.map.offer_deadline(&countdown.key, countdown.version, Deadline::new(source, at));
         }
     }
 
@@ -147,42 +125,30 @@ impl Kv {
     fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
         let now = cluster.now();
         let wall = cluster.wall();
-        let deadlines = &mut self.expiry.deadlines;
-        for (key, entry) in self.map.writes() {
-            let version = entry.version;
-            if let Some(ttl) = entry.lifetime()
-                && deadlines.get(key, version).is_none()
-            {
-                let is_own = version.node == cluster.id().get();
-                let source = if is_own { Source::Estimated } else { Source::Assumed };
-                let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
-                let remaining =
-                    entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
-                let at = now.saturating_add(remaining.min(ttl));
-                deadlines.offer(key, Deadline { version, source, at });
-            }
+        let estimates = self.map.missing_deadlines().map(|(key, entry, ttl)| {
+            let is_own = entry.version.node == cluster.id().get();
+            let source = if is_own { Source::Estimated } else { Source::Assumed };
+            let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
+            let remaining = entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
+            (key.clone(), entry.version, Deadline::new(source, now.saturating_add(remaining.min(ttl))))
+        });
+        for (key, version, deadline) in estimates.collect::<Vec<_>>() {
+            self.map.offer_deadline(&key, version, deadline);
         }
     }
 
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
     /// tick.
     pub(crate) fn expire_entries(&mut self, cx: &mut Context<Self>) {
-        let now = cx.now();
-        if self.expiry.deadlines.due(now).next().is_none() {
-            return;
-        }
-        let expired = self.expiry.deadlines.due(now.saturating_sub(EXPIRY_STAGGER * self.older_nodes(cx)));
-        let expired: Vec<(String, Version)> = expired.take(BATCH).collect();
+        let cutoff = cx.now().saturating_sub(EXPIRY_STAGGER * self.older_nodes(cx));
+        let expired = self.map.due(cutoff, BATCH);
         let is_full = expired.len() == BATCH;
-        for (key, version) in expired {
-            let entry =
-                self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::expiry_tombstone);
-            if let Some(entry) = entry
-                && self.send(vec![Write { key: key.clone(), entry }], cx).is_err()
+        for key in expired {
+            if let Some(entry) = self.map.entry(&key).map(Entry::expiry_tombstone)
+                && self.send(vec![Write { key: key.to_string(), entry }], cx).is_err()
             {
                 return;
             }
-            self.expiry.deadlines.remove(&key);
         }
         if is_full {
             cx.then(async {}, |kv, cx, ()| kv.expire_entries(cx)); // yield to other turns

@@ -1,6 +1,6 @@
-//! TTL expiry: the deadline of each entry, and how deadlines survive snapshots and restarts.
+//! TTL expiry: how deadlines are set and renewed, and how they survive snapshots and restarts.
 
 pub(crate) mod countdowns;
-pub(crate) mod deadlines;
 pub(crate) mod estimates;
 pub(crate) mod expiry;
+pub(crate) mod renewal;

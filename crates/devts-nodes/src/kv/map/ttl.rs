@@ -1,0 +1,65 @@
+//! The operations of a map on the deadlines of its entries. Deadlines are local to a node, so they are not
+//! part of snapshots, digests or comparisons.
+
+use super::KvMap;
+use super::deadlines::{Deadline, Source};
+use crate::kv::entry::{Entry, Version};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl KvMap {
+    /// Returns the deadline of a key, if this version is its current one.
+    pub(crate) fn deadline(&self, key: &str, version: Version) -> Option<Deadline> {
+        self.table.get(key).filter(|slot| slot.entry().version == version)?.deadline()
+    }
+
+    /// Returns the current write of a key, and how long it has left at `now` if it has a TTL.
+    pub(crate) fn entry_with_ttl(&self, key: &str, now: Duration) -> Option<(&Entry, Option<Duration>)> {
+        let slot = self.table.get(key)?;
+        let remaining = slot.deadline().map(|deadline| deadline.at().saturating_sub(now));
+        Some((slot.entry(), remaining.or_else(|| slot.entry().lifetime())))
+    }
+
+    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
+    pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source, now: Duration) {
+        self.table.update_deadline(key, |slot| {
+            // A duplicate says nothing about when the entry was written.
+            let is_new = slot.entry().version == version && slot.deadline().is_none();
+            let ttl = slot.entry().lifetime().filter(|_| is_new)?;
+            Some(Deadline::new(source, now.saturating_add(ttl)))
+        });
+    }
+
+    /// Records a deadline for this version of a key, unless the key has been overwritten or has a more
+    /// accurate deadline.
+    pub(crate) fn offer_deadline(&mut self, key: &str, version: Version, new: Deadline) {
+        self.table.update_deadline(key, |slot| {
+            let is_current = slot.entry().version == version && slot.entry().lifetime().is_some();
+            (is_current && slot.deadline().is_none_or(|known| new.is_better_than(known))).then_some(new)
+        });
+    }
+
+    /// Arms the estimated deadline of this version of a key, given the estimates of other members.
+    pub(crate) fn arm_deadline(&mut self, key: &str, version: Version, others: &[Duration]) {
+        self.table.update_deadline(key, |slot| {
+            let estimate = slot.deadline().filter(|deadline| !deadline.is_armed)?;
+            (slot.entry().version == version).then(|| estimate.armed(others))
+        });
+    }
+
+    /// Returns the entries that have a TTL but no deadline.
+    pub(crate) fn missing_deadlines(&self) -> impl Iterator<Item = (&Arc<str>, &Entry, Duration)> {
+        let missing = self.table.iter().filter(|(_, slot)| slot.deadline().is_none());
+        missing.filter_map(|(key, slot)| Some((key, slot.entry(), slot.entry().lifetime()?)))
+    }
+
+    /// Returns the entries whose deadlines are not armed yet.
+    pub(crate) fn unarmed(&self) -> impl Iterator<Item = (String, Version)> {
+        self.table.unarmed().map(|(key, slot)| (key.to_owned(), slot.entry().version))
+    }
+
+    /// Returns up to `limit` keys that have expired by `now`.
+    pub(crate) fn due(&mut self, now: Duration, limit: usize) -> Vec<Arc<str>> {
+        self.table.due(now, limit)
+    }
+}
