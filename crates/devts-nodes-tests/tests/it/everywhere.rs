@@ -161,6 +161,39 @@ fn batch_is_confirmed_only_when_all_of_its_keys_have_arrived() {
     });
 }
 
+/// The failed `create` waits for the write of another node, which is slow to reach one member.
+#[test]
+fn call_that_writes_nothing_does_not_delay_other_writes() {
+    run(async |world, cluster| {
+        let nodes = nodes(&cluster);
+        let from = MachineId(1).into();
+        let to = MachineId(2).into();
+        cluster.apply(&Fault::Slow {
+            from,
+            to,
+            both: false,
+            latency: SECOND,
+            jitter: Duration::ZERO,
+            rate: None,
+        })?;
+        let started = world.now();
+        nodes[1].put("taken", "v").await?;
+        world.sleep(SECOND / 10).await;
+        let create = async {
+            assert!(!nodes[0].create("taken", "other").everywhere().await?);
+            nodes[2].get("taken").await
+        };
+        let writes = async {
+            try_join_all((0..10).map(|key| nodes[0].put(key.to_string(), "v").everywhere())).await?;
+            Result::Ok(world.now() - started)
+        };
+        let (taken, elapsed) = join(create, writes).await;
+        assert_eq!(taken?, Some("v".into()));
+        assert!(elapsed? < SECOND / 5);
+        Ok(())
+    });
+}
+
 /// The request with which the previous release confirms one write.
 #[derive(Serialize, Deserialize, Event)]
 #[event("kv.has", codec = "cbor", reply = bool)]
@@ -199,6 +232,8 @@ fn member_of_the_previous_release_confirms_each_write() {
         kv.put("first", "v").everywhere().await?;
         try_join_all((0..200).map(|key| kv.put(key.to_string(), "v").everywhere())).await?;
         assert_eq!(old.with(|old, _| old.confirmed.len()).await?, 201);
+        kv.put_all((0..5000).map(|key| (format!("batch/{key}"), "v"))).everywhere().await?;
+        assert_eq!(old.with(|old, _| old.confirmed.len()).await?, 202, "one key stands for a batch");
         assert_eq!(old.counted().unknown, 1, "the new request is tried only once");
         Result::Ok(())
     });

@@ -3,7 +3,7 @@
 use devts::sim::World;
 use devts::{Result, TurnError};
 use devts_nodes::{Kv, KvError, KvHandle};
-use futures_util::future::join;
+use futures_util::future::{join, try_join_all};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -128,6 +128,19 @@ fn key_that_is_read_stays_alive_with_few_renewals_and_expires_when_idle() {
         world.sleep(TTL / 10 + 3 * SECOND).await;
         assert_eq!(other.get("k").await?, None);
         assert_eq!(kv.get_and_renew("k", TTL).await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn concurrent_readers_renew_a_key_once() {
+    run(async |world, kv, _| {
+        kv.put("k", "v").ttl(MINUTE).await?;
+        world.sleep(MINUTE / 2).await;
+        let before = kv.node().stats().await?.counted.engine.events_emitted;
+        try_join_all((0..100).map(|_| kv.get_and_renew("k", MINUTE))).await?;
+        world.sleep(SECOND).await;
+        assert_eq!(kv.node().stats().await?.counted.engine.events_emitted, before + 1);
         Ok(())
     });
 }

@@ -219,8 +219,8 @@ impl KvHandle {
     /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
     ///
     /// The read runs in the caller's task, in parallel with other reads. It waits for the node only while the
-    /// node is changing the map. If the node has a data directory, the read also waits until the node's earlier
-    /// writes are durable.
+    /// node is changing the map. If the node has a data directory, the read also waits until the node's
+    /// earlier writes are durable.
     ///
     /// # Examples
     ///
@@ -246,10 +246,10 @@ impl KvHandle {
 
     /// Returns the value of a key, and keeps the key from expiring for about `ttl` (*sliding expiry*).
     ///
-    /// The renewal is replicated only once a minute has passed since the last one, or a tenth of `ttl` if that
-    /// is shorter. All other calls are as fast as [`get`](KvHandle::get). In exchange, an unused key can expire
-    /// early by up to that interval. Like [`touch`](KvHandle::touch), a renewal also shortens a longer TTL,
-    /// gives a TTL to a key without one, and never overwrites a concurrent write.
+    /// The renewal is replicated only once a minute has passed since the last one, or a tenth of `ttl` if
+    /// that is shorter. All other calls are as fast as [`get`](KvHandle::get). In exchange, an unused key can
+    /// expire early by up to that interval. Like [`touch`](KvHandle::touch), a renewal also shortens a longer
+    /// TTL, gives a TTL to a key without one, and never overwrites a concurrent write.
     ///
     /// # Examples
     ///
@@ -272,9 +272,14 @@ impl KvHandle {
     pub async fn get_and_renew(&self, key: &str, ttl: Duration) -> Result<Option<Bytes>, KvError> {
         let Some((value, remaining)) = self.get_unexpired(key).await? else { return Ok(None) };
         if Renewal::choose(remaining, ttl) != Renewal::Skip {
-            self.touch(key, ttl).await?;
+            self.renew_if_due(key, ttl).await?;
         }
         Ok(Some(value))
+    }
+
+    /// Touches a key, unless it has expired or was renewed recently. Returns whether it did.
+    pub(crate) fn renew_if_due(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
+        Writing::new(self, Job::RenewIfDue(key.to_owned(), ttl), |is_renewed| is_renewed)
     }
 
     /// Returns the value of a key and its remaining TTL, which is `Duration::MAX` if it has none.
@@ -320,8 +325,9 @@ impl KvHandle {
     /// prefix.
     ///
     /// Both are taken atomically, so no change falls between them. A watcher that falls behind by more than
-    /// [`KvConfig::watch_bound`](crate::KvConfig::watch_bound) gets [`FeedItem::Lagged`](crate::FeedItem::Lagged) in
-    /// place of the oldest changes. The stream ends when the node stops.
+    /// [`KvConfig::watch_bound`](crate::KvConfig::watch_bound) gets
+    /// [`FeedItem::Lagged`](crate::FeedItem::Lagged) in place of the oldest changes. The stream ends when the
+    /// node stops.
     ///
     /// # Examples
     ///

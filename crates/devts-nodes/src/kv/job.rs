@@ -23,6 +23,8 @@ pub(crate) enum Job {
     WriteIf(Condition, String, Bytes, Option<Duration>),
     Delete(String),
     Touch(String, Duration),
+    /// Touches a key, unless it has expired or was renewed recently.
+    RenewIfDue(String, Duration),
 }
 
 /// What a conditional write requires of its key in the local replica.
@@ -55,7 +57,9 @@ impl Job {
     pub(crate) fn keys(&self) -> Vec<&str> {
         match self {
             Job::Write(values, _) => values.iter().map(|(key, _)| key.as_str()).collect(),
-            Job::WriteIf(_, key, ..) | Job::Delete(key) | Job::Touch(key, _) => vec![key],
+            Job::WriteIf(_, key, ..) | Job::Delete(key) | Job::Touch(key, _) | Job::RenewIfDue(key, _) => {
+                vec![key]
+            }
         }
     }
 }

@@ -4,7 +4,7 @@ use super::entry::Version;
 use super::error::KvError;
 use super::everywhere::events::{Has, HasAll};
 use super::everywhere::pending::PendingConfirmations;
-use super::everywhere::rounds::{Round, Rounds};
+use super::everywhere::rounds::{Confirmation, Rounds};
 use super::job::{Condition, Job, Written};
 use super::map::deadlines::Source;
 use super::map::{Change, KvMap, Snapshot, Write};
@@ -352,15 +352,18 @@ impl Kv {
             Job::WriteIf(Condition::Present, key, value, ttl) => self.update(key, value.clone(), *ttl, cx),
             Job::Delete(key) => self.delete(key, cx),
             Job::Touch(key, ttl) => self.touch(key, *ttl, cx),
+            Job::RenewIfDue(key, ttl) => self.renew_if_due(key, *ttl, cx),
         }
     }
 
-    /// Returns the round that confirms the current version of each key that a job has just written.
-    pub(crate) fn confirm(&mut self, job: &Job, cx: &Context<Kv>) -> Round {
+    /// Starts confirming the current version of each key of a job that has just returned `result`.
+    pub(crate) fn confirm(&mut self, job: &Job, result: bool, cx: &Context<Kv>) -> Confirmation {
         // The keys travel in one event, but one of them cannot stand for the others: a member also confirms a
         // key if it has a later write of that key from another node.
         let write_id = |key: &str| Some((key.to_owned(), self.map.entry(key)?.version));
-        self.rounds.join(job.keys().into_iter().filter_map(write_id).collect(), cx)
+        let writes = job.keys().into_iter().filter_map(write_id).collect();
+        let has_emitted = result || matches!(job, Job::Delete(_));
+        if has_emitted { self.rounds.confirm(writes, cx) } else { Confirmation::of_existing(writes) }
     }
 
     /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.

@@ -127,12 +127,12 @@ async fn write(kv: &KvHandle, job: Arc<Job>, is_everywhere: bool) -> Result<bool
         let job = job.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
             let had_value = kv.run_job(&job, cx)?;
-            Ok((had_value, is_everywhere.then(|| kv.confirm(&job, cx))))
+            Ok((had_value, is_everywhere.then(|| kv.confirm(&job, had_value, cx))))
         };
         match kv.node().with(turn).await? {
             Ok((had_value, None)) => return Ok(had_value),
-            Ok((had_value, Some(round))) => {
-                let unconfirmed = round.await;
+            Ok((had_value, Some(confirmation))) => {
+                let unconfirmed = confirmation.wait(kv.node()).await;
                 return if unconfirmed.is_empty() {
                     Ok(had_value)
                 } else {

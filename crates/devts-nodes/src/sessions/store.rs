@@ -49,9 +49,10 @@ const ID_ATTEMPTS: usize = 3;
 /// the partition heals, that instance still accepts sessions that were logged out elsewhere. It also cannot
 /// log out a session that it has not received, because `tower-sessions` forgets an id that fails to load.
 ///
-/// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`](crate::Kv) apply. The data of a
-/// loaded record has the additional key `devts.loaded`, from which a save learns what its request changed. Do
-/// not wrap this store in a `CachingSessionStore`, which would hide the logouts of other instances.
+/// A session is stored as JSON under the key `session/<id>`, and the limits of [`Kv`](crate::Kv) apply. The
+/// data of a loaded record has the additional key `devts.loaded`, from which a save learns what its request
+/// changed. Do not wrap this store in a `CachingSessionStore`, which would hide the logouts of other
+/// instances.
 ///
 /// # Errors
 ///
@@ -120,8 +121,8 @@ impl SessionStore {
         Ok(Some(Current { stored: Stored::decode(&value)?, remaining }))
     }
 
-    /// Returns a number that differs from that of every other load on any node. It uses no randomness, so that
-    /// simulations are deterministic.
+    /// Returns a number that differs from that of every other load on any node. It uses no randomness, so
+    /// that simulations are deterministic.
     fn next_load_id(&self) -> u64 {
         let node = self.kv.node();
         // The time distinguishes the processes of a node, each of which counts from zero.
@@ -130,12 +131,11 @@ impl SessionStore {
 
     /// Renews the value that the replica has by now, which may be newer than the one that the request read.
     async fn renew(&self, id: &Id, remaining: Duration, ttl: Duration) -> Result<()> {
-        let touch = self.kv.touch(&key(id), ttl);
         let touched = match Renewal::choose(remaining, ttl) {
             Renewal::Skip => return Ok(()),
             // Not confirmed, so that an unreachable instance never delays a request that only reads.
-            Renewal::Extend => touch.await,
-            Renewal::Shorten => touch.everywhere().await,
+            Renewal::Extend => self.kv.renew_if_due(&key(id), ttl).await,
+            Renewal::Shorten => self.kv.touch(&key(id), ttl).everywhere().await,
         };
         touched.map(drop).map_err(|error| failed("renew", error))
     }

@@ -49,7 +49,7 @@ impl PendingConfirmations {
         }
     }
 
-    /// Responds to all requests. A writer that gets `false` asks again.
+    /// Responds to all requests. A writer that gets `false` retries.
     ///
     /// This covers writes that arrive in a snapshot or never, and keeps a held request from delaying the
     /// shutdown of this node.

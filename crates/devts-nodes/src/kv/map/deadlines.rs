@@ -47,14 +47,14 @@ impl Deadline {
         Duration::new(self.seconds, self.nanos)
     }
 
-    /// Returns whether this deadline has a better source than `other`, or an equal source and an earlier time.
-    /// Delays in transit only ever make a deadline late, so the earlier one is the more accurate.
+    /// Returns whether this deadline has a better source than `other`, or an equal source and an earlier
+    /// time. Delays in transit only ever make a deadline late, so the earlier one is the more accurate.
     pub(super) fn is_better_than(self, other: Deadline) -> bool {
         (self.source, self.at()) < (other.source, other.at())
     }
 
-    /// Arms an estimate, after replacing it with the median of itself and the estimates of other members. With
-    /// the median, a single wrong wall clock cannot expire an entry early.
+    /// Arms an estimate, after replacing it with the median of itself and the estimates of other members.
+    /// With the median, a single wrong wall clock cannot expire an entry early.
     pub(super) fn armed(self, others: &[Duration]) -> Deadline {
         let mut estimates = others.to_vec();
         if self.source == Source::Estimated {
@@ -68,12 +68,15 @@ impl Deadline {
 
 /// Finds the slots whose deadlines have passed or are not armed. The deadlines themselves are in the slots.
 ///
-/// Most deadlines are replaced by a renewal long before they pass, so they are not kept sorted. The index only
-/// has a lower bound for each block of slots, and scans a block once its bound has passed.
+/// Most deadlines are replaced by a renewal long before they pass, so they are not kept sorted. The index
+/// only has a lower bound for each block of slots, and scans a block once its bound has passed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeadlineIndex {
     /// For each block, a time that is no later than any of its armed deadlines.
     earliest: Vec<Duration>,
+    /// The block at which the next scan starts. If entries expire faster than they can be removed, always
+    /// starting at the first block would starve the last ones.
+    cursor: usize,
     /// The keys whose deadlines are not armed.
     unarmed: BTreeSet<Arc<str>>,
 }
@@ -108,10 +111,12 @@ impl DeadlineIndex {
         deadline_at: impl Fn(usize) -> Option<Deadline>,
     ) -> Vec<usize> {
         let mut due = Vec::new();
-        for (block, earliest) in self.earliest.iter_mut().enumerate() {
+        for block in (self.cursor..self.earliest.len()).chain(0..self.cursor) {
             if due.len() >= limit {
+                self.cursor = block;
                 break;
             }
+            let earliest = &mut self.earliest[block];
             if *earliest > now {
                 continue;
             }

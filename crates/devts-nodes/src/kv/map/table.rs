@@ -19,7 +19,8 @@ pub(super) struct Slot {
     /// The causal context of the key, if it differs from that of `entry`. That happens only after concurrent
     /// writes.
     wider_context: Option<Box<Saw>>,
-    /// When `entry` expires on this node. A new entry gets a new slot, so a deadline never outlives its entry.
+    /// When `entry` expires on this node. A new entry gets a new slot, so a deadline never outlives its
+    /// entry.
     deadline: Option<Deadline>,
 }
 
@@ -199,6 +200,17 @@ mod tests {
             assert!(table.sorted(Bound::Unbounded).map(|(key, _)| key).eq(model.keys()));
             assert!(table.unarmed().map(|(key, _)| key).eq(&keys_with(&model, |deadline| !deadline.is_armed)));
         }
+    }
+
+    #[test]
+    fn every_due_key_is_returned_although_none_is_removed() {
+        let mut table = Table::default();
+        for key in (0..256).map(|key| key.to_string()) {
+            table.insert(&key, slot());
+            table.update_deadline(&key, |_| Some(Deadline::new(Source::Measured, Duration::ZERO)));
+        }
+        let returned: BTreeSet<_> = (0..4).flat_map(|_| table.due(Duration::ZERO, 64)).collect();
+        assert_eq!(returned.len(), 256);
     }
 
     fn keys_with(

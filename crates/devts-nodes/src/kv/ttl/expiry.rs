@@ -8,6 +8,7 @@
 //! not.
 
 use super::countdowns::{self, Countdowns};
+use super::renewal::Renewal;
 use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
 use crate::kv::map::deadlines::{Deadline, Source};
@@ -66,6 +67,23 @@ impl Kv {
         let entry = entry.renewed(ttl, cx.wall());
         self.send(vec![Write { key: key.to_owned(), entry }], cx)?;
         Ok(true)
+    }
+
+    /// Touches a key if sliding expiry calls for it, and returns whether it did.
+    ///
+    /// The caller has checked this outside of the turn. Checking again keeps the concurrent readers of a key
+    /// from all renewing it.
+    pub(crate) fn renew_if_due(
+        &mut self,
+        key: &str,
+        ttl: Duration,
+        cx: &mut Context<Self>,
+    ) -> Result<bool, KvError> {
+        let remaining = self.remaining_ttl(key, cx).unwrap_or(Duration::MAX);
+        if remaining.is_zero() || Renewal::choose(remaining, ttl) == Renewal::Skip {
+            return Ok(false);
+        }
+        self.touch(key, ttl, cx)
     }
 
     /// Returns how long a key has left until it expires, or `None` if it has no value or no TTL.
