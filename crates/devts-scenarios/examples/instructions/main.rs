@@ -1,5 +1,5 @@
-//! Counts the CPU instructions per event and per request, and fails if a count exceeds its baseline in
-//! `kept.md`.
+//! Counts the CPU instructions per event, per request and per `Kv` operation, and fails if a count exceeds
+//! its baseline in `kept.md`.
 //!
 //! Two nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
 //! events, so that the difference excludes setup costs. The counts include the simulated network.
@@ -15,6 +15,8 @@
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
+mod kv;
+
 use devts::{Bytes, Error, Event, Node, Result};
 use devts_sim::{Mode, Settings, World};
 use futures_util::future::try_join_all;
@@ -28,12 +30,14 @@ const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/instructions/k
 const TOLERANCE: f64 = 1.03;
 
 /// The name of each workload and its number of operations per run.
-const LOADS: [(&str, u64); 5] = [
+const LOADS: [(&str, u64); 7] = [
     ("emit of 16 bytes, without another node", 20_000),
     ("event of 16 bytes to one node", 20_000),
     ("event of 4 KiB to one node", 2_000),
     ("request of 16 bytes", 1_000),
     ("request of 16 bytes, 64 at a time", 10_000),
+    ("Kv read of 200 bytes", 2_000),
+    ("Kv write of 200 bytes with a TTL, to one replica", 1_000),
 ];
 
 fn main() -> Result {
@@ -116,6 +120,11 @@ fn play(load: usize, count: u64) -> Result {
     let world = World::with(1, settings, Mode::Hash);
     let [here, there] = ["n1", "n2"].map(|name| world.machine(name));
     world.block_on(async {
+        match load {
+            5 => return kv::read(here, there, count).await,
+            6 => return kv::write(here, there, count).await,
+            _ => {}
+        }
         let (done, ended) = async_channel::bounded(1);
         let node = devts::join((), Counter { left: 0, done: done.clone() }).runtime(here).await?;
         if load == 0 {
