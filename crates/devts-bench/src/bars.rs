@@ -1,6 +1,7 @@
 //! Defines the performance targets and checks the results against them.
 
 use crate::idle::Idle;
+use crate::meter::COUNTS_ALLOCATIONS;
 use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::Cell;
 
@@ -26,7 +27,9 @@ pub(crate) fn bars(cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> Vec<Bar> {
     bars.extend(fans.iter().map(fan));
     bars.extend(cells.iter().map(echo));
     bars.extend(cells.iter().filter(|cell| cell.size <= MAX_IN_FLIGHT).map(echo_many));
-    bars.extend(cells.iter().map(allocations));
+    if COUNTS_ALLOCATIONS {
+        bars.extend(cells.iter().map(allocations));
+    }
     bars.extend(idle.iter().flat_map(idles));
     bars
 }

@@ -9,6 +9,7 @@
 //! cargo run --release -p devts-bench -- store DIR # three-node `Store` writes, compared with etcd
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
+//! cargo run --release -p devts-bench --features redis -- web # sessions, rate limits and jobs, against Redis
 //! ```
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
@@ -35,6 +36,8 @@ mod state;
 mod store;
 mod table;
 mod trio;
+#[cfg(feature = "redis")]
+mod web;
 #[cfg(feature = "zenoh")]
 mod zenoh;
 
@@ -44,7 +47,9 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Instant;
 
-#[global_allocator]
+// Threads contend for the counters of this allocator. That would distort `web`, whose tasks allocate on all
+// cores.
+#[cfg_attr(not(feature = "redis"), global_allocator)]
 static ALLOCATOR: &stats_alloc::StatsAlloc<System> = &stats_alloc::INSTRUMENTED_SYSTEM;
 
 /// The benchmark's result type. Any error aborts the run.
@@ -60,6 +65,12 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
         Some((first, rest)) if first == queue::SUBCOMMAND => queue::run(rest),
         Some((first, rest)) if first == queue::MEMBER_SUBCOMMAND => queue::run_member(rest),
+        #[cfg(feature = "redis")]
+        Some((first, rest)) if first == web::SUBCOMMAND => web::run(rest),
+        #[cfg(feature = "redis")]
+        Some((first, rest)) if first == web::MEMBER_SUBCOMMAND => web::run_member(rest),
+        #[cfg(not(feature = "redis"))]
+        Some((first, _)) if first == "web" => Err("web needs a build with `--features redis`".into()),
         _ => measure(&arguments),
     };
     match result {

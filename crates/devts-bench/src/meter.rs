@@ -1,9 +1,12 @@
-//! Measures the CPU time, memory usage and allocations of this process.
+//! Measures the CPU time, memory usage and allocations of a process.
 
 use crate::ALLOCATOR;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use std::time::Duration;
+
+/// Whether the counting allocator is installed. All allocation counts are zero otherwise.
+pub(crate) const COUNTS_ALLOCATIONS: bool = !cfg!(feature = "redis");
 
 /// The resources used during a measurement.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -50,12 +53,18 @@ pub(crate) fn cpu() -> Duration {
 
 /// Returns the total and the anonymous resident memory of this process, in bytes.
 pub(crate) fn memory() -> crate::Result<(u64, u64)> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
+    memory_of(std::process::id())
+}
+
+/// Returns the total and the anonymous resident memory of a process, in bytes.
+pub(crate) fn memory_of(process: u32) -> crate::Result<(u64, u64)> {
+    let path = format!("/proc/{process}/status");
+    let status = std::fs::read_to_string(&path)?;
     let field = |name: &str| -> crate::Result<u64> {
         let line = status
             .lines()
             .find_map(|line| line.strip_prefix(name))
-            .ok_or("missing field in /proc/self/status")?;
+            .ok_or_else(|| format!("missing field {name} in {path}"))?;
         Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
     };
     Ok((field("VmRSS:")?, field("RssAnon:")?))

@@ -26,6 +26,7 @@ devts-bench: compares devts with plain framed TCP, using processes on loopback
 devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
 devts-bench store DIRECTORY: measures writes to a three-node Store, and to etcd if it is installed
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
+devts-bench web: compares sessions, rate limits and jobs with Redis (needs `--features redis`, see web --help)
 devts-bench state DIRECTORY [MIB]: measures a large Store (default: 1024 MiB) during checkpoints and disk loss";
 
 /// The encoded event sizes to measure.

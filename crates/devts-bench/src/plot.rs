@@ -5,14 +5,14 @@ use crate::options::SIZES;
 use crate::rounds::{Cell, Spread};
 use std::fmt::Write;
 
-const WIDTH: f64 = 760.0;
+pub(crate) const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 240.0;
 /// The bounds of a panel's plot area.
 const LEFT: f64 = 48.0;
 const TOP: f64 = 40.0;
 const BASE: f64 = 200.0;
 /// One colour per runtime, chosen to be distinguishable in print as well.
-const COLOURS: [&str; 3] = ["#30638e", "#d1495b", "#8aa29e"];
+pub(crate) const COLOURS: [&str; 3] = ["#30638e", "#d1495b", "#8aa29e"];
 
 /// Draws two panels: events per second, and the median latency of requests.
 pub(crate) fn svg(cells: &[Cell]) -> String {

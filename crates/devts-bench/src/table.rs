@@ -3,6 +3,7 @@
 use crate::bars::{self, Bar};
 use crate::child::Transport;
 use crate::idle::Idle;
+use crate::meter::COUNTS_ALLOCATIONS;
 use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::{Cell, Spread};
 use std::fmt::Write;
@@ -77,9 +78,13 @@ fn used(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
         let ratio = cell.ratio(|sample| sample.cpu).median;
         let [raw_emitter, emitter] = cell.medians(|sample| sample.allocations[0]);
         let [raw_receiver, receiver] = cell.medians(|sample| sample.allocations[1]);
+        let allocations = match COUNTS_ALLOCATIONS {
+            true => format!("{raw_emitter:.4} + {raw_receiver:.4} | {emitter:.4} + {receiver:.4}"),
+            false => "not counted | not counted".into(),
+        };
         writeln!(
             out,
-            "| {} | {} | {} | {} | {ratio:.2} | {raw_emitter:.4} + {raw_receiver:.4} | {emitter:.4} + {receiver:.4} |",
+            "| {} | {} | {} | {} | {ratio:.2} | {allocations} |",
             cell.host,
             cell.size,
             thousands(raw),
@@ -161,7 +166,7 @@ fn targets(out: &mut String, bars: &[Bar]) -> std::fmt::Result {
 }
 
 /// Rounds a number and formats it with thousands separators.
-fn thousands(value: f64) -> String {
+pub(crate) fn thousands(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut out = String::new();
     for (index, digit) in digits.chars().enumerate() {

@@ -1,0 +1,138 @@
+//! Measures the job queue of devts against Redis's reliable queue pattern, with comparable durability.
+//!
+//! The devts side is that of the `queue` subcommand. On both sides, a round lasts from the first push until
+//! the completion of the last job is on a quorum.
+
+use super::options::Options;
+use super::report::{Pair, Report, Row, Unit};
+use super::rounds::join;
+use super::server::{Redis, Scratch, connect, replicate};
+use crate::Result;
+use crate::disk::count_syncs;
+use crate::process::{Process, free_ports};
+use crate::queue::{self, CONCURRENCY, JOB, PUSHERS};
+use async_channel::Receiver;
+use devts_rt::Runtime;
+use devts_tokio::Tokio;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncCommands, Direction};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::task::JoinSet;
+
+const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+/// The primary and one of its two replicas are a quorum.
+const QUORUM_REPLICAS: usize = 1;
+/// The list of jobs that no worker has claimed.
+const WAITING: &str = "waiting";
+/// A job starts with its number, because Redis acknowledges a job by its value.
+const ID_SIZE: usize = size_of::<u64>();
+
+pub(super) async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> Result {
+    let jobs = if options.quick { 1_000 } else { 10_000 };
+    let syncs = count_syncs(&scratch.path("syncs"))?;
+    let runtime: Arc<dyn Runtime> = Arc::new(Tokio::current()?);
+    let ports = free_ports()?;
+    let spawn = |member: usize| {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg(queue::MEMBER_SUBCOMMAND).arg(scratch.path(&format!("queue-{member}")));
+        command.args(ports.iter().cycle().skip(member).take(3));
+        Process::spawn(command)
+    };
+    let _others = [spawn(1)?, spawn(2)?];
+    let (queues, devts) = queue::start(&runtime, &scratch.path("queue-0"), &ports).await?;
+    let redis = Redis::replicated(scratch, &DURABLE).await?;
+    let baseline = RedisQueue::start(&redis).await?;
+
+    // This round is not measured, because it waits for the first election.
+    queue::round(&runtime, &devts, PUSHERS).await?;
+    baseline.round(PUSHERS).await?;
+    let mut row = Row::new("durable job, pushed and run", "Redis lists + WAIT", Unit::PerSecond);
+    for _ in 0..options.rounds() {
+        row.push(Pair {
+            devts: queue::round(&runtime, &devts, jobs).await?,
+            baseline: baseline.round(jobs).await?,
+        });
+    }
+    report.rows.push(row);
+    report.notes.push(format!(
+        "Jobs of {} B, with {PUSHERS} pushers and 3 × {CONCURRENCY} workers, on a disk that completes \
+         {syncs:.0} fsyncs per second: devts fsyncs each push, claim and completion on two of three processes, \
+         and fails over by itself. Redis runs with `appendfsync always` and two replicas, and uses `LPUSH`, \
+         `BLMOVE` and `LREM`. Its pushes and completions `WAIT` for one replica, which does not promise an \
+         fsync there. It has no failover here, and does not retry the jobs of a worker that has crashed.",
+        JOB.len()
+    ));
+    Ok(queues.store().node().stop().await?)
+}
+
+/// The pushers and workers of a queue in Redis. Each has its own connection, because its commands block.
+struct RedisQueue {
+    pushers: Vec<MultiplexedConnection>,
+    /// Receives the outcome of each job.
+    outcomes: Receiver<Result>,
+    /// Aborts the workers on drop.
+    _workers: JoinSet<()>,
+}
+
+impl RedisQueue {
+    async fn start(redis: &Redis) -> Result<RedisQueue> {
+        let mut pushers = Vec::new();
+        for _ in 0..PUSHERS {
+            pushers.push(connect(&redis.client).await?);
+        }
+        let (sender, outcomes) = async_channel::bounded(3 * CONCURRENCY);
+        let mut workers = JoinSet::new();
+        for worker in 0..3 * CONCURRENCY {
+            let mut connection = connect(&redis.client).await?;
+            let sender = sender.clone();
+            let claimed = format!("claimed/{worker}");
+            workers.spawn(async move {
+                while sender.send(run_job(&mut connection, &claimed).await).await.is_ok() {}
+            });
+        }
+        Ok(RedisQueue { pushers, outcomes, _workers: workers })
+    }
+
+    /// Passes `jobs` jobs through the queue, and returns their rate.
+    async fn round(&self, jobs: u64) -> Result<f64> {
+        let start = Instant::now();
+        let mut tasks = JoinSet::new();
+        for (first, mut connection) in (0..).zip(self.pushers.iter().cloned()) {
+            tasks.spawn(async move {
+                for number in (first..jobs).step_by(PUSHERS as usize) {
+                    let job = [&number.to_le_bytes(), &JOB[ID_SIZE..]].concat();
+                    replicate(redis::pipe().lpush(WAITING, job).ignore(), QUORUM_REPLICAS, &mut connection)
+                        .await?;
+                }
+                Ok(())
+            });
+        }
+        let outcomes = self.outcomes.clone();
+        tasks.spawn(async move {
+            for _ in 0..jobs {
+                outcomes.recv().await??;
+            }
+            Ok(())
+        });
+        join(tasks).await?;
+        Ok(jobs as f64 / start.elapsed().as_secs_f64())
+    }
+}
+
+/// Waits for a job, moves it to the worker's own list, checks it and acknowledges it.
+async fn run_job(connection: &mut MultiplexedConnection, claimed: &str) -> Result {
+    let job = loop {
+        // The timeout only has to be shorter than that of the connection.
+        let job: Option<Vec<u8>> =
+            connection.blmove(WAITING, claimed, Direction::Right, Direction::Left, 10.0).await?;
+        if let Some(job) = job {
+            break job;
+        }
+    };
+    if job.get(ID_SIZE..) != Some(&JOB[ID_SIZE..]) {
+        return Err("a job is corrupt".into());
+    }
+    replicate(redis::pipe().lrem(claimed, 1, job).ignore(), QUORUM_REPLICAS, connection).await
+}

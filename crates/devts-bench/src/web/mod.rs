@@ -1,0 +1,68 @@
+//! Compares what a web service does on each request in devts and in Redis.
+//!
+//! This process plays one instance of the service. It is a member of a devts cluster of three processes, and
+//! a client of Redis servers that it starts on loopback. Every workload checks its results on both sides.
+
+mod cluster;
+mod jobs;
+mod options;
+mod plot;
+mod rate_limit;
+mod report;
+mod rounds;
+mod server;
+mod session_store;
+mod sessions;
+mod subscribers;
+
+pub(crate) use cluster::{MEMBER_SUBCOMMAND, run_member};
+
+use crate::Result;
+use options::{Options, Workload};
+use report::Report;
+use server::Scratch;
+use std::time::Instant;
+
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "web";
+
+/// Runs `web [OPTIONS]`.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let Some(options) = Options::parse(arguments)? else {
+        println!("{}", options::HELP);
+        return Ok(());
+    };
+    let start = Instant::now();
+    println!("{} sessions, {}\n", options.sessions, server::version()?);
+    let scratch = Scratch::create(&options.directory)?;
+    let mut report = Report::default();
+    let measured = devts_tokio::block_on(measure(&options, &scratch, &mut report))?;
+    // The workloads that completed are worth printing even if a later one failed.
+    print!("{report}");
+    measured?;
+    if let Some(path) = &options.svg {
+        std::fs::write(path, plot::svg(&report.rows))?;
+    }
+    eprintln!("measured in {:.0} s", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Each group of workloads starts and stops its own processes, so that it cannot disturb the next group.
+async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> Result {
+    if sessions::WORKLOADS.into_iter().any(|workload| options.runs(workload)) {
+        sessions::measure(options, scratch, report).await?;
+    }
+    if options.runs(Workload::SessionStore) {
+        session_store::measure(options, scratch, report).await?;
+    }
+    if options.runs(Workload::RateLimit) {
+        rate_limit::measure(options, scratch, report).await?;
+    }
+    if options.runs(Workload::Queue) {
+        jobs::measure(options, scratch, report).await?;
+    }
+    if options.runs(Workload::Subscribers) {
+        subscribers::measure(options, report).await?;
+    }
+    Ok(())
+}

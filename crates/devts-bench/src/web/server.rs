@@ -1,0 +1,144 @@
+//! Starts Redis servers on loopback, with their files in a scratch directory.
+
+use crate::Result;
+use crate::process::{Process, free_ports};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, Pipeline};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+const PROGRAM: &str = "redis-server";
+/// The timeout of `WAIT`. A response may take twice as long.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the name and version of the installed server, or an error that explains how to install one.
+pub(super) fn version() -> Result<String> {
+    let output = Command::new(PROGRAM).arg("--version").output().map_err(|error| match error.kind() {
+        ErrorKind::NotFound => format!(
+            "cannot start {PROGRAM}, because it is not in PATH: install it, for example with `apt install \
+             {PROGRAM}`"
+        ),
+        _ => format!("cannot start {PROGRAM}: {error}"),
+    })?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.split(' ').find_map(|word| word.strip_prefix("v="));
+    Ok(format!("Redis {}", version.unwrap_or("of an unknown version")))
+}
+
+/// A new directory that is removed on drop.
+#[derive(Debug)]
+pub(super) struct Scratch(PathBuf);
+
+impl Scratch {
+    pub(super) fn create(parent: &Path) -> Result<Scratch> {
+        let path = parent.join(format!("devts-bench-web-{}", std::process::id()));
+        let created = std::fs::create_dir_all(parent).and_then(|()| std::fs::create_dir(&path));
+        created.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+        Ok(Scratch(path))
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            eprintln!("cannot remove {}: {error}", self.0.display());
+        }
+    }
+}
+
+/// A primary and its replicas, which are killed on drop.
+#[derive(Debug)]
+pub(super) struct Redis {
+    pub(super) client: Client,
+    primary: Process,
+    replicas: Vec<Process>,
+}
+
+impl Redis {
+    /// Starts a single server without persistence.
+    pub(super) fn single(scratch: &Scratch) -> Result<Redis> {
+        let [port, ..] = free_ports()?;
+        Redis::primary(scratch, &port, &[])
+    }
+
+    /// Starts a primary and two replicas with these settings, and waits until both replicas are in sync.
+    pub(super) async fn replicated(scratch: &Scratch, settings: &[&str]) -> Result<Redis> {
+        let [port, replica_ports @ ..] = free_ports()?;
+        let mut redis = Redis::primary(scratch, &port, settings)?;
+        let settings = [settings, &["--replicaof", "127.0.0.1", &port]].concat();
+        for port in replica_ports {
+            redis.replicas.push(spawn(scratch, &port, &settings)?);
+        }
+        let mut connection = connect(&redis.client).await?;
+        replicate(redis::pipe().set("barrier", "").ignore(), 2, &mut connection).await?;
+        Ok(redis)
+    }
+
+    fn primary(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Redis> {
+        let primary = spawn(scratch, port, settings)?;
+        Ok(Redis {
+            client: Client::open(format!("redis://127.0.0.1:{port}"))?,
+            primary,
+            replicas: Vec::new(),
+        })
+    }
+
+    /// Returns the process id of the primary.
+    pub(super) fn id(&self) -> u32 {
+        self.primary.id()
+    }
+
+    pub(super) fn replicas(&self) -> usize {
+        self.replicas.len()
+    }
+}
+
+fn spawn(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Process> {
+    let directory = scratch.path(&format!("redis-{port}"));
+    // An earlier server may have had the same port.
+    if directory.exists() {
+        std::fs::remove_dir_all(&directory)?;
+    }
+    std::fs::create_dir(&directory)?;
+    let mut command = Command::new(PROGRAM);
+    command.args(["--bind", "127.0.0.1", "--port", port, "--save", "", "--repl-diskless-sync-delay", "0"]);
+    command.arg("--dir").arg(directory).args(settings);
+    let mut server = Process::spawn(command)?;
+    // Polling the port instead could connect to another program that has taken it in the meantime.
+    let mut log = String::new();
+    while !log.contains("Ready to accept connections") {
+        log += &server.line().map_err(|error| format!("{error}\n{log}"))?;
+        log.push('\n');
+    }
+    Ok(server)
+}
+
+/// Opens a connection. Its clones share one socket, on which concurrent commands are pipelined.
+pub(super) async fn connect(client: &Client) -> Result<MultiplexedConnection> {
+    let config = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(2 * TIMEOUT));
+    Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
+}
+
+/// Sends `writes`, whose responses must be ignored, together with a `WAIT` for this many replicas.
+///
+/// `WAIT` blocks its connection, so concurrent callers each need their own.
+pub(super) async fn replicate(
+    writes: &mut Pipeline,
+    replicas: usize,
+    connection: &mut MultiplexedConnection,
+) -> Result {
+    writes.cmd("WAIT").arg(replicas).arg(TIMEOUT.as_millis() as u64);
+    let (confirmed,): (usize,) = writes.query_async(connection).await?;
+    if confirmed < replicas {
+        return Err(format!("only {confirmed} of {replicas} Redis replicas have confirmed a write").into());
+    }
+    Ok(())
+}
