@@ -10,6 +10,7 @@ on_every_runtime!(
     subscribed_events_need_no_handler,
     subscription_starts_exactly_after_the_state_seen_in_the_same_turn,
     slow_subscriber_is_notified_of_the_number_of_missed_events,
+    stalled_subscribers_do_not_affect_the_others,
     feed_closes_when_the_node_stops,
     subscriber_gets_upgraded_old_versions_and_lags_on_undecodable_events,
 );
@@ -120,6 +121,26 @@ async fn slow_subscriber_is_notified_of_the_number_of_missed_events(runtime: Arc
     until(&runtime, async || dropped().await == 7).await;
     assert!(matches!(feed.next().await, Some(FeedItem::Lagged(7))));
     assert_eq!(next(&mut feed, 3).await.into_iter().map(|event| event.0).collect::<Vec<_>>(), [7, 8, 9]);
+    stop([node]).await;
+}
+
+async fn stalled_subscribers_do_not_affect_the_others(runtime: ArcRuntime) {
+    let node = ledger(&runtime, ()).await.unwrap();
+    let mut stalled: Vec<_> = (0..1000).map(|_| node.follow::<Large>()).collect();
+    let mut reading = node.follow::<Large>();
+    for number in 0..5 {
+        node.send(node.id(), Large(number, vec![0; 1 << 20].into())).await.unwrap();
+        assert_eq!(next(&mut reading, 1).await[0].0, number);
+    }
+    let followed = async || node.stats().await.unwrap().queue("followed").unwrap().clone();
+    until(&runtime, async || followed().await.dropped == 2 * 1000).await;
+    let queue = followed().await;
+    assert_eq!((queue.count, queue.fullest >> 20, queue.held), (1001, 3, 1000 * queue.fullest));
+    assert!(matches!(stalled[500].next().await, Some(FeedItem::Lagged(2))));
+    assert_eq!(next(&mut stalled[500], 1).await[0].0, 2);
+    drop(stalled);
+    let queue = followed().await;
+    assert_eq!((queue.count, queue.held), (1, 0));
     stop([node]).await;
 }
 

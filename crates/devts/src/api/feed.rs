@@ -8,11 +8,16 @@ use crate::message::bytes::sharing;
 use crate::node_core::Core;
 use crate::queues::subscribers::Encoded;
 use crate::sync::feed::{FeedItem, FeedQueue};
+use crate::sync::ring::FeedRing;
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
+
+/// The size from which a subscriber's [`Bytes`](crate::Bytes) fields may share the memory of the encoded
+/// event. Below it, copying is cheaper than updating a reference count for which all subscribers contend.
+const MIN_SHARED_BODY: usize = 1 << 10;
 
 /// A stream of events or changes from a node, such as the one returned by [`Cluster::follow`]. It ends when
 /// the node has stopped.
@@ -38,7 +43,7 @@ pub struct Feed<T> {
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// Polls for the next item. See [`FeedQueue::poll_next`].
-type Source<T> = Box<dyn Fn(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
+type Source<T> = Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
     /// Creates a feed that reads from `queue`. Once `cluster` is set, each item is held back until that node
@@ -48,6 +53,18 @@ impl<T> Feed<T> {
         T: Send + 'static,
     {
         Feed::new(Box::new(move |last, cx| queue.poll_next(last, cx)), cluster)
+    }
+
+    /// Like [`Feed::of_queue`], for a new subscriber of `ring`.
+    pub(crate) fn of_ring(ring: &Arc<FeedRing<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
+    where
+        T: Clone + Send + Sync + 'static,
+    {
+        let mut reader = ring.subscribe();
+        let source = move |last, cx: &Context<'_>| {
+            reader.poll_next(last, cx).map_ok(|next| next.map(FeedItem::cloned))
+        };
+        Feed::new(Box::new(source), cluster)
     }
 
     fn new(source: Source<T>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T> {
@@ -68,7 +85,9 @@ impl<T> Feed<T> {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
         loop {
-            match ready!((self.source)(self.synced, cx)) {
+            let has_journal = self.cluster.get().is_some_and(|cluster| cluster.core.log.is_some());
+            let last_released = if has_journal { self.synced } else { u64::MAX };
+            match ready!((self.source)(last_released, cx)) {
                 Ok(next) => return Poll::Ready(next),
                 Err(last) if ready!(self.poll_synced(last, cx)) => {}
                 Err(_) => return Poll::Ready(None), // the disk has failed, and the node stops
@@ -79,27 +98,17 @@ impl<T> Feed<T> {
     /// Waits until the writes that precede item `last` are persisted. Returns `false` if the disk has failed.
     fn poll_synced(&mut self, last: u64, cx: &mut Context<'_>) -> Poll<bool> {
         let syncing = self.syncing.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if syncing.is_none() {
-            *syncing = self.cluster.get().and_then(synced).map(|synced| (last, synced));
-        }
-        let (last, is_synced) = match syncing {
-            Some((last, synced)) => (*last, ready!(synced.as_mut().poll(cx))),
-            None => (last, true),
-        };
-        *syncing = None;
+        let (last, synced) = syncing.get_or_insert_with(|| {
+            let core = self.cluster.get().expect("only a node's journal holds items back").core.clone();
+            (last, Box::pin(async move { core.synced().await }))
+        });
+        let is_synced = ready!(synced.as_mut().poll(cx));
         if is_synced {
-            self.synced = last;
+            self.synced = *last;
         }
+        *syncing = None;
         Poll::Ready(is_synced)
     }
-}
-
-/// Returns a future that resolves to `true` once everything this node has emitted is persisted, or to `false`
-/// if that fails. Returns `None` if the node has no journal.
-fn synced(cluster: &Cluster) -> Option<Synced> {
-    cluster.core.log.as_ref()?;
-    let core = cluster.core.clone();
-    Some(Box::pin(async move { core.synced().await }))
 }
 
 impl<T> Stream for Feed<T> {
@@ -117,19 +126,20 @@ impl<T> fmt::Debug for Feed<T> {
 }
 
 /// Subscribes to events of type `E`. The subscriber decodes them as it reads, so that decoding does not delay
-/// the node's handlers.
+/// the node's handlers. Each subscriber decodes for itself, because an event need not be `Clone` or `Sync`.
 pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     let core = cluster.core.clone();
-    let (queue, is_new) = core.subscribers.add::<E>();
+    let (mut reader, is_new) = core.subscribers.add::<E>();
     if is_new {
         core.declare::<E>();
         E::older(&mut Declare(&core));
     }
-    let decoded = move |next| match next {
-        FeedItem::Item(event) => decode(&core, &event),
-        FeedItem::Lagged(count) => FeedItem::Lagged(count),
+    let source = move |last, cx: &Context<'_>| {
+        reader.poll_next(last, cx).map_ok(|next| match next? {
+            FeedItem::Item(event) => Some(decode(&core, event)),
+            FeedItem::Lagged(count) => Some(FeedItem::Lagged(count)),
+        })
     };
-    let source = move |last, cx: &Context<'_>| queue.poll_next(last, cx).map_ok(|next| next.map(&decoded));
     Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
 }
 
@@ -173,7 +183,9 @@ impl<E: Event> Older<E> for Decoding<'_, E> {
     {
         if self.event.version == O::VERSION {
             let body = &self.event.body;
-            self.decoded = Some(sharing(body, || O::CODEC.decode::<O>(body)).map(E::from));
+            let decode = || O::CODEC.decode::<O>(body);
+            let decoded = if body.len() < MIN_SHARED_BODY { decode() } else { sharing(body, decode) };
+            self.decoded = Some(decoded.map(E::from));
         }
     }
 }

@@ -5,25 +5,26 @@ use crate::event::{Event, Older};
 use crate::message::definitions::{Definition, EventType};
 use crate::queues::outbox::OVERHEAD;
 use crate::schema::Fingerprint;
-use crate::sync::feed::FeedQueue;
 use crate::sync::lock;
+use crate::sync::ring::{FeedRing, RingReader};
 use bytes::Bytes;
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
+use std::iter::repeat_n;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
-/// The queue limit of each subscriber, in bytes.
+/// How far a subscriber may fall behind, in bytes.
 const BOUND: usize = 4 << 20;
 
-/// An encoded event in a subscriber's queue.
-#[derive(Debug)]
+/// An encoded event that subscribers have yet to read.
+#[derive(Clone, Debug)]
 pub(crate) struct Encoded {
     pub(crate) version: u16,
     pub(crate) body: Bytes,
 }
 
-pub(crate) type EventQueue = FeedQueue<Encoded>;
+type EventRing = FeedRing<Encoded>;
 
 /// The outcome of [`Subscribers::push`] for one event type.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,6 +56,12 @@ struct Subscriptions {
     closed: bool,
 }
 
+impl Subscriptions {
+    fn find(&self, id: TypeId) -> Option<&Type> {
+        self.types.iter().find(|followed| followed.id == id)
+    }
+}
+
 /// An event type and its subscribers.
 #[derive(Debug)]
 struct Type {
@@ -62,7 +69,7 @@ struct Type {
     name: &'static str,
     /// All versions that can be decoded as this type.
     versions: Vec<Definition>,
-    subscribers: Vec<Weak<EventQueue>>,
+    ring: Arc<EventRing>,
 }
 
 impl Type {
@@ -85,31 +92,38 @@ impl<E: Event> Older<E> for Versions {
 }
 
 impl Subscribers {
-    /// Adds a subscriber of `E`. Returns its queue, and whether this is the first subscription to the type.
-    pub(crate) fn add<E: Event>(&self) -> (Arc<EventQueue>, bool) {
+    /// Adds a subscriber of `E`. Also returns whether this is the first subscription to the type.
+    pub(crate) fn add<E: Event>(&self) -> (RingReader<Encoded>, bool) {
         let id = TypeId::of::<E>();
-        let queue = Arc::new(FeedQueue::new(BOUND));
-        let is_known = |followed: &Subscriptions| followed.types.iter().any(|entry| entry.id == id);
-        let known = is_known(&lock(&self.followed));
+        if let Some(followed) = lock(&self.followed).find(id) {
+            return (followed.ring.subscribe(), false);
+        }
         // This runs outside of the lock, because it calls the user's `Deserialize`.
         let mut versions = Versions(Vec::new());
-        if !known {
-            Older::<E>::version::<E>(&mut versions);
-            E::older(&mut versions);
-        }
+        Older::<E>::version::<E>(&mut versions);
+        E::older(&mut versions);
+        self.add_first(id, E::NAME, versions.0)
+    }
+
+    /// Adds a type together with its first subscriber, unless another thread has just added the type.
+    fn add_first(
+        &self,
+        id: TypeId,
+        name: &'static str,
+        versions: Vec<Definition>,
+    ) -> (RingReader<Encoded>, bool) {
         let mut followed = lock(&self.followed);
+        if let Some(followed) = followed.find(id) {
+            return (followed.ring.subscribe(), false);
+        }
+        let ring = Arc::new(EventRing::new(BOUND));
         if followed.closed {
-            queue.close();
+            ring.close();
         }
-        let is_new = !is_known(&followed);
-        if is_new {
-            followed.types.push(Type { id, name: E::NAME, versions: versions.0, subscribers: Vec::new() });
-            self.types.store(followed.types.len(), Relaxed);
-        }
-        let entry = followed.types.iter_mut().find(|entry| entry.id == id).expect("the type was added above");
-        entry.subscribers.retain(|subscriber| subscriber.strong_count() > 0);
-        entry.subscribers.push(Arc::downgrade(&queue));
-        (queue, is_new)
+        let reader = ring.subscribe();
+        followed.types.push(Type { id, name, versions, ring });
+        self.types.store(followed.types.len(), Relaxed);
+        (reader, true)
     }
 
     /// Returns the number of types that have ever been subscribed to.
@@ -130,28 +144,29 @@ impl Subscribers {
         let mut readers = Vec::new();
         let mut lagging = Vec::new();
         for followed in lock(&self.followed).types.iter().filter(|followed| followed.name == ty.name) {
-            let subscribers = followed.subscribers.iter().filter_map(Weak::upgrade);
+            let ring = (followed.ring.subscribers() > 0).then(|| followed.ring.clone());
             delivery.is_followed = true;
             if followed.reads(ty, theirs) {
                 delivery.is_readable = true;
-                readers.extend(subscribers);
+                readers.extend(ring);
             } else {
                 delivery.has_other_schema |= followed.versions.iter().any(|ours| ours.version == ty.version);
-                lagging.extend(subscribers);
+                lagging.extend(ring);
             }
         }
         delivery.is_missed = !lagging.is_empty();
         if readers.is_empty() && lagging.is_empty() {
             return delivery;
         }
-        let mut dropped = 0;
-        for body in events {
-            for subscriber in &readers {
-                let event = Encoded { version: ty.version, body: body.clone() };
-                dropped += subscriber.push(event, OVERHEAD + body.len());
-            }
-            lagging.iter().for_each(|subscriber| subscriber.skip(1));
-        }
+        let sized = |body: Bytes| {
+            let bytes = OVERHEAD + body.len();
+            (Encoded { version: ty.version, body }, bytes)
+        };
+        let events: Vec<_> = events.map(sized).collect();
+        lagging.iter().for_each(|ring| ring.skip(events.len() as u64));
+        // `repeat_n` moves the events into the last ring, so they are cloned only if several types read them.
+        let copies = repeat_n(events, readers.len());
+        let dropped: u64 = readers.iter().zip(copies).map(|(ring, events)| ring.extend(events)).sum();
         lock(&self.followed).dropped += dropped;
         delivery
     }
@@ -165,29 +180,26 @@ impl Subscribers {
     /// The types of those events are unknown, so every subscriber gets `Lagged`.
     pub(crate) fn skip(&self, count: u64) {
         if count > 0 && self.types() > 0 {
-            self.each().iter().for_each(|subscriber| subscriber.skip(count));
+            self.rings().iter().for_each(|ring| ring.skip(count));
         }
     }
 
     /// Closes all subscriptions because dispatch has exited. Queued events can still be read.
     pub(crate) fn close(&self) {
         lock(&self.followed).closed = true;
-        self.each().iter().for_each(|subscriber| subscriber.close());
+        self.rings().iter().for_each(|ring| ring.close());
     }
 
-    fn each(&self) -> Vec<Arc<EventQueue>> {
-        lock(&self.followed)
-            .types
-            .iter()
-            .flat_map(|entry| &entry.subscribers)
-            .filter_map(Weak::upgrade)
-            .collect()
+    /// Returns the rings of all types. They are used without the lock, because a waker may run its subscriber
+    /// immediately, which may subscribe again.
+    fn rings(&self) -> Vec<Arc<EventRing>> {
+        lock(&self.followed).types.iter().map(|followed| followed.ring.clone()).collect()
     }
 
     /// Returns the queue statistics.
     pub(crate) fn queue(&self) -> Queue {
         let dropped = lock(&self.followed).dropped;
-        Queue::new("followed", Unit::Bytes, Some(BOUND), self.each().iter().map(|entry| entry.bytes()))
-            .dropped(dropped)
+        let unread = self.rings().into_iter().flat_map(|ring| ring.unread_bytes());
+        Queue::new("followed", Unit::Bytes, Some(BOUND), unread).dropped(dropped)
     }
 }

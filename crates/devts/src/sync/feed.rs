@@ -16,10 +16,20 @@ pub enum FeedItem<T> {
     Lagged(u64),
 }
 
+impl<T: Clone> FeedItem<&T> {
+    pub(crate) fn cloned(self) -> FeedItem<T> {
+        match self {
+            FeedItem::Item(item) => FeedItem::Item(item.clone()),
+            FeedItem::Lagged(count) => FeedItem::Lagged(count),
+        }
+    }
+}
+
 /// The sending side of one [`Feed`](crate::Feed): a bounded queue that never blocks the sender.
 ///
 /// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`]. See
-/// [`feed_from_queue`](crate::toolkit::feed_from_queue) for an example.
+/// [`feed_from_queue`](crate::toolkit::feed_from_queue) for an example. To send the same items to many
+/// feeds, use a [`FeedRing`](crate::toolkit::FeedRing).
 #[derive(Debug)]
 pub struct FeedQueue<T> {
     waiting: Mutex<Waiting<T>>,

@@ -2,6 +2,7 @@
 
 pub(crate) mod feed;
 pub(crate) mod oneshot;
+pub(crate) mod ring;
 pub(crate) mod scope;
 pub(crate) mod waiters;
 

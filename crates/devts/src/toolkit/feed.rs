@@ -1,6 +1,6 @@
 //! Feeds for items that a node produces itself, such as changes to its state.
 
-use super::FeedQueue;
+use super::{FeedQueue, FeedRing};
 use crate::{Cluster, Feed};
 use std::sync::{Arc, OnceLock};
 
@@ -37,4 +37,37 @@ pub fn feed_from_queue<T: Send + 'static>(
     durable_on: Arc<OnceLock<Cluster>>,
 ) -> Feed<T> {
     Feed::of_queue(queue, durable_on)
+}
+
+/// Subscribes to `ring`. The [`Feed`] starts with the next item, and clones each item as it is read.
+///
+/// `durable_on` has the same meaning as for [`feed_from_queue`].
+///
+/// # Examples
+///
+/// ```
+/// use devts::FeedItem;
+/// use devts::toolkit::{FeedRing, feed_from_ring};
+/// use std::sync::Arc;
+///
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// let ring = Arc::new(FeedRing::new(8));
+/// let mut fast = feed_from_ring(&ring, Arc::default());
+/// let mut slow = feed_from_ring(&ring, Arc::default());
+///
+/// ring.push("first", 5);
+/// assert_eq!(fast.next().await, Some(FeedItem::Item("first")));
+///
+/// // The ring holds 8 bytes, so the second item evicts the first.
+/// ring.push("second", 6);
+/// assert_eq!(fast.next().await, Some(FeedItem::Item("second")));
+/// assert_eq!(slow.next().await, Some(FeedItem::Lagged(1)));
+/// assert_eq!(slow.next().await, Some(FeedItem::Item("second")));
+/// # Ok(()) }) }
+/// ```
+pub fn feed_from_ring<T: Clone + Send + Sync + 'static>(
+    ring: &Arc<FeedRing<T>>,
+    durable_on: Arc<OnceLock<Cluster>>,
+) -> Feed<T> {
+    Feed::of_ring(ring, durable_on)
 }

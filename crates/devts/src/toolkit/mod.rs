@@ -7,7 +7,8 @@
 //! |---|---|
 //! | log without blocking the node | [`log_line`], [`warn_throttled`] |
 //! | format values as devts does in its own logs | [`format_size`], [`format_utc`] |
-//! | stream changes to subscribers | [`FeedQueue`], [`feed_from_queue`] |
+//! | stream changes to one subscriber | [`FeedQueue`], [`feed_from_queue`] |
+//! | stream the same changes to many subscribers | [`FeedRing`], [`feed_from_ring`] |
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
@@ -27,11 +28,12 @@ mod seeds;
 
 pub use crate::date::format_utc;
 pub use crate::sync::feed::FeedQueue;
+pub use crate::sync::ring::FeedRing;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 pub use disk::{open_when_unlocked, unblock_disk};
 pub use extension::extension;
-pub use feed::feed_from_queue;
+pub use feed::{feed_from_queue, feed_from_ring};
 pub use logging::{format_size, log_line, warn_throttled};
 pub use schema::schema_of;
 pub use seeds::{InvalidSeed, validate_seeds};

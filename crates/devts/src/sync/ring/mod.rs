@@ -1,0 +1,177 @@
+//! [`FeedRing`], one bounded buffer that any number of subscribers read, each at its own pace.
+//!
+//! The sender's cost does not depend on the number of subscribers, except for waking those that wait.
+//! Subscribers take items in shared batches, so they contend for the lock once per batch, not once per item.
+
+mod batches;
+
+use crate::sync::feed::FeedItem;
+use crate::sync::lock;
+use batches::{Batches, Cursor, Taken};
+use slab::Slab;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker, ready};
+
+/// The sending side of any number of [`Feed`](crate::Feed)s that all receive the same items. It never blocks
+/// the sender.
+///
+/// Each item is stored once, until every subscriber has read it. A subscriber that falls behind by more than
+/// the capacity loses the oldest items and receives [`FeedItem::Lagged`], which does not affect the other
+/// subscribers. Subscribing and unsubscribing take constant time. See
+/// [`feed_from_ring`](crate::toolkit::feed_from_ring) for an example.
+#[derive(Debug)]
+pub struct FeedRing<T>(Mutex<Shared<T>>);
+
+#[derive(Debug)]
+struct Shared<T> {
+    batches: Batches<T>,
+    /// The wakers of the subscribers that have read everything.
+    waiting: Slab<Waker>,
+    /// How often `waiting` has been emptied, which invalidates its keys.
+    epoch: u64,
+    is_closed: bool,
+}
+
+/// Identifies a subscriber's waker in [`Shared::waiting`].
+#[derive(Clone, Copy, Debug)]
+struct WakerKey {
+    epoch: u64,
+    index: usize,
+}
+
+impl<T> Shared<T> {
+    fn register(&mut self, waker: &Waker) -> WakerKey {
+        WakerKey { epoch: self.epoch, index: self.waiting.insert(waker.clone()) }
+    }
+
+    /// Removes a waker that has not been woken yet. The caller must release the lock before dropping it,
+    /// because that may drop a task which owns a subscriber of this ring.
+    fn unregister(&mut self, key: Option<WakerKey>) -> Option<Waker> {
+        key.filter(|key| key.epoch == self.epoch).map(|key| self.waiting.remove(key.index))
+    }
+}
+
+impl<T> FeedRing<T> {
+    /// Creates a ring with a capacity of `bound` bytes. A single larger item is still accepted.
+    ///
+    /// A subscriber takes small items out of the ring in batches of up to `bound / 256` bytes. The items of
+    /// its current batch count as read, so they are not dropped.
+    pub fn new(bound: usize) -> FeedRing<T> {
+        let batches = Batches::new(bound);
+        FeedRing(Mutex::new(Shared { batches, waiting: Slab::new(), epoch: 0, is_closed: false }))
+    }
+
+    /// Appends an item that counts as `bytes` bytes. Returns how many older items were dropped to fit it,
+    /// counting each item once for every subscriber that had not read it.
+    pub fn push(&self, item: T, bytes: usize) -> u64 {
+        self.extend([(item, bytes)])
+    }
+
+    /// Like [`push`](FeedRing::push) for several items, but wakes the subscribers only once. The iterator
+    /// runs under the lock.
+    pub(crate) fn extend(&self, items: impl IntoIterator<Item = (T, usize)>) -> u64 {
+        let mut shared = lock(&self.0);
+        let dropped = items.into_iter().map(|(item, bytes)| shared.batches.push(item, bytes)).sum();
+        wake_all(shared);
+        dropped
+    }
+
+    /// Reports to all current subscribers that `count` items are missing at this point, as
+    /// [`FeedItem::Lagged`].
+    pub fn skip(&self, count: u64) {
+        let mut shared = lock(&self.0);
+        shared.batches.skip(count);
+        wake_all(shared);
+    }
+
+    /// Closes all current and future feeds. Buffered items can still be read. Merely dropping the sender's
+    /// reference to the ring does not close it.
+    pub fn close(&self) {
+        let mut shared = lock(&self.0);
+        shared.is_closed = true;
+        wake_all(shared);
+    }
+
+    /// Returns the number of subscribers that have not been dropped.
+    pub fn subscribers(&self) -> usize {
+        lock(&self.0).batches.cursors()
+    }
+
+    /// Returns, for each subscriber, the total size of the items that it has yet to take.
+    pub(crate) fn unread_bytes(&self) -> Vec<usize> {
+        lock(&self.0).batches.unread_bytes()
+    }
+
+    /// Adds a subscriber that starts with the next item.
+    pub(crate) fn subscribe(self: &Arc<Self>) -> RingReader<T> {
+        let cursor = lock(&self.0).batches.add_cursor();
+        RingReader { ring: self.clone(), cursor, taken: None, waker: None }
+    }
+}
+
+/// Wakes the subscribers after releasing the lock, because a waker may run its subscriber immediately.
+fn wake_all<T>(mut shared: MutexGuard<'_, Shared<T>>) {
+    let waiting = std::mem::take(&mut shared.waiting);
+    shared.epoch += 1;
+    drop(shared);
+    waiting.into_iter().for_each(|(_, waker)| waker.wake());
+}
+
+/// One subscriber of a [`FeedRing`]. Dropping it unsubscribes.
+#[derive(Debug)]
+pub(crate) struct RingReader<T> {
+    ring: Arc<FeedRing<T>>,
+    cursor: Cursor,
+    /// The batch that is being read, which needs no lock.
+    taken: Option<Taken<T>>,
+    waker: Option<WakerKey>,
+}
+
+impl<T> RingReader<T> {
+    /// Polls for the next entry, but only among the first `last` pushes and skips. If the next entry is a
+    /// later one, returns `Err` with the number of the newest.
+    pub(crate) fn poll_next(
+        &mut self,
+        last: u64,
+        cx: &Context<'_>,
+    ) -> Poll<Result<Option<FeedItem<&T>>, u64>> {
+        if self.taken.as_ref().is_none_or(|batch| batch.remaining() == 0) {
+            self.taken = None;
+            match ready!(self.poll_batch(last, cx))? {
+                Some(FeedItem::Item(batch)) => self.taken = Some(batch),
+                Some(FeedItem::Lagged(count)) => return Poll::Ready(Ok(Some(FeedItem::Lagged(count)))),
+                None => return Poll::Ready(Ok(None)),
+            }
+        }
+        let batch = self.taken.as_mut().expect("a batch was taken above");
+        Poll::Ready(Ok(Some(FeedItem::Item(batch.next_item()))))
+    }
+
+    fn poll_batch(&mut self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<FeedItem<Taken<T>>>, u64>> {
+        let mut shared = lock(&self.ring.0);
+        let previous_waker = shared.unregister(self.waker.take());
+        let next = match shared.batches.take(&mut self.cursor, last) {
+            Ok(None) if !shared.is_closed => {
+                self.waker = Some(shared.register(cx.waker()));
+                Poll::Pending
+            }
+            next => Poll::Ready(next),
+        };
+        drop(shared);
+        drop(previous_waker);
+        next
+    }
+}
+
+impl<T> Drop for RingReader<T> {
+    fn drop(&mut self) {
+        let mut shared = lock(&self.ring.0);
+        let waker = shared.unregister(self.waker.take());
+        shared.batches.remove_cursor(&self.cursor);
+        drop(shared);
+        drop(waker);
+    }
+}
+
+#[cfg(test)]
+mod tests;
