@@ -6,12 +6,13 @@ use crate::sync::lock;
 use devts_proto::NodeId;
 use devts_proto::engine::{Queue, Unit};
 use futures_util::Stream;
+use slab::Slab;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 /// The maximum number of changes queued for one [`Membership`] subscriber. A subscriber that falls further
@@ -121,6 +122,8 @@ pub struct Membership {
     /// arrive in the queue, and are skipped.
     resumed_at: u64,
     views: Arc<Views>,
+    /// The key of `changes` among the subscribers of `views`.
+    key: usize,
 }
 
 /// The changes queued for one subscriber, each with its version.
@@ -167,6 +170,12 @@ impl Membership {
     }
 }
 
+impl Drop for Membership {
+    fn drop(&mut self) {
+        lock(&self.views.0).subscribers.remove(self.key);
+    }
+}
+
 impl Stream for Membership {
     type Item = MembershipEvent;
 
@@ -182,7 +191,7 @@ pub(crate) struct Views(Mutex<ViewState>);
 #[derive(Debug)]
 struct ViewState {
     view: View,
-    subscribers: Vec<Weak<Changes>>,
+    subscribers: Slab<Arc<Changes>>,
     /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
     /// The number of changes so far that only updated the digest of a `Kv`. Subscribers do not see these, but
@@ -194,7 +203,7 @@ struct ViewState {
 
 impl ViewState {
     fn subscribers(&self) -> Vec<Arc<Changes>> {
-        self.subscribers.iter().filter_map(Weak::upgrade).collect()
+        self.subscribers.iter().map(|(_, changes)| changes.clone()).collect()
     }
 }
 
@@ -203,7 +212,7 @@ impl Views {
         let view = View::new(0, Vec::new());
         Arc::new(Views(Mutex::new(ViewState {
             view,
-            subscribers: Vec::new(),
+            subscribers: Slab::new(),
             dropped: 0,
             unreported: 0,
             closed: false,
@@ -219,15 +228,14 @@ impl Views {
     pub(crate) fn watch(self: &Arc<Views>) -> Membership {
         let changes = Arc::new(Changes::new(MAX_QUEUED_CHANGES));
         let mut state = lock(&self.0);
-        state.subscribers.retain(|subscriber| subscriber.strong_count() > 0);
-        state.subscribers.push(Arc::downgrade(&changes));
+        let key = state.subscribers.insert(changes.clone());
         let view = state.view.clone();
         let closed = state.closed;
         drop(state);
         if closed {
             changes.close();
         }
-        Membership { first: Some(view), changes, resumed_at: 0, views: self.clone() }
+        Membership { first: Some(view), changes, resumed_at: 0, views: self.clone(), key }
     }
 
     /// Publishes the initial view, and passes `changes` to the subscribers.
