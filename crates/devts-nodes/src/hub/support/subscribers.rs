@@ -1,14 +1,14 @@
-//! The local subscribers of each topic, and their bounded queues.
+//! The local subscribers of each topic, which share a bounded ring.
 
 use super::lock;
 use devts::Feed;
-use devts::toolkit::{FeedQueue, feed_from_queue};
+use devts::toolkit::{FeedRing, feed_from_ring};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// The capacity of each subscriber's queue, in bytes.
-const QUEUE_BYTES: usize = 4 << 20;
-/// What a queued item counts in addition to its content, so that empty items fill the queue too.
+/// How far a subscriber may fall behind, in bytes.
+const RING_BYTES: usize = 4 << 20;
+/// What a queued item counts in addition to its content, so that empty items fill the ring too.
 const ITEM_OVERHEAD: usize = 128;
 
 /// The subscribers of all topics. Subscribing and unsubscribing take O(log n) and need no turn.
@@ -17,74 +17,81 @@ pub(crate) struct Subscribers<T>(Mutex<Registry<T>>);
 
 #[derive(Debug)]
 struct Registry<T> {
-    /// Invariant: no topic has an empty map, so a topic without subscribers uses no memory.
-    topics: BTreeMap<Arc<str>, BTreeMap<u64, Arc<FeedQueue<T>>>>,
-    next_id: u64,
+    /// Invariant: every topic has a subscriber, so a topic without subscribers uses no memory.
+    topics: BTreeMap<Arc<str>, Topic<T>>,
     is_closed: bool,
 }
 
-/// The receiving end of one queue. Dropping it unsubscribes.
+#[derive(Debug)]
+struct Topic<T> {
+    ring: Arc<FeedRing<T>>,
+    /// The ring's own count cannot tell when to remove the topic: a [`Subscriber`] drops its feed only after
+    /// it has released the registry's lock.
+    subscribers: usize,
+}
+
+/// One subscriber of a topic. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Subscriber<T> {
     pub(crate) feed: Feed<T>,
     pub(crate) topic: Arc<str>,
-    id: u64,
     subscribers: Arc<Subscribers<T>>,
 }
 
 impl<T> Default for Subscribers<T> {
     fn default() -> Subscribers<T> {
-        Subscribers(Mutex::new(Registry { topics: BTreeMap::new(), next_id: 0, is_closed: false }))
+        Subscribers(Mutex::new(Registry { topics: BTreeMap::new(), is_closed: false }))
     }
 }
 
-impl<T: Clone + Send + 'static> Subscribers<T> {
+impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Arc<str>) -> Subscriber<T> {
-        let queue = Arc::new(FeedQueue::new(QUEUE_BYTES));
         let mut registry = lock(&self.0);
-        let id = registry.next_id;
-        registry.next_id += 1;
-        registry.topics.entry(topic.clone()).or_default().insert(id, queue.clone());
-        if registry.is_closed {
-            queue.close();
-        }
-        Subscriber { feed: feed_from_queue(queue, Arc::default()), topic, id, subscribers: self.clone() }
+        let is_closed = registry.is_closed;
+        let entry = registry.topics.entry(topic.clone()).or_insert_with(|| {
+            let ring = Arc::new(FeedRing::new(RING_BYTES));
+            if is_closed {
+                ring.close();
+            }
+            Topic { ring, subscribers: 0 }
+        });
+        entry.subscribers += 1;
+        Subscriber { feed: feed_from_ring(&entry.ring, Arc::default()), topic, subscribers: self.clone() }
     }
 
     /// Queues an item for the subscribers of `topic`. Returns how many older items were dropped to fit it.
     pub(crate) fn push(&self, topic: &str, item: &T, bytes: usize) -> u64 {
         // Pushing wakes a subscriber, which may unsubscribe at once, so the lock must be released first.
-        let queues: Vec<_> =
-            lock(&self.0).topics.get(topic).into_iter().flat_map(BTreeMap::values).cloned().collect();
-        queues.iter().map(|queue| queue.push(item.clone(), bytes + ITEM_OVERHEAD)).sum()
+        let ring = lock(&self.0).topics.get(topic).map(|topic| topic.ring.clone());
+        ring.map_or(0, |ring| ring.push(item.clone(), bytes + ITEM_OVERHEAD))
     }
 
     /// Reports `Lagged(count)` to the subscribers of all topics.
     pub(crate) fn lag_all(&self, count: u64) {
-        self.queues().iter().for_each(|queue| queue.skip(count));
+        self.rings().iter().for_each(|ring| ring.skip(count));
     }
 
     /// Closes the feeds of all current and future subscribers.
     pub(crate) fn close(&self) {
         lock(&self.0).is_closed = true;
-        self.queues().iter().for_each(|queue| queue.close());
+        self.rings().iter().for_each(|ring| ring.close());
     }
 
     pub(crate) fn count(&self) -> usize {
-        lock(&self.0).topics.values().map(BTreeMap::len).sum()
+        lock(&self.0).topics.values().map(|topic| topic.subscribers).sum()
     }
 
-    fn queues(&self) -> Vec<Arc<FeedQueue<T>>> {
-        lock(&self.0).topics.values().flat_map(BTreeMap::values).cloned().collect()
+    fn rings(&self) -> Vec<Arc<FeedRing<T>>> {
+        lock(&self.0).topics.values().map(|topic| topic.ring.clone()).collect()
     }
 }
 
 impl<T> Drop for Subscriber<T> {
     fn drop(&mut self) {
         let topics = &mut lock(&self.subscribers.0).topics;
-        let Some(queues) = topics.get_mut(&self.topic) else { return };
-        queues.remove(&self.id);
-        if queues.is_empty() {
+        let Some(topic) = topics.get_mut(&self.topic) else { return };
+        topic.subscribers -= 1;
+        if topic.subscribers == 0 {
             topics.remove(&self.topic);
         }
     }
