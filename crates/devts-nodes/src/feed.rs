@@ -1,28 +1,28 @@
 //! Fans items out to the listeners of a node. Each listener has its own [`Feed`], filtered by a key prefix.
 
-use devts::toolkit::{FeedQueue, feed_from_queue};
+use devts::toolkit::{FeedQueue, FeedRing, feed_from_queue, feed_from_ring};
 use devts::{Cluster, Feed};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// The sending side of the feeds: a bounded queue and a key prefix per listener.
+/// The sending side of the feeds: a bounded ring for each key prefix, which its listeners share.
 #[derive(Debug)]
 pub(crate) struct Listeners<T> {
-    listeners: Vec<(String, Weak<FeedQueue<T>>)>,
+    /// The prefixes are bytes, because [`Listeners::matching`] may cut a name in the middle of a character.
+    rings: BTreeMap<Vec<u8>, Arc<FeedRing<T>>>,
+    /// The number of rings at which those without listeners are removed. It is twice the number that the
+    /// last removal left, so the amortized cost of adding a listener is constant.
+    prune_at: usize,
     bound: usize,
     /// Once this is set, an item is delivered only after the node's earlier events are durable.
     cluster: Arc<OnceLock<Cluster>>,
 }
 
-impl<T> Listeners<T> {
-    fn queues(&self) -> impl Iterator<Item = Arc<FeedQueue<T>>> {
-        self.listeners.iter().filter_map(|(_, queue)| queue.upgrade())
-    }
-}
-
-impl<T: Clone + Send + 'static> Listeners<T> {
-    /// Creates an empty set of listeners. Each listener's queue will hold up to `bound` bytes.
+impl<T: Clone + Send + Sync + 'static> Listeners<T> {
+    /// Creates an empty set of listeners. Each listener may fall behind by up to `bound` bytes.
     pub(crate) fn new(bound: usize) -> Listeners<T> {
-        Listeners { listeners: Vec::new(), bound, cluster: Arc::default() }
+        Listeners { rings: BTreeMap::new(), prune_at: 0, bound, cluster: Arc::default() }
     }
 
     /// Holds each item back until the events that the node emitted before it are persisted.
@@ -30,41 +30,93 @@ impl<T: Clone + Send + 'static> Listeners<T> {
         _ = self.cluster.set(cluster.clone());
     }
 
-    /// Adds a listener for names that start with `prefix`, and removes dropped listeners.
+    /// Adds a listener for names that start with `prefix`.
     pub(crate) fn listen(&mut self, prefix: String) -> Feed<T> {
-        self.listeners.retain(|(_, queue)| queue.strong_count() > 0);
-        let queue = Arc::new(FeedQueue::new(self.bound));
-        self.listeners.push((prefix, Arc::downgrade(&queue)));
-        feed_from_queue(queue, self.cluster.clone())
+        if self.rings.len() >= self.prune_at {
+            self.rings.retain(|_, ring| ring.subscribers() > 0);
+            self.prune_at = 2 * self.rings.len();
+        }
+        let ring = self.rings.entry(prefix.into()).or_insert_with(|| Arc::new(FeedRing::new(self.bound)));
+        feed_from_ring(ring, self.cluster.clone())
     }
 
-    /// Returns whether a listener may receive items with this name.
+    /// Returns whether any listener receives items with this name.
     pub(crate) fn is_watched(&self, name: &str) -> bool {
-        self.listeners.iter().any(|(prefix, _)| name.starts_with(prefix.as_str()))
+        self.matching(name.as_bytes()).any(|ring| ring.subscribers() > 0)
     }
 
     /// Queues the item for every listener whose prefix matches `name`.
     pub(crate) fn notify(&self, name: &str, item: &T, bytes: usize) {
-        let listeners = self.listeners.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        for queue in listeners.filter_map(|(_, queue)| queue.upgrade()) {
-            queue.push(item.clone(), bytes);
+        for ring in self.matching(name.as_bytes()).filter(|ring| ring.subscribers() > 0) {
+            ring.push(item.clone(), bytes);
         }
+    }
+
+    /// Returns the rings of all prefixes of `name`, longest first, without visiting every ring.
+    ///
+    /// The prefixes of a name sort at or before it. If the closest key in that direction is not one of them,
+    /// all remaining matches are prefixes of the part that this key has in common with the name.
+    fn matching(&self, name: &[u8]) -> impl Iterator<Item = &FeedRing<T>> {
+        let mut end = Included(name);
+        std::iter::from_fn(move || {
+            loop {
+                let (prefix, ring) = self.rings.range::<[u8], _>((Unbounded, end)).next_back()?;
+                let common = prefix.iter().zip(name).take_while(|(left, right)| left == right).count();
+                if common == prefix.len() {
+                    end = Excluded(&name[..common]);
+                    return Some(&**ring);
+                }
+                end = Included(&name[..common]);
+            }
+        })
     }
 
     /// Reports a missed item to all listeners, which see it as `Lagged`.
     pub(crate) fn skip(&self) {
-        self.queues().for_each(|queue| queue.skip(1));
+        self.rings.values().for_each(|ring| ring.skip(1));
     }
 
     /// Returns the number of listeners that have not been dropped.
+    #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
-        self.queues().count()
+        self.rings.values().map(|ring| ring.subscribers()).sum()
     }
 }
 
 impl<T> Drop for Listeners<T> {
     fn drop(&mut self) {
-        self.queues().for_each(|queue| queue.close());
+        self.rings.values().for_each(|ring| ring.close());
+    }
+}
+
+/// The sending side of a single feed, whose items need not be `Sync`. Dropping it closes the feed.
+#[derive(Debug)]
+pub(crate) struct Listener<T>(Weak<FeedQueue<T>>);
+
+impl<T: Send + 'static> Listener<T> {
+    /// Creates a feed that buffers up to `bound` bytes, and its sending side.
+    pub(crate) fn new(bound: usize) -> (Listener<T>, Feed<T>) {
+        let queue = Arc::new(FeedQueue::new(bound));
+        (Listener(Arc::downgrade(&queue)), feed_from_queue(queue, Arc::default()))
+    }
+
+    pub(crate) fn notify(&self, item: T, bytes: usize) {
+        if let Some(queue) = self.0.upgrade() {
+            queue.push(item, bytes);
+        }
+    }
+
+    /// Returns whether the feed has not been dropped.
+    pub(crate) fn is_listening(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
+impl<T> Drop for Listener<T> {
+    fn drop(&mut self) {
+        if let Some(queue) = self.0.upgrade() {
+            queue.close();
+        }
     }
 }
 
@@ -124,6 +176,27 @@ mod tests {
         let mut listeners = Listeners::<u32>::new(25);
         drop(listeners.listen(String::new()));
         let _feed = listeners.listen(String::new());
-        assert_eq!(listeners.listeners.len(), 1);
+        assert_eq!(listeners.count(), 1);
+        (0..100).for_each(|number| drop(listeners.listen(number.to_string())));
+        assert!(listeners.rings.len() <= 2);
+    }
+
+    #[test]
+    fn listener_gets_exactly_the_names_that_start_with_its_prefix() {
+        // The last two letters have the same first byte.
+        let letters = ["", "a", "é", "ê"];
+        let pairs = letters.iter().flat_map(|first| letters.map(|second| format!("{first}{second}")));
+        let names: Vec<_> = pairs.flat_map(|pair| letters.map(|third| format!("{pair}{third}"))).collect();
+        for stride in 1..8 {
+            let mut listeners = Listeners::new(1 << 20);
+            let prefixes = names.iter().rev().step_by(stride);
+            let feeds: Vec<_> = prefixes.map(|prefix| (prefix, listeners.listen(prefix.clone()))).collect();
+            names.iter().zip(0..).for_each(|(name, number)| listeners.notify(name, &number, 1));
+            for (prefix, mut feed) in feeds {
+                let matches = names.iter().zip(0..).filter(|(name, _)| name.starts_with(prefix));
+                let expected: Vec<_> = matches.map(|(_, number)| FeedItem::Item(number)).collect();
+                assert_eq!(drain(&mut feed), expected, "prefix {prefix:?}");
+            }
+        }
     }
 }

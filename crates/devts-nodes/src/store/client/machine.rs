@@ -1,7 +1,7 @@
 //! Commands and reads of the state machine.
 
 use super::{Client, RETRY};
-use crate::feed::Listeners;
+use crate::feed::Listener;
 use crate::limits::VALUE_MAX;
 use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
@@ -150,20 +150,19 @@ impl Client {
     {
         let node = self.node().clone();
         let observe = move |server: &mut Server| {
-            let mut listeners = Listeners::new(OBSERVER_BUFFER);
-            let feed = listeners.listen(String::new());
+            let (listener, feed) = Listener::new(OBSERVER_BUFFER);
             let mut last = server.machine().read(|state| {
                 let first = closure(state);
-                listeners.notify("", &first, 1);
+                listener.notify(first.clone(), 1);
                 first
             })?;
             let observer = move |state: &dyn AnyMachine| {
                 let new = closure(state);
                 if new != last {
                     last = new;
-                    listeners.notify("", &last, 1);
+                    listener.notify(last.clone(), 1);
                 }
-                listeners.count() > 0
+                listener.is_listening()
             };
             server.machine().add_observer(Box::new(observer), &node);
             Ok(feed)

@@ -1,6 +1,6 @@
 //! The writes that are waiting to be committed, and their callers.
 
-use crate::feed::Listeners;
+use crate::feed::Listener;
 use crate::store::raft::message::{Answer, Refused};
 use crate::store::raft::replica::Applied;
 use crate::store::storage::map::{Map, Part, Write};
@@ -24,10 +24,10 @@ pub(crate) struct Writers {
     /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
-    sent: BTreeMap<u64, Listeners<Answer>>,
+    sent: BTreeMap<u64, Listener<Answer>>,
     /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
     /// applies the entry.
-    placed: BTreeMap<Position, Listeners<Answer>>,
+    placed: BTreeMap<Position, Listener<Answer>>,
     /// The uncommitted writes in each [`Part`] of the map.
     loads: [Load; 3],
 }
@@ -51,7 +51,7 @@ enum Caller {
     /// A request that this node received as the leader. Commands have no reply handle.
     Request(Option<Reply<Answer>>),
     /// A local task, which is also waiting for the leader's response.
-    Task(Listeners<Answer>),
+    Task(Listener<Answer>),
 }
 
 impl Caller {
@@ -59,7 +59,7 @@ impl Caller {
         match self {
             Caller::Request(Some(reply)) => reply.send(answer),
             Caller::Request(None) => {}
-            Caller::Task(task) => task.notify("", &answer, 0),
+            Caller::Task(task) => task.notify(answer, 0),
         }
     }
 }
@@ -104,10 +104,9 @@ impl Writers {
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
     pub(crate) fn sent(&mut self, id: u64) -> Feed<Answer> {
-        self.sent.retain(|_, task| task.count() > 0);
-        self.placed.retain(|_, task| task.count() > 0);
-        let mut task = Listeners::new(0);
-        let outcome = task.listen(String::new());
+        self.sent.retain(|_, task| task.is_listening());
+        self.placed.retain(|_, task| task.is_listening());
+        let (task, outcome) = Listener::new(0);
         self.sent.insert(id, task);
         outcome
     }
