@@ -6,6 +6,7 @@ use std::task::Waker;
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     next: u64,
+    /// Sorted by key, so the longest-waiting future is woken first.
     list: Vec<(u64, Waker)>,
 }
 
@@ -16,15 +17,21 @@ impl Waiters {
             self.next += 1;
             self.next
         });
-        match self.list.iter_mut().find(|(other, _)| *other == key) {
-            Some((_, known)) => known.clone_from(waker),
-            None => self.list.push((key, waker.clone())),
+        match self.position(key) {
+            Ok(position) => self.list[position].1.clone_from(waker),
+            Err(position) => self.list.insert(position, (key, waker.clone())),
         }
     }
 
     /// Removes the waker of a dropped future.
     pub(crate) fn remove(&mut self, key: u64) {
-        self.list.retain(|(other, _)| *other != key);
+        if let Ok(position) = self.position(key) {
+            self.list.remove(position);
+        }
+    }
+
+    fn position(&self, key: u64) -> Result<usize, usize> {
+        self.list.binary_search_by_key(&key, |(other, _)| *other)
     }
 
     /// Takes all wakers, so that they can be woken after the lock is released.
