@@ -33,7 +33,7 @@ pub struct Feed<T> {
     /// The node that produces the items. Once this is set, each item is held back until the node has
     /// persisted the writes that preceded it.
     cluster: Arc<OnceLock<Cluster>>,
-    /// The number of the last item that is known to be durable.
+    /// The number of the source's last entry that is known to be durable.
     synced: u64,
     /// The pending wait for an fsync, and the last item that it covers. The mutex is never locked; it only
     /// makes the feed `Sync`.
@@ -42,7 +42,7 @@ pub struct Feed<T> {
 
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// Polls for the next item. See [`FeedQueue::poll_next`].
+/// Polls for the next item. See [`FeedQueue::poll_next`], and the same method of a ring's reader.
 type Source<T> = Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
@@ -61,9 +61,8 @@ impl<T> Feed<T> {
         T: Clone + Send + Sync + 'static,
     {
         let mut reader = ring.subscribe();
-        let source = move |last, cx: &Context<'_>| {
-            reader.poll_next(last, cx).map_ok(|next| next.map(FeedItem::cloned))
-        };
+        let source =
+            move |last, cx: &Context<'_>| reader.poll_next(last, cx, |item| FeedItem::Item(item.clone()));
         Feed::new(Box::new(source), cluster)
     }
 
@@ -134,12 +133,7 @@ pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
         core.declare::<E>();
         E::older(&mut Declare(&core));
     }
-    let source = move |last, cx: &Context<'_>| {
-        reader.poll_next(last, cx).map_ok(|next| match next? {
-            FeedItem::Item(event) => Some(decode(&core, event)),
-            FeedItem::Lagged(count) => Some(FeedItem::Lagged(count)),
-        })
-    };
+    let source = move |last, cx: &Context<'_>| reader.poll_next(last, cx, |event| decode(&core, event));
     Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
 }
 

@@ -113,8 +113,8 @@ impl Subscribers {
         versions: Vec<Definition>,
     ) -> (RingReader<Encoded>, bool) {
         let mut followed = lock(&self.followed);
-        if let Some(followed) = followed.find(id) {
-            return (followed.ring.subscribe(), false);
+        if let Some(existing) = followed.find(id) {
+            return (existing.ring.subscribe(), false);
         }
         let ring = Arc::new(EventRing::new(BOUND));
         if followed.closed {

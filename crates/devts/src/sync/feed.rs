@@ -16,15 +16,6 @@ pub enum FeedItem<T> {
     Lagged(u64),
 }
 
-impl<T: Clone> FeedItem<&T> {
-    pub(crate) fn cloned(self) -> FeedItem<T> {
-        match self {
-            FeedItem::Item(item) => FeedItem::Item(item.clone()),
-            FeedItem::Lagged(count) => FeedItem::Lagged(count),
-        }
-    }
-}
-
 /// The sending side of one [`Feed`](crate::Feed): a bounded queue that never blocks the sender.
 ///
 /// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`]. See

@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub(super) const BATCHES_PER_BOUND: usize = 256;
 
 /// Items with their sizes in bytes.
-type Items<T> = Arc<Vec<(T, usize)>>;
+pub(super) type Items<T> = Arc<Vec<(T, usize)>>;
 
 #[derive(Debug)]
 pub(super) struct Batches<T> {
@@ -32,8 +32,13 @@ pub(super) struct Batches<T> {
     is_open: bool,
     /// The position of the next item.
     end: u64,
-    /// The number of pushes and skips so far.
+    /// The number of pushes and skips so far. A subscriber that waits for an fsync may read only up to the
+    /// change that the fsync has covered.
     changes: u64,
+    /// The number of the first skip since the last push.
+    first_trailing_skip: Option<u64>,
+    /// Items that the caller must drop after releasing the lock, because they can have a user's destructor.
+    freed: Vec<Items<T>>,
     bytes: usize,
     bound: usize,
 }
@@ -92,6 +97,8 @@ impl<T> Batches<T> {
             is_open: false,
             end: 0,
             changes: 0,
+            first_trailing_skip: None,
+            freed: Vec::new(),
             bytes: 0,
             bound,
         }
@@ -100,6 +107,7 @@ impl<T> Batches<T> {
     /// Appends an item. Returns the number of items that subscribers lose to make space for it.
     pub(super) fn push(&mut self, item: T, bytes: usize) -> u64 {
         if self.cursors == 0 {
+            self.freed.push(Arc::new(vec![(item, bytes)]));
             return 0;
         }
         let mut lost = 0;
@@ -107,6 +115,7 @@ impl<T> Batches<T> {
             lost += self.drop_oldest_item();
         }
         self.changes += 1;
+        self.first_trailing_skip = None;
         self.append(item, bytes);
         self.end = self.end.wrapping_add(1);
         self.bytes += bytes;
@@ -155,6 +164,7 @@ impl<T> Batches<T> {
     pub(super) fn skip(&mut self, count: u64) {
         self.end = self.end.wrapping_add(count);
         self.changes += 1;
+        self.first_trailing_skip.get_or_insert(self.changes);
         self.is_open = false;
     }
 
@@ -176,15 +186,20 @@ impl<T> Batches<T> {
 
     /// Advances a cursor over the items that it has missed, or else over its next batch. Returns `None` if
     /// the cursor is at the end, and `Err` with the number of the newest change if what comes next is later
-    /// than change `last`.
-    pub(super) fn take(&mut self, cursor: &mut Cursor, last: u64) -> Result<Option<FeedItem<Taken<T>>>, u64> {
+    /// than change `last_released`.
+    pub(super) fn take(
+        &mut self,
+        cursor: &mut Cursor,
+        last_released: u64,
+    ) -> Result<Option<FeedItem<Taken<T>>>, u64> {
         let offset = self.offset_of(cursor);
         let (position, change) = match self.batches.get(offset) {
             Some(batch) => (batch.position, batch.change),
             None if cursor.position == self.end => return Ok(None),
-            None => (self.end, self.changes),
+            // Waiting for the newest skip instead would never end while skips keep coming.
+            None => (self.end, self.first_trailing_skip.unwrap_or(self.changes)),
         };
-        if change > last {
+        if change > last_released {
             // The subscriber now waits for an fsync that covers all changes so far. If the newest batch grew
             // in the meantime, the subscriber would have to wait again, until the batch is full.
             self.is_open = false;
@@ -210,6 +225,11 @@ impl<T> Batches<T> {
         }
         self.remove_passed_batches();
         taken
+    }
+
+    /// Takes the items that have left the ring since the last call.
+    pub(super) fn take_freed(&mut self) -> Vec<Items<T>> {
+        std::mem::take(&mut self.freed)
     }
 
     pub(super) fn cursors(&self) -> usize {
@@ -246,5 +266,6 @@ impl<T> Batches<T> {
         let oldest = self.batches.pop_front().expect("the caller has seen a batch");
         self.bytes -= oldest.bytes;
         self.removed += 1;
+        self.freed.push(oldest.items);
     }
 }

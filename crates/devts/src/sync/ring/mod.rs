@@ -113,8 +113,15 @@ impl<T> FeedRing<T> {
 fn wake_all<T>(mut shared: MutexGuard<'_, Shared<T>>) {
     let waiting = std::mem::take(&mut shared.waiting);
     shared.epoch += 1;
-    drop(shared);
+    unlock(shared);
     waiting.into_iter().for_each(|(_, waker)| waker.wake());
+}
+
+/// Releases the lock, and only then drops the items that have left the ring.
+fn unlock<T>(mut shared: MutexGuard<'_, Shared<T>>) {
+    let freed = shared.batches.take_freed();
+    drop(shared);
+    drop(freed);
 }
 
 /// One subscriber of a [`FeedRing`]. Dropping it unsubscribes.
@@ -128,36 +135,44 @@ pub(crate) struct RingReader<T> {
 }
 
 impl<T> RingReader<T> {
-    /// Polls for the next entry, but only among the first `last` pushes and skips. If the next entry is a
-    /// later one, returns `Err` with the number of the newest.
-    pub(crate) fn poll_next(
+    /// Polls for the next entry, and converts it with `read` if it is an item.
+    ///
+    /// Only the first `last_released` pushes and skips can be read. If the next entry is a later one, returns
+    /// `Err` with the number of the newest.
+    pub(crate) fn poll_next<U>(
         &mut self,
-        last: u64,
+        last_released: u64,
         cx: &Context<'_>,
-    ) -> Poll<Result<Option<FeedItem<&T>>, u64>> {
+        read: impl FnOnce(&T) -> FeedItem<U>,
+    ) -> Poll<Result<Option<FeedItem<U>>, u64>> {
         if self.taken.as_ref().is_none_or(|batch| batch.remaining() == 0) {
-            self.taken = None;
-            match ready!(self.poll_batch(last, cx))? {
+            match ready!(self.poll_batch(last_released, cx))? {
                 Some(FeedItem::Item(batch)) => self.taken = Some(batch),
                 Some(FeedItem::Lagged(count)) => return Poll::Ready(Ok(Some(FeedItem::Lagged(count)))),
                 None => return Poll::Ready(Ok(None)),
             }
         }
-        let batch = self.taken.as_mut().expect("a batch was taken above");
-        Poll::Ready(Ok(Some(FeedItem::Item(batch.next_item()))))
+        let next = read(self.taken.as_mut().expect("a batch was taken above").next_item());
+        // A subscriber that stalls after reading a large item must not keep that item alive.
+        self.taken.take_if(|batch| batch.remaining() == 0);
+        Poll::Ready(Ok(Some(next)))
     }
 
-    fn poll_batch(&mut self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<FeedItem<Taken<T>>>, u64>> {
+    fn poll_batch(
+        &mut self,
+        last_released: u64,
+        cx: &Context<'_>,
+    ) -> Poll<Result<Option<FeedItem<Taken<T>>>, u64>> {
         let mut shared = lock(&self.ring.0);
         let previous_waker = shared.unregister(self.waker.take());
-        let next = match shared.batches.take(&mut self.cursor, last) {
+        let next = match shared.batches.take(&mut self.cursor, last_released) {
             Ok(None) if !shared.is_closed => {
                 self.waker = Some(shared.register(cx.waker()));
                 Poll::Pending
             }
             next => Poll::Ready(next),
         };
-        drop(shared);
+        unlock(shared);
         drop(previous_waker);
         next
     }
@@ -168,7 +183,7 @@ impl<T> Drop for RingReader<T> {
         let mut shared = lock(&self.ring.0);
         let waker = shared.unregister(self.waker.take());
         shared.batches.remove_cursor(&self.cursor);
-        drop(shared);
+        unlock(shared);
         drop(waker);
     }
 }

@@ -19,7 +19,7 @@ fn ready<T>(entry: FeedItem<T>) -> Polled<T> {
 }
 
 fn poll_with<T: Clone>(reader: &mut RingReader<T>, last: u64, waker: &Waker) -> Polled<T> {
-    reader.poll_next(last, &Context::from_waker(waker)).map_ok(|next| next.map(FeedItem::cloned))
+    reader.poll_next(last, &Context::from_waker(waker), |item| Item(item.clone()))
 }
 
 fn poll<T: Clone>(reader: &mut RingReader<T>) -> Polled<T> {
@@ -209,6 +209,43 @@ fn held_back_items_do_not_wait_for_later_ones() {
     assert_eq!(poll_up_to(2), Poll::Ready(Err(4)), "the batch of 'b' also contains 'c'");
     assert_eq!([poll_up_to(3), poll_up_to(3)], [ready(Item('b')), ready(Item('c'))]);
     assert_eq!([poll_up_to(3), poll_up_to(4)], [Poll::Ready(Err(4)), ready(Lagged(5))]);
+}
+
+#[test]
+fn held_back_skip_does_not_wait_for_later_skips() {
+    let ring = Arc::new(FeedRing::<char>::new(1 << 20));
+    let mut reader = ring.subscribe();
+    ring.skip(1);
+    assert_eq!(poll_with(&mut reader, 0, Waker::noop()), Poll::Ready(Err(1)));
+    ring.skip(1);
+    assert_eq!(poll_with(&mut reader, 1, Waker::noop()), ready(Lagged(2)));
+}
+
+#[test]
+fn item_is_freed_as_soon_as_it_has_been_read() {
+    let ring = Arc::new(FeedRing::new(10));
+    let item = Arc::new(());
+    let mut reader = ring.subscribe();
+    ring.push(item.clone(), 1);
+    assert!(poll(&mut reader).is_ready());
+    assert_eq!(Arc::strong_count(&item), 1);
+}
+
+#[test]
+fn items_are_dropped_outside_of_the_lock() {
+    struct Probe(Arc<FeedRing<Probe>>);
+    impl Drop for Probe {
+        fn drop(&mut self) {
+            assert!(self.0.0.try_lock().is_ok());
+        }
+    }
+    let ring = Arc::new(FeedRing::new(1));
+    ring.push(Probe(ring.clone()), 1); // without a subscriber
+    let reader = ring.subscribe();
+    ring.push(Probe(ring.clone()), 1);
+    ring.push(Probe(ring.clone()), 1); // evicts the previous item
+    drop(reader);
+    assert_eq!(Arc::strong_count(&ring), 1);
 }
 
 #[test]
