@@ -14,7 +14,7 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
-type Instances = Run<Store<Queues>>;
+pub(crate) type Instances = Run<Store<Queues>>;
 /// The instance and the job of each run, in order.
 type Runs = Shared<Vec<(usize, u64)>>;
 
@@ -25,7 +25,7 @@ fn three(sim: &mut Sim<Store<Queues>>) {
 }
 
 /// Runs `work` on three instances, with only the faults that it injects itself.
-fn scenario<W>(seconds: u64, work: impl Fn(Instances) -> W + Copy + Send + Sync + 'static)
+pub(crate) fn scenario<W>(seconds: u64, work: impl Fn(Instances) -> W + Copy + Send + Sync + 'static)
 where
     W: Future<Output = Result> + Send + 'static,
 {
@@ -36,15 +36,15 @@ where
     });
 }
 
-fn queues(run: &Instances, at: usize) -> QueuesHandle {
+pub(crate) fn queues(run: &Instances, at: usize) -> QueuesHandle {
     QueuesHandle::from(run.node(at).expect("the instance is running"))
 }
 
-fn jobs(run: &Instances, at: usize) -> Queue<u64> {
+pub(crate) fn jobs(run: &Instances, at: usize) -> Queue<u64> {
     queues(run, at).queue("jobs")
 }
 
-fn node(run: &Instances, at: usize) -> Cluster {
+pub(crate) fn node(run: &Instances, at: usize) -> Cluster {
     (*run.node(at).expect("the instance is running")).clone()
 }
 
@@ -65,7 +65,7 @@ async fn until(run: &Instances, mut holds: impl FnMut() -> bool) {
 }
 
 /// Waits until the queue has only dead letters left.
-async fn drained(run: &Instances) -> QueueStats {
+pub(crate) async fn drained(run: &Instances) -> QueueStats {
     loop {
         if let Some(node) = run.pick()
             && let Ok(stats) = QueuesHandle::from(node).queue::<u64>("jobs").stats().await
@@ -237,7 +237,7 @@ fn long_job_keeps_its_claim_through_clock_jumps_and_a_loss_of_quorum() {
     });
 }
 
-async fn log_length(run: &Instances) -> u64 {
+pub(crate) async fn log_length(run: &Instances) -> u64 {
     let statuses = status(&node(run, 0)).await;
     statuses.into_iter().map(|(_, status)| status.unwrap().applied).max().unwrap()
 }

@@ -3,6 +3,7 @@
 pub(super) mod attempt;
 mod clock;
 mod context;
+mod pacing;
 pub(super) mod policy;
 mod reaper;
 mod runner;

@@ -5,6 +5,7 @@
 
 use super::attempt::{self, Handler};
 use super::context::{Context, first};
+use super::pacing::Pacing;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{
     Claimed, Command, Exchange, Held, Operation, Outcome, Report, Response,
@@ -18,7 +19,7 @@ use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,7 @@ pub(super) struct Runner {
     /// The outcomes that are not known to be committed. Jobs start only when this is empty, so it never has
     /// many more entries than `concurrency`.
     reports: Vec<Report>,
+    pacing: Pacing,
     /// When the last successful command was sent.
     renewed: Duration,
     /// Whether a command with an unknown outcome may have claimed jobs.
@@ -68,6 +70,7 @@ impl Runner {
             running: BTreeMap::new(),
             endings: FuturesUnordered::new(),
             reports: Vec::new(),
+            pacing: Pacing::default(),
             renewed: Duration::ZERO,
             is_in_doubt: false,
             not_before: None,
@@ -119,6 +122,7 @@ impl Runner {
     /// Sends a command if there is a reason for one, and otherwise waits for something to change.
     async fn step(&mut self, changes: &mut Option<Feed<Outlook>>) -> Result<(), StoreError> {
         if !self.reports.is_empty() || self.is_in_doubt {
+            self.wait_for_batch().await;
             return self.exchange().await;
         }
         if self.is_idle() {
@@ -141,6 +145,17 @@ impl Runner {
         self.wait(feed, delay, was_stopping).await
     }
 
+    /// Collects the outcomes of the jobs that have just started, if they end quickly.
+    async fn wait_for_batch(&mut self) {
+        let context = self.context.clone();
+        let node = context.node();
+        while let Some(delay) = self.pacing.report_delay(node.now()) {
+            let timeout = node.sleep(delay).map(|()| None);
+            let Some((job, outcome)) = first(self.endings.next(), timeout).await else { return };
+            self.ended(job, outcome);
+        }
+    }
+
     fn projection(&self) -> impl Fn(&Queues) -> Outlook + Send + use<> {
         let queue = self.context.queue.clone();
         let worker = self.id;
@@ -158,7 +173,8 @@ impl Runner {
             (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
             (Some(due), _) => {
                 let time = millis(self.context.store.time().await?);
-                Some(Duration::from_millis(due.saturating_sub(time)).min(MAX_SLEEP))
+                let claim_at = due.saturating_add(millis(self.pacing.claim_delay()));
+                Some(Duration::from_millis(claim_at.saturating_sub(time)).min(MAX_SLEEP))
             }
         };
         Ok(renewal.into_iter().chain(claim).min())
@@ -201,6 +217,7 @@ impl Runner {
         // No claim has the index 0, so only a completion has an effect without one.
         let claim = self.running.remove(&job).flatten().unwrap_or_default();
         self.reports.push(Report { job, claim, outcome });
+        self.pacing.ended(job);
     }
 
     /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
@@ -238,13 +255,18 @@ impl Runner {
         let Response::Held(held) = reply?.0 else { unreachable!("not a response to an exchange") };
         self.is_in_doubt = false;
         self.renewed = sent;
-        self.reports.clear();
-        self.reconcile(held);
+        let has_reported = !std::mem::take(&mut self.reports).is_empty();
+        let started = self.reconcile(held);
+        if !has_reported && started.is_empty() {
+            self.pacing.lost_race(node.now().saturating_sub(sent));
+        }
+        self.pacing.started(started, node.now());
         Ok(())
     }
 
-    /// Makes the running jobs agree with the claims that the store has for this worker.
-    fn reconcile(&mut self, Held { jobs, upcoming }: Held) {
+    /// Makes the running jobs agree with the claims that the store has for this worker. Returns the jobs
+    /// that it has started.
+    fn reconcile(&mut self, Held { jobs, upcoming }: Held) -> BTreeSet<JobId> {
         let now = self.context.node().now();
         self.not_before =
             upcoming.map(|(due, delay)| (due, now + Duration::from_millis(delay).min(MAX_SLEEP)));
@@ -257,16 +279,19 @@ impl Runner {
             }
         }
         let may_start = self.guard.is_some() && !self.context.is_stop_requested();
+        let mut started = BTreeSet::new();
         for job in jobs {
             if self.running.contains_key(&job.id) {
                 continue;
             }
             if may_start && self.running.len() < self.concurrency {
+                started.insert(job.id);
                 self.start(job);
             } else {
                 self.reports.push(Report { job: job.id, claim: job.claim, outcome: Outcome::Released });
             }
         }
+        started
     }
 
     /// Runs a job in a task of its own, so that jobs use all threads and do not delay the renewals.
