@@ -1,11 +1,11 @@
-//! Reads of the state: for workers, for operators and for metrics.
+//! Reads of the state: for workers and for operators.
 
 use super::Queues;
 use super::jobs::State;
 use super::state::{Holder, QueueState, millis};
 use crate::queue::report::{DeadJob, JobId, QueueStats};
+use devts::NodeId;
 use devts::toolkit::to_cbor_unchecked;
-use devts::{Cluster, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,19 +15,6 @@ use std::time::Duration;
 const PAGE_JOBS: usize = 100;
 /// A response ends once its payloads have reached this size.
 const PAGE_BYTES: usize = 256 << 10;
-
-/// The name of a gauge, its help text, and the share of one queue in it.
-type Sum = (&'static str, &'static str, fn(&QueueStats) -> u64);
-
-const SUMS: [Sum; 7] = [
-    ("devts_jobs_ready", "jobs that are due and wait for a worker", |queue| queue.ready),
-    ("devts_jobs_delayed", "jobs that wait for their delay or for a retry", |queue| queue.delayed),
-    ("devts_jobs_running", "jobs that a worker has claimed", |queue| queue.running),
-    ("devts_jobs_dead", "dead letters", |queue| queue.dead),
-    ("devts_jobs_completed", "jobs that have completed", |queue| queue.completed),
-    ("devts_jobs_failures", "attempts that did not complete", |queue| queue.failures),
-    ("devts_jobs_bytes", "size of all jobs, as it counts towards the limit", |queue| queue.bytes),
-];
 
 /// A query from a [`RemoteQueues`](crate::queue::RemoteQueues).
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,21 +84,6 @@ impl Queues {
             Query::Stats => to_cbor_unchecked(&self.stats(time)).ok(),
             Query::DeadJobs { queue, after } => to_cbor_unchecked(&self.dead_jobs(&queue, after)).ok(),
         }
-    }
-
-    pub(super) fn set_gauges(&self, node: &Cluster, time: Duration) {
-        let queues = self.stats(time);
-        for (name, text, share) in SUMS {
-            node.set_gauge(name, text, queues.iter().map(share).sum());
-        }
-        let age = queues.iter().map(|queue| queue.age.as_secs()).max().unwrap_or_default();
-        node.set_gauge("devts_jobs_age_seconds", "how long the oldest ready job has been due", age);
-        let age = queues.iter().map(|queue| queue.running_age.as_secs()).max().unwrap_or_default();
-        node.set_gauge(
-            "devts_jobs_running_age_seconds",
-            "how long the oldest running job has been running",
-            age,
-        );
     }
 }
 

@@ -4,6 +4,7 @@
 //! commands may change it. `tests.rs` has the samples that every release must read.
 
 pub(super) mod command;
+mod gauges;
 pub(super) mod inspect;
 mod jobs;
 pub(super) mod state;
@@ -66,7 +67,7 @@ impl Machine for Queues {
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {
-        self.set_gauges(node, time);
+        gauges::publish(node, &self.stats(time));
     }
 
     fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>> {

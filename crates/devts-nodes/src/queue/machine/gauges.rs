@@ -1,0 +1,80 @@
+//! The gauges of the job queues: totals for the whole store, and a series for each queue.
+//!
+//! The two have different names, because a query that sums a gauge would otherwise count each job twice.
+
+use crate::queue::report::QueueStats;
+use devts::Cluster;
+
+struct Gauge {
+    /// The names of the total and of the series for each queue.
+    names: [&'static str; 2],
+    text: &'static str,
+    value: fn(&QueueStats) -> u64,
+    /// Combines the values of the queues into the total.
+    combine: fn(u64, u64) -> u64,
+}
+
+const GAUGES: [Gauge; 9] = [
+    Gauge {
+        names: ["devts_jobs_ready", "devts_job_queue_ready"],
+        text: "jobs that are due and wait for a worker",
+        value: |queue| queue.ready,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_delayed", "devts_job_queue_delayed"],
+        text: "jobs that wait for their delay or for a retry",
+        value: |queue| queue.delayed,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_running", "devts_job_queue_running"],
+        text: "jobs that a worker has claimed",
+        value: |queue| queue.running,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_dead", "devts_job_queue_dead"],
+        text: "dead letters",
+        value: |queue| queue.dead,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_completed", "devts_job_queue_completed"],
+        text: "jobs that have completed",
+        value: |queue| queue.completed,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_failures", "devts_job_queue_failures"],
+        text: "attempts that did not complete",
+        value: |queue| queue.failures,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_bytes", "devts_job_queue_bytes"],
+        text: "size of all jobs, as it counts towards the limit",
+        value: |queue| queue.bytes,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_age_seconds", "devts_job_queue_age_seconds"],
+        text: "how long the oldest ready job has been due",
+        value: |queue| queue.age.as_secs(),
+        combine: u64::max,
+    },
+    Gauge {
+        names: ["devts_jobs_running_age_seconds", "devts_job_queue_running_age_seconds"],
+        text: "how long the oldest running job has been running",
+        value: |queue| queue.running_age.as_secs(),
+        combine: u64::max,
+    },
+];
+
+pub(super) fn publish(node: &Cluster, queues: &[QueueStats]) {
+    for Gauge { names: [total, per_queue], text, value, combine } in GAUGES {
+        node.set_gauge(total, text, queues.iter().map(value).fold(0, combine));
+        let series = queues.iter().map(|queue| (queue.name.as_str(), value(queue)));
+        node.set_labeled_gauge(per_queue, text, "queue", series);
+    }
+}
