@@ -185,14 +185,21 @@ fn list(queues: &[QueueStats], as_json: bool) -> Result<(), Failure> {
         return json(&queues.iter().map(QueueJson::from).collect::<Vec<_>>());
     }
     let row = |queue: &QueueStats| {
-        let age = if queue.ready == 0 { String::new() } else { format_duration(queue.age.as_secs_f64()) };
+        let age = oldest(queue.ready, queue.age);
+        let running_age = oldest(queue.running, queue.running_age);
         let dead = if queue.dead == 0 { Cell::from(0) } else { Cell::styled(queue.dead, BAD) };
         let [ready, delayed, running, completed, failures] =
             [queue.ready, queue.delayed, queue.running, queue.completed, queue.failures].map(Cell::from);
-        [(&queue.name).into(), ready, delayed, running, age.into(), completed, failures, dead]
+        [(&queue.name).into(), ready, delayed, running, age, running_age, completed, failures, dead]
     };
-    let head = ["queue", "ready", "delayed", "running", "age", "completed", "failures", "dead"];
+    let head =
+        ["queue", "ready", "delayed", "running", "age", "running age", "completed", "failures", "dead"];
     line(table(head, queues.iter().map(row)))
+}
+
+/// Returns the age of the oldest of `jobs` jobs, or an empty cell if there are none.
+fn oldest(jobs: u64, age: Duration) -> Cell {
+    if jobs == 0 { String::new() } else { format_duration(age.as_secs_f64()) }.into()
 }
 
 async fn dead(queues: &RemoteQueues, name: &str, limit: usize) -> Result<Vec<DeadJob>, Failure> {

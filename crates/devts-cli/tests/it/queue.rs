@@ -42,6 +42,26 @@ fn dead_letters_can_be_listed_retried_and_deleted() {
 }
 
 #[test]
+fn list_shows_how_long_the_oldest_job_has_been_running() {
+    let directory = std::env::temp_dir().join(format!("devts-cli-queue-age-{}", std::process::id()));
+    let member = Member::of(devts::join((), Store::open(&directory).unwrap().machine::<Queues>()).expect(1));
+    let mails = QueuesHandle::from(member.node.clone()).queue::<u8>("mail").grace_period(Duration::ZERO);
+    mails.workers(1, async |_| std::future::pending::<()>().await);
+    member.block_on(mails.push(0).into_future()).unwrap();
+    let end = Instant::now() + Duration::from_secs(30);
+    while member.block_on(mails.stats()).unwrap().running == 0 {
+        assert!(Instant::now() < end, "the job did not start");
+    }
+
+    // No job is ready, so the only duration in the row is that of the running job.
+    let table = text(&["queue", "list", &member.port()]);
+    let (head, row) = table.split_once('\n').unwrap();
+    assert!(head.to_lowercase().contains("running age") && row.contains("s "), "{table}");
+    member.block_on(member.node.stop()).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
 fn cluster_without_queues_is_reported() {
     let member = Member::start(1, None);
     let (code, error) = failure(&["queue", "list", &member.port()]);

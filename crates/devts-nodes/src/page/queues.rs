@@ -137,7 +137,8 @@ mod tests {
             let own = async |method, address: &str| call(&router, method, address, "same-origin").await;
 
             assert!(own("GET", "/?token=t").await.1.contains("id=\"queues\""));
-            assert!(own("GET", "/page/queues?token=t").await.1.contains("\"dead\":2"));
+            let (_, list) = own("GET", "/page/queues?token=t").await;
+            assert!(list.contains("\"dead\":2") && list.contains("\"running_age\":{\"secs\":0"), "{list}");
             let (_, dead) = own("GET", "/page/queues/dead?queue=a%2Fb&token=t").await;
             assert!(dead.contains("refused") && !dead.contains("payload"), "{dead}");
             assert_eq!(own("GET", "/page/queues").await.0, 403);
