@@ -1,7 +1,8 @@
 //! Measures how many jobs per second pass through a job queue of three processes.
 //!
 //! This process pushes the jobs, each with a call of its own, and all three run workers. A round lasts from
-//! the first push until the completion of the last job is committed.
+//! the first push until the completion of the last job is committed. Each process counts the runs of its
+//! handler, and the benchmark fails unless they add up to the jobs that were pushed.
 
 use crate::Result;
 use crate::child::end_with_parent;
@@ -9,13 +10,15 @@ use crate::disk::{count_syncs, print};
 use crate::host::Host;
 use crate::process::{Process, free_ports};
 use bytes::Bytes;
+use devts::Cluster;
 use devts_nodes::queue::{Queue, Queues, QueuesHandle};
-use devts_nodes::store::Store;
+use devts_nodes::store::{Store, status};
 use devts_rt::Runtime;
 use futures_util::future::try_join_all;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The subcommand for this benchmark.
@@ -31,6 +34,10 @@ const CONCURRENCY: usize = 64;
 static JOB: [u8; 128] = [7; 128];
 /// A round fails if the queue has not drained this long after the last push.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// The gauge with which each process reports the runs of its handler.
+const RUNS_GAUGE: &str = "bench_runs";
+const RUNS_INTERVAL: Duration = Duration::from_millis(200);
+static RUNS: AtomicU64 = AtomicU64::new(0);
 
 /// Runs `queue DIRECTORY [JOBS]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
@@ -66,8 +73,45 @@ async fn start(
     let node = devts::join(addresses.join(","), Store::open(directory)?.machine::<Queues>());
     let queues = QueuesHandle::from(node.expect(3).bind(&*addresses[0]).runtime(runtime.clone()).await?);
     let queue = queues.queue::<Bytes>("bench");
-    queue.workers(CONCURRENCY, async |job| if job == JOB[..] { Ok(()) } else { Err("the job is corrupt") });
+    queue.workers(CONCURRENCY, async |job| {
+        RUNS.fetch_add(1, Relaxed);
+        if job == JOB[..] { Ok(()) } else { Err("the job is corrupt") }
+    });
+    let node = queues.store().node();
+    node.spawn(publish_runs(Cluster::clone(node)));
     Ok((queues, queue))
+}
+
+async fn publish_runs(node: Cluster) {
+    loop {
+        node.set_gauge(RUNS_GAUGE, "jobs that this process has run", RUNS.load(Relaxed));
+        node.sleep(RUNS_INTERVAL).await;
+    }
+}
+
+/// Returns the runs of each process, starting with this one, once they add up to `jobs`.
+async fn runs_by_process(node: &Cluster, jobs: u64) -> Result<Vec<u64>> {
+    let mut members: Vec<_> = node.view().iter().map(|member| member.id).collect();
+    members.sort_by_key(|member| *member != node.id());
+    let mut runs = Vec::new();
+    for _ in 0..25 {
+        node.sleep(RUNS_INTERVAL).await;
+        runs.clear();
+        for member in &members {
+            runs.push(node.stats_of(*member).await?.gauges.get(RUNS_GAUGE).copied().unwrap_or_default());
+        }
+        if runs.len() == 3 && runs.iter().sum::<u64>() == jobs {
+            return Ok(runs);
+        }
+    }
+    Err(format!("three processes should have run {jobs} jobs, but their runs are {runs:?}").into())
+}
+
+/// Returns the number of Raft log entries that this process has applied, and whether it is the leader.
+async fn raft_status(node: &Cluster) -> Result<(u64, bool)> {
+    let found = status(node).await.into_iter().find(|(id, _)| *id == node.id());
+    let status = found.ok_or("this member is missing from its own view")?.1?;
+    Ok((status.applied, status.leads))
 }
 
 async fn measure(runtime: &Arc<dyn Runtime>, directory: &Path, jobs: u64) -> Result {
@@ -81,6 +125,8 @@ async fn measure(runtime: &Arc<dyn Runtime>, directory: &Path, jobs: u64) -> Res
     let _others = [spawn(1)?, spawn(2)?];
     let (queues, queue) = start(runtime, &directory.join("0"), &ports).await?;
     round(runtime, &queue, PUSHERS).await?; // waits for the first election
+    let node = queues.store().node();
+    let (applied_before, _) = raft_status(node).await?;
     let mut syncs = Vec::new();
     let mut rates = Vec::new();
     for number in 1..=ROUNDS {
@@ -88,10 +134,16 @@ async fn measure(runtime: &Arc<dyn Runtime>, directory: &Path, jobs: u64) -> Res
         rates.push(round(runtime, &queue, jobs).await?);
         eprintln!("{number}/{ROUNDS}  {:.0} jobs/s", rates[number - 1]);
     }
+    let total = ROUNDS as u64 * jobs;
+    let (applied, leads) = raft_status(node).await?;
+    let runs = runs_by_process(node, PUSHERS + total).await?;
     println!("| per second | median | min - max |\n|---|---:|---:|");
     print("fsyncs", syncs);
     print(&format!("jobs of {} B, {PUSHERS} pushers, 3 × {CONCURRENCY} workers", JOB.len()), rates);
-    Ok(queues.store().node().stop().await?)
+    println!("\nThe pushers ran on {}.", if leads { "the leader" } else { "a follower" });
+    println!("Jobs run by each process, starting with that of the pushers: {runs:?}");
+    println!("Raft log entries per job: {:.3}", (applied - applied_before) as f64 / total as f64);
+    Ok(node.stop().await?)
 }
 
 /// Passes `jobs` jobs through the queue, and returns their rate.
