@@ -1,7 +1,15 @@
 //! One instance of a small web service with logins, a chat, a mail queue and a scheduled job. All instances
 //! run this same code, and any of them can serve any request.
+//!
+//! Before you expose a service that is based on this one:
+//!
+//! * Check credentials in `routes::log_in`. Here, any visitor can log in under any name.
+//! * Decide what visitors may see without a login. Here, `live::open` shows them the chat and who is online.
+//! * Run it behind a reverse proxy that provides TLS, appends to `X-Forwarded-For`, and limits slow and
+//!   excess connections. See [`Settings::from_env`].
 
 mod chat;
+mod client;
 mod http;
 mod jobs;
 mod live;
@@ -15,6 +23,7 @@ use chat::Chat;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_nodes::Services;
 use status::Status;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -42,7 +51,7 @@ pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
 
     let status = status::watch(&services);
     let app = App { settings: Arc::new(settings), process: process.clone(), services, chat, status };
-    let server =
-        axum::serve(listener, routes::router(app)?).with_graceful_shutdown(process.shutdown_signal());
+    let routes = routes::router(app)?.into_make_service_with_connect_info::<SocketAddr>();
+    let server = axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal());
     process.run_until(server).await
 }

@@ -162,14 +162,19 @@ fn request(port: u16, line: &str, origin: &str, headers: &str, body: &str) -> Re
     response
 }
 
-#[test]
-fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
-    let directory = Directory::new("three-serve");
+/// Starts a single instance with its data in `directory`, and returns it with its HTTP port.
+fn serve(directory: &Directory) -> (Process, u16) {
     let port = free_port();
     let mut command = Command::new(program("three"));
     command.arg("serve").current_dir(directory.path());
     command.env("HTTP_ADDRESS", format!("127.0.0.1:{port}")).env("ORIGIN", format!("{ORIGIN}:443/"));
-    let _service = Process::run(Runtime::Tokio, command, "three serve");
+    (Process::run(Runtime::Tokio, command, "three serve"), port)
+}
+
+#[test]
+fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
+    let directory = Directory::new("three-serve");
+    let (_service, port) = serve(&directory);
     let post = |path, cookie, body| request(port, &format!("POST {path}"), ORIGIN, cookie, body);
 
     assert_eq!(post("/say", "", "hello").status(), 401);
@@ -202,4 +207,34 @@ fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
 
     let denied = (0..20).map(|_| post("/login", "", "Ada")).find(|response| response.status() == 429);
     assert!(denied.unwrap().header("retry-after").parse::<u32>().unwrap() <= 12);
+}
+
+#[test]
+fn logins_under_many_names_are_limited_by_the_address_that_the_proxy_reports() {
+    let directory = Directory::new("three-addresses");
+    let (_service, port) = serve(&directory);
+    let log_in = |name: &str, forwarded: &str| {
+        request(port, "POST /login", ORIGIN, &format!("x-forwarded-for: {forwarded}\r\n"), name).status()
+    };
+
+    // The proxy appends the last address. The client chooses the earlier ones, and the end of its own.
+    let forwarded = |number| format!("192.0.2.{number}, 2001:db8::{number}");
+    assert!((0..100).any(|number| log_in(&format!("user {number}"), &forwarded(number)) == 429));
+    assert_eq!(log_in("Ada", "2001:db8:0:1::1"), 200);
+}
+
+#[test]
+fn logout_with_an_unknown_session_id_stores_nothing() {
+    const UNKNOWN: &str = "c29tZSB1bmtub3duIGlkIQ";
+    let directory = Directory::new("three-logout");
+    let (_service, port) = serve(&directory);
+    let cookie = format!("cookie: session={UNKNOWN}\r\n");
+    assert_eq!(request(port, "POST /logout", ORIGIN, &cookie, "").status(), 200);
+    let login = request(port, "POST /login", ORIGIN, "", "Ada");
+    let known = login.header("set-cookie").split(['=', ';']).nth(1).unwrap();
+
+    let files = std::fs::read_dir(directory.path().join("devts-data/kv")).unwrap();
+    let stored: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
+    let stored = String::from_utf8_lossy(&stored);
+    assert!(stored.contains(known) && !stored.contains(UNKNOWN));
 }

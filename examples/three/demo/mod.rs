@@ -70,6 +70,7 @@ pub(crate) async fn run_instance(ports: Ports, index: u16, directory: &str) -> R
         instance: (index + 1).to_string(),
         address: ports.http(index),
         origins: Settings::local_origins(ports.http(index).port()),
+        proxies: 0,
         frame_ancestors: Settings::local_origins(ports.page().port()),
         page_token: None,
     };

@@ -12,6 +12,8 @@ const SENT: &str = "mail/sent";
 /// The prefix of the `Kv` keys of recent reports. A key ends in the due time, and its value is the instance.
 const REPORTS: &str = "report/";
 const REPORT_TTL: Duration = Duration::from_secs(60);
+/// Without a timeout, a mail server that hangs would occupy a worker forever.
+const MAIL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Short, so that you can watch the job move after a kill. In a real service, keep the default.
 const LEASE_DURATION: Duration = Duration::from_secs(3);
 
@@ -28,7 +30,7 @@ pub(super) struct Report {
 }
 
 pub(super) fn mails(services: &Services) -> Queue<Mail> {
-    services.queue("mail").capacity(1000)
+    services.queue("mail").capacity(1000).timeout(MAIL_TIMEOUT)
 }
 
 pub(super) fn sent_mails(services: &Services) -> Subscription<String> {

@@ -41,22 +41,24 @@ pub(super) async fn open(
     session: Session,
     upgrade: WebSocketUpgrade,
 ) -> std::result::Result<Response, HttpError> {
-    let user = session.get("user").await?;
+    let user: Option<String> = session.get("user").await?;
+    // Before the upgrade, so that a failure is logged and gets an error response.
+    let online = match &user {
+        Some(user) => Some(status::online(&app.services).track(user, &app.settings.instance).await?),
+        None => None,
+    };
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(async move |socket| {
         if let Err(error) = push_updates(app, session, user, socket).await {
             log::debug!("a WebSocket connection failed: {error}");
         }
+        drop(online); // moves the guard here, so that the user is online for as long as the socket is open
     }))
 }
 
 /// Whenever this returns, the page reconnects and gets the current state.
 async fn push_updates(mut app: App, session: Session, user: Option<String>, mut socket: WebSocket) -> Result {
     let instance = app.settings.instance.clone();
-    let _online = match &user {
-        Some(user) => Some(status::online(&app.services).track(user, &instance).await?),
-        None => None,
-    };
     // Read the history and subscribe in the same turn, so that no line can fall between the two.
     let (lines, mut new_lines) = app.chat.with(|chat, cx| (chat.lines.clone(), cx.follow::<Line>())).await?;
     let mut sent_mails = jobs::sent_mails(&app.services);

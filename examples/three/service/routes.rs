@@ -1,6 +1,7 @@
 //! The HTTP routes. Every action is a `POST` that checks the session, so a logout takes effect at once.
 
 use super::chat::Line;
+use super::client::ClientAddress;
 use super::http::{HttpError, check_origin, content_security_policy};
 use super::jobs::{self, Mail};
 use super::{App, live};
@@ -63,8 +64,16 @@ async fn me(session: Session) -> Result<impl IntoResponse, HttpError> {
     Ok(([(CACHE_CONTROL, "no-store")], session.get::<String>("user").await?.unwrap_or_default()))
 }
 
-async fn log_in(State(app): State<App>, session: Session, name: String) -> Result<(), HttpError> {
+async fn log_in(
+    State(app): State<App>,
+    ClientAddress(address): ClientAddress,
+    session: Session,
+    name: String,
+) -> Result<(), HttpError> {
     let name = validate("name", &name, 24)?;
+    // The address comes first. A client chooses the name, and could otherwise fill the second limiter with
+    // keys and the `Kv` with sessions.
+    limit_rate(&app, "login by address", 30, &address.to_string()).await?;
     limit_rate(&app, "login", 5, name).await?;
     // A real service checks the user's credentials here. A new id then prevents session fixation.
     session.cycle_id().await?;
@@ -72,7 +81,11 @@ async fn log_in(State(app): State<App>, session: Session, name: String) -> Resul
 }
 
 async fn log_out(session: Session) -> Result<(), HttpError> {
-    Ok(session.flush().await?)
+    // Deleting a session stores a tombstone on every instance, so a made-up id must not get that far.
+    if session.get::<String>("user").await?.is_some() {
+        session.flush().await?;
+    }
+    Ok(())
 }
 
 async fn say(State(app): State<App>, session: Session, text: String) -> Result<(), HttpError> {
@@ -97,9 +110,9 @@ async fn current_user(session: &Session) -> Result<String, HttpError> {
     session.get("user").await?.ok_or(HttpError::LoggedOut)
 }
 
-/// Counts the user's requests on all instances together.
-async fn limit_rate(app: &App, action: &str, per_minute: u32, user: &str) -> Result<(), HttpError> {
-    match app.services.rate_limiter(action, per_minute, MINUTE).check(user).await? {
+/// Counts the requests of a user or an address, on all instances together.
+async fn limit_rate(app: &App, action: &str, per_minute: u32, key: &str) -> Result<(), HttpError> {
+    match app.services.rate_limiter(action, per_minute, MINUTE).check(key).await? {
         Decision::Allowed { .. } => Ok(()),
         Decision::Denied { retry_after } => Err(HttpError::RateLimited { retry_after }),
     }

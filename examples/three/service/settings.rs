@@ -10,6 +10,8 @@ pub(crate) struct Settings {
     pub(crate) address: SocketAddr,
     /// The origins at which users open the service. Requests from the pages of other origins are refused.
     pub(crate) origins: Vec<String>,
+    /// The number of reverse proxies in front of the service, each of which appends to `X-Forwarded-For`.
+    pub(crate) proxies: usize,
     /// The origins that may show the service in a frame.
     pub(crate) frame_ancestors: Vec<String>,
     /// The token of the live page. `None` admits all local requests, which is unsafe behind a proxy.
@@ -23,6 +25,7 @@ impl Settings {
     /// |---|---|---|
     /// | `HTTP_ADDRESS` | the address to listen on | `127.0.0.1:8080` |
     /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
+    /// | `PROXIES` | the number of reverse proxies that every request passes through | 1 if `ORIGIN` is `https`, or 0 |
     /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
     /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
     pub(crate) fn from_env() -> Result<Settings> {
@@ -34,9 +37,13 @@ impl Settings {
             None if address.ip().is_loopback() => Settings::local_origins(address.port()),
             None => return Err(Error::msg("ORIGIN is not set: set it to the address that users open")),
         };
+        let invalid = |_| Error::msg("PROXIES is not a number: set it to the number of reverse proxies");
+        let proxies =
+            variable("PROXIES")?.map(|count| count.parse::<usize>().map_err(invalid)).transpose()?;
         Ok(Settings {
             instance: variable("INSTANCE")?.or(variable("HOSTNAME")?).unwrap_or("1".into()),
             address,
+            proxies: proxies.unwrap_or(usize::from(has_https(&origins))),
             origins,
             frame_ancestors: Vec::new(),
             page_token: Some(variable("PAGE_TOKEN")?.unwrap_or_default()),
@@ -49,8 +56,12 @@ impl Settings {
 
     /// Returns whether users reach the service over HTTPS, which a proxy in front of it provides.
     pub(super) fn is_https(&self) -> bool {
-        self.origins.iter().any(|origin| origin.starts_with("https://"))
+        has_https(&self.origins)
     }
+}
+
+fn has_https(origins: &[String]) -> bool {
+    origins.iter().any(|origin| origin.starts_with("https://"))
 }
 
 /// Returns the origin in the form in which browsers send it: in lower case, and without a default port.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Without a quorum, a read of the queue fails only after 10 s. The rest of the status must not wait for it.
+/// Without a quorum, a read of the queue fails only after 10 s. The rest of the status must not wait so long.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default, PartialEq, Serialize)]

@@ -5,9 +5,12 @@ const MAIL_CELLS = 72;
 const REPORT_CELLS = 12;
 const REPORT_SECONDS = 2;
 const HISTORY = 100;
+const FIRST_BACKOFF = 500; // in ms
+const MAX_BACKOFF = 10_000;
 
 const $ = (selector) => document.querySelector(selector);
 let socket, user, mails, errorTimer;
+let backoff = FIRST_BACKOFF;
 let senders = []; // the instance that sent each recent mail
 
 function element(tag, className, ...children) {
@@ -35,7 +38,9 @@ function connect() {
   };
   socket.onclose = () => {
     document.body.classList.add("offline");
-    setTimeout(connect, 100 + 400 * Math.random());
+    // Backoff and jitter keep all browsers from returning at once to an instance that has just started.
+    setTimeout(connect, backoff * (0.2 + 0.8 * Math.random()));
+    backoff = Math.min(2 * backoff, MAX_BACKOFF);
   };
 }
 
@@ -49,6 +54,7 @@ function reconnect() {
 
 function showHello(hello) {
   user = hello.user;
+  backoff = FIRST_BACKOFF;
   document.body.className = `${color(hello.instance)} ${window === top ? "" : "embedded"}`;
   $("#title").textContent = `Instance ${hello.instance}`;
   $("#login").hidden = !!user;
@@ -124,7 +130,7 @@ $("#say").onsubmit = async (event) => {
 };
 document.querySelectorAll("[data-mails]").forEach((button) => (button.onclick = () => post("mails", button.dataset.mails)));
 
-// Notices a login in another tab.
+// Notices a login in another tab. The demonstration needs that for its frames, and your service probably does not.
 setInterval(async () => {
   if (user || document.hidden || socket.readyState !== WebSocket.OPEN) return;
   const response = await fetch("me").catch(() => null);
