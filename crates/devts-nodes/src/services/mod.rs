@@ -65,8 +65,9 @@ impl Services {
     /// subdirectories `kv` and `queues` of the [data directory](Process::path). See the
     /// [example](Services#examples).
     ///
-    /// The call does not wait for the store's quorum, so that a rolling upgrade can add the services to one
-    /// instance at a time. [`Process::ready`] reports whether the store can serve.
+    /// Like any join, the call waits until it reaches a running cluster, or until a majority of the expected
+    /// instances has started. It does not wait for the store's quorum, so that a rolling upgrade can add the
+    /// services to one instance at a time. [`Process::ready`] reports whether the store can serve.
     ///
     /// # Errors
     ///
@@ -188,7 +189,10 @@ impl Services {
         self.store().lease(name)
     }
 
-    /// Returns the eventually consistent map. Sessions use its keys that start with `session/`.
+    /// Returns the eventually consistent map.
+    ///
+    /// Sessions use its keys that start with `session/`, and the rest of such a key is a user's credential.
+    /// Give your own keys another prefix, and never let a client choose a whole key or list the whole map.
     pub fn kv(&self) -> &KvHandle {
         &self.kv
     }
