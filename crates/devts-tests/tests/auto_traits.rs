@@ -51,7 +51,7 @@ assert_types! { is_plain:
     data::Belongs, data::Found, data::Identity, data::Owner,
     remote::FactText, remote::HandledEvent, remote::KnownNode, remote::Name, remote::Names, remote::NodeState,
     remote::PeerFigures, remote::QueueFigures, remote::StatsFrom, remote::WhyFrom,
-    stats::Arriving, stats::Gauge,
+    stats::Arriving, stats::Gauge, stats::LabeledGauge,
     why::Cause, why::Fact, why::Rule, why::Sight, why::Standing, why::Votes, why::What,
     nodes::Applied, nodes::Change, nodes::Entry, nodes::KvConfig, nodes::KvError, nodes::KvInfo, nodes::KvMap,
     nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::Saw, nodes::Snapshot, nodes::Stamp,

@@ -130,6 +130,28 @@ fn custom_gauges_are_published() {
 }
 
 #[test]
+fn labeled_gauge_zeroes_missing_series_and_omits_those_past_its_limit() {
+    let published = recorded(async |runtime, published| {
+        let node = ledger(&runtime, ()).node_id(NodeId::new(1).unwrap()).await.unwrap();
+        let stock = |product| f64::from_bits(published.bits(&format!("stock {:016x} {product}", 1)));
+        node.set_labeled_gauge("stock", "items", "product", [("rice", 5), ("tea", 3)]);
+        runtime.sleep(PUBLISHED).await;
+        assert_eq!([stock("rice"), stock("tea")], [5.0, 3.0]);
+
+        let products: Vec<String> = (0..300).map(|number| number.to_string()).collect();
+        let series = products.iter().map(|product| (product.as_str(), 1)).chain([("tea", 4)]);
+        node.set_labeled_gauge("stock", "items", "product", series);
+        runtime.sleep(PUBLISHED).await;
+        assert_eq!([stock("rice"), stock("tea"), stock("0")], [0.0, 4.0, 1.0]);
+        assert_eq!(node.stats().await.unwrap().labeled_gauges[0].omitted, 300 + 2 - 256);
+        node.stop().await.unwrap();
+        assert_eq!(stock("tea"), 0.0);
+    });
+    assert_eq!(published.values.lock().unwrap().keys().filter(|key| key.starts_with("stock ")).count(), 256);
+    assert_eq!(published.texts.lock().unwrap()["stock"], "items");
+}
+
+#[test]
 fn a_failed_join_publishes_no_metrics() {
     let published = recorded(async |runtime, _| {
         let joined = ledger(&runtime, 2233).must_join().await;

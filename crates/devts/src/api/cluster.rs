@@ -7,7 +7,7 @@ use crate::api::emit::Emit;
 use crate::api::feed::{self, Feed};
 use crate::api::request::Request;
 use crate::api::send::SendEvent;
-use crate::diagnostics::stats::{Gauge, NodeCounters, Stats, StatsError};
+use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, Stats, StatsError};
 use crate::diagnostics::why::{Why, WhyError};
 use crate::members::info::{InfoError, encode_info};
 use crate::members::member::Member;
@@ -573,6 +573,42 @@ impl Cluster {
     /// ```
     pub fn set_gauge(&self, name: &'static str, text: &'static str, value: u64) {
         lock(&self.core.gauges).insert(name, Gauge { name, text, value });
+    }
+
+    /// Sets an application-defined gauge that has one series for each value of `label`.
+    ///
+    /// Pass all current series, as pairs of the label's value and the gauge's value. Earlier series that are
+    /// missing become 0. The gauge appears in [`Cluster::stats`], and is exported with the `metrics` feature.
+    /// The labels `node` and `kind` are reserved.
+    ///
+    /// Exporters never drop a series, so a gauge accepts only the first 256 values of its label. Further
+    /// values are omitted with a warning until the node restarts.
+    ///
+    /// ```
+    /// # fn example(node: &devts::Cluster) {
+    /// node.set_labeled_gauge("stock", "items in the warehouse", "product", [("tea", 3), ("rice", 5)]);
+    /// # }
+    /// ```
+    pub fn set_labeled_gauge<'a>(
+        &self,
+        name: &'static str,
+        text: &'static str,
+        label: &'static str,
+        series: impl IntoIterator<Item = (&'a str, u64)>,
+    ) {
+        // The iterator is user code, so it must not run under the lock.
+        let series = series.into_iter().map(|(label_value, value)| (label_value.to_owned(), value)).collect();
+        let mut gauges = lock(&self.core.labeled_gauges);
+        let gauge = gauges.entry(name).or_insert_with(|| LabeledGauge::new(name, text, label));
+        gauge.update(series);
+        let omitted = gauge.omitted;
+        drop(gauges);
+        if omitted > 0 {
+            let max = LabeledGauge::MAX_SERIES;
+            let text =
+                format!("`{name}` omits {omitted} series, because `{label}` has had {max} other values");
+            self.core.log_problem(log::Level::Warn, "devts::node", "labeled gauge", text);
+        }
     }
 }
 

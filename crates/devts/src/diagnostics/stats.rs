@@ -6,6 +6,7 @@ pub use crate::diagnostics::awaited::Arriving;
 #[doc(hidden)]
 pub use NodeCounters as Counted;
 pub use devts_proto::engine::{Counters, Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
+pub use labeled::LabeledGauge;
 
 use crate::diagnostics::names::Names;
 use crate::sync::lock;
@@ -38,6 +39,9 @@ pub struct Stats {
     pub counted: NodeCounters,
     /// The gauges that the node has set with [`crate::Cluster::set_gauge`], sorted by name.
     pub gauges: Vec<Gauge>,
+    /// The gauges that the node has set with [`crate::Cluster::set_labeled_gauge`], sorted by name. `Display`
+    /// omits them.
+    pub labeled_gauges: Vec<LabeledGauge>,
     /// The known guests. `Display` marks them.
     pub(crate) guests: Vec<NodeId>,
     names: Names,
@@ -56,8 +60,8 @@ impl Stats {
             _ => &[],
         });
         let names = Names::among(peers.iter().map(|peer| peer.node).chain(between.copied()).chain([node]));
-        let (snapshot, gauges, guests) = Default::default();
-        Stats { node, queues, peers, feeds, tree, snapshot, counted, gauges, guests, names }
+        let (snapshot, gauges, labeled_gauges, guests) = Default::default();
+        Stats { node, queues, peers, feeds, tree, snapshot, counted, gauges, labeled_gauges, guests, names }
     }
 
     /// Returns the queue with this name, such as `history` or `session`.
@@ -201,6 +205,7 @@ impl Pulse {
 }
 
 mod display;
+mod labeled;
 pub(crate) use display::bytes;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use super::Driver;
 use crate::View;
-use crate::diagnostics::stats::{Gauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
+use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
 use crate::node_core::Core;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
@@ -139,8 +139,8 @@ fn members(stats: &Stats, is_true: fn(&PeerStats) -> bool) -> u64 {
     stats.peers.iter().filter(|peer| peer.is_member && is_true(peer)).count() as u64
 }
 
-/// A metric name and its optional `queue` label.
-type Series = (&'static str, Option<&'static str>);
+/// A metric name, and the label that it may have beside those of the node.
+type Series = (&'static str, Option<Label>);
 
 /// The metrics that this node has published. Its gauges are reset to 0 when it stops.
 #[derive(Default)]
@@ -183,26 +183,33 @@ impl Metrics {
             }
             self.set((name, None), *value as f64);
         }
+        for LabeledGauge { name, text, label, series, .. } in &stats.labeled_gauges {
+            metrics::describe_gauge!(*name, *text);
+            for (label_value, value) in series {
+                self.set((name, Some(Label::new(*label, label_value.clone()))), *value as f64);
+            }
+        }
         for queue in &stats.queues {
-            let queued = Some(queue.name);
-            QUEUE_COUNTERS.iter().for_each(|(name, _, value)| self.count((name, queued), value(queue)));
+            let label = || Some(Label::new("queue", queue.name));
+            QUEUE_COUNTERS.iter().for_each(|(name, _, value)| self.count((name, label()), value(queue)));
             let gauges = QUEUE_GAUGES.iter().filter_map(|(name, _, value)| Some((*name, value(queue)?)));
-            gauges.for_each(|(name, value)| self.set((name, queued), value));
+            gauges.for_each(|(name, value)| self.set((name, label()), value));
         }
     }
 
     fn count(&mut self, series: Series, value: u64) {
+        let counter = metrics::counter!(series.0, self.labels(&series));
         let before = self.counters.insert(series, value).unwrap_or(0);
-        metrics::counter!(series.0, self.labels(series)).increment(value.saturating_sub(before));
+        counter.increment(value.saturating_sub(before));
     }
 
     fn set(&mut self, series: Series, value: f64) {
+        metrics::gauge!(series.0, self.labels(&series)).set(value);
         self.gauges.insert(series);
-        metrics::gauge!(series.0, self.labels(series)).set(value);
     }
 
-    fn labels(&self, (_, queue): Series) -> Vec<Label> {
-        self.node_labels.iter().cloned().chain(queue.map(|queue| Label::new("queue", queue))).collect()
+    fn labels(&self, (_, label): &Series) -> Vec<Label> {
+        self.node_labels.iter().chain(label).cloned().collect()
     }
 }
 

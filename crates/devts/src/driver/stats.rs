@@ -44,6 +44,7 @@ impl Driver {
         let mut stats = Stats::new(core.node, queues, engine.peers(now).collect(), paths, counted);
         stats.snapshot = core.awaited.get();
         stats.gauges = lock(&core.gauges).values().copied().collect();
+        stats.labeled_gauges = lock(&core.labeled_gauges).values().cloned().collect();
         let guests = engine.known().map(|known| &known.claim).filter(|claim| claim.is_guest());
         stats.guests = guests.map(|claim| claim.life.node).collect();
         stats

@@ -17,7 +17,7 @@ use crate::diagnostics::awaited::Awaited;
 use crate::diagnostics::monitor::Observer;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
-use crate::diagnostics::stats::{Gauge, NodeCounters, Pulse};
+use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, Pulse};
 use crate::joining::seed_fault::SeedFault;
 use crate::logging::lines::Lines;
 use crate::logging::problems::Problems;
@@ -99,6 +99,7 @@ pub(crate) struct Core {
     counted: Mutex<NodeCounters>,
     /// The gauges that the user's node has set, by name.
     pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
+    pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
@@ -195,6 +196,7 @@ impl Core {
             monitor: parts.monitor,
             counted: Mutex::default(),
             gauges: Mutex::default(),
+            labeled_gauges: Mutex::default(),
             outbox: Mutex::new(Outbox::new(bounds)),
             reports: Mutex::default(),
             lifecycle: Mutex::default(),
