@@ -28,10 +28,10 @@ pub(crate) const MEMBER_SUBCOMMAND: &str = "queue-member";
 
 const ROUNDS: usize = 5;
 const DEFAULT_JOBS: u64 = 30_000;
-const PUSHERS: u64 = 64;
+pub(crate) const PUSHERS: u64 = 64;
 /// The concurrency of the workers in each process.
-const CONCURRENCY: usize = 64;
-static JOB: [u8; 128] = [7; 128];
+pub(crate) const CONCURRENCY: usize = 64;
+pub(crate) static JOB: [u8; 128] = [7; 128];
 /// A round fails if the queue has not drained this long after the last push.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The gauge with which each process reports the runs of its handler.
@@ -64,7 +64,7 @@ pub(crate) fn run_member(arguments: &[String]) -> Result {
     })
 }
 
-async fn start(
+pub(crate) async fn start(
     runtime: &Arc<dyn Runtime>,
     directory: &Path,
     ports: &[String],
@@ -147,7 +147,7 @@ async fn measure(runtime: &Arc<dyn Runtime>, directory: &Path, jobs: u64) -> Res
 }
 
 /// Passes `jobs` jobs through the queue, and returns their rate.
-async fn round(runtime: &Arc<dyn Runtime>, queue: &Queue<Bytes>, jobs: u64) -> Result<f64> {
+pub(crate) async fn round(runtime: &Arc<dyn Runtime>, queue: &Queue<Bytes>, jobs: u64) -> Result<f64> {
     let expected = queue.stats().await?.completed + jobs;
     let begun = Instant::now();
     let pusher = async |first: u64| -> Result {

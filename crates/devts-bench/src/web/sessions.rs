@@ -173,7 +173,7 @@ impl Caller for KvCaller {
     async fn call(&mut self, number: u64) -> Result {
         let key = key(pick(number, self.count));
         match self.access {
-            Access::Sliding => check(self.kv.get(&key).await?), // PLACEHOLDER for get_and_renew(&key, TTL)
+            Access::Sliding => check(self.kv.get_and_renew(&key, TTL).await?),
             Access::Read => check(self.kv.get(&key).await?),
             Access::Touch => {
                 check(self.kv.get(&key).await?)?;
