@@ -1,6 +1,8 @@
 //! The CBOR codec, built on `cbor4ii`.
 
+mod error;
 mod reader;
+mod scalar;
 
 use super::depth;
 use super::lossless::Lossless;
@@ -8,6 +10,7 @@ use super::{CodecError, InPlace};
 use cbor4ii::core::dec::Error as ReadError;
 use cbor4ii::core::enc::Write;
 use cbor4ii::serde::{DecodeError, EncodeError, Serializer};
+use error::Error;
 use reader::Reader;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
@@ -51,12 +54,18 @@ pub(crate) fn decode_seed<'de, S: DeserializeSeed<'de>>(
     let mut reader = Reader::new(bytes, depth::limit());
     match seed.deserialize(&mut reader) {
         Ok(value) => Ok((value, reader.bytes.len())),
-        Err(DecodeError::Custom(text)) => Err(CodecError::Cbor(text)),
-        Err(DecodeError::Core(ReadError::DepthOverflow { .. })) => Err(CodecError::too_deep()),
-        Err(DecodeError::Core(ReadError::Mismatch { name, found })) => Err(CodecError::Cbor(
-            format!("expected {name}, found an item that starts with 0x{found:02x}").into(),
-        )),
-        Err(DecodeError::Core(error)) => Err(other_error(error)),
+        Err(error) => Err(codec_error(error)),
+    }
+}
+
+fn codec_error(Error(error): Error) -> CodecError {
+    match *error {
+        DecodeError::Custom(text) => CodecError::Cbor(text),
+        DecodeError::Core(ReadError::DepthOverflow { .. }) => CodecError::too_deep(),
+        DecodeError::Core(ReadError::Mismatch { name, found }) => {
+            CodecError::Cbor(format!("expected {name}, found an item that starts with 0x{found:02x}").into())
+        }
+        DecodeError::Core(error) => other_error(error),
     }
 }
 

@@ -3,20 +3,23 @@
 //! Each item is passed to the visitor as its actual CBOR type, and the visitor accepts or rejects it. Numbers
 //! may therefore have any width, and integers are accepted as floats. Bogus lengths and unbounded nesting are
 //! rejected safely.
+//!
+//! Code that is generic over a visitor is compiled again for every type that is decoded, and a visitor's own
+//! code again for every accessor type. The parsing is therefore not generic, structs are visited only through
+//! [`Items`], and enums only through [`Variant`].
 
+use super::error::Error;
+use super::scalar::Scalar;
 use cbor4ii::core::dec::{Decode, Error as ReadError, IgnoredAny, Read, Reference, if_major, is_break};
 use cbor4ii::core::{major, marker, types};
-use cbor4ii::serde::DecodeError;
-use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer, StrDeserializer};
+use serde::de::value::{SeqDeserializer, StrDeserializer};
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, Unexpected, VariantAccess,
     Visitor,
 };
-use serde::forward_to_deserialize_any;
+use serde::{Deserialize, forward_to_deserialize_any};
 use std::borrow::Cow;
 use std::convert::Infallible;
-
-type Error = DecodeError<Infallible>;
 
 /// The empty array, which encodes a unit value.
 const EMPTY: u8 = major::ARRAY << 5;
@@ -63,7 +66,6 @@ impl<'de> Reader<'de> {
     }
 
     /// Peeks at the next item, and returns its initial byte and major type. Skips all tags except bignums.
-    #[inline]
     fn next(&mut self) -> Result<(u8, u8), Error> {
         loop {
             match self.bytes.first() {
@@ -76,91 +78,83 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Runs `read` one nesting level deeper.
-    #[inline]
-    fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
-        if !self.step_in() {
-            return Err(ReadError::DepthOverflow { name: &"value" }.into());
+    /// Enters a nesting level. The caller leaves it with `step_out`.
+    fn enter(&mut self) -> Result<(), Error> {
+        if self.step_in() { Ok(()) } else { Err(ReadError::DepthOverflow { name: &"value" }.into()) }
+    }
+
+    fn list(&mut self) -> Result<Items<'_, 'de>, Error> {
+        let left = types::Array::len(self)?;
+        self.items(left)
+    }
+
+    fn map(&mut self) -> Result<Items<'_, 'de>, Error> {
+        let left = types::Map::len(self)?;
+        self.items(left)
+    }
+
+    fn items(&mut self, left: Option<usize>) -> Result<Items<'_, 'de>, Error> {
+        let outer_depth = self.depth;
+        self.enter()?;
+        Ok(Items { reader: self, left, outer_depth })
+    }
+
+    /// Returns an empty map that consumes neither input nor nesting depth.
+    fn no_items(&mut self) -> Items<'_, 'de> {
+        Items { outer_depth: self.depth, reader: self, left: Some(0) }
+    }
+
+    fn scalar(&mut self) -> Result<Scalar<'de>, Error> {
+        Scalar::decode(self.next()?.0, self)
+    }
+
+    fn unsigned(&mut self) -> Result<u64, Error> {
+        Ok(u64::decode(self)?)
+    }
+
+    fn text(&mut self) -> Result<Cow<'de, str>, Error> {
+        Ok(Cow::<str>::decode(self)?)
+    }
+
+    fn byte_string(&mut self) -> Result<Cow<'de, [u8]>, Error> {
+        Ok(types::Bytes::<Cow<[u8]>>::decode(self)?.0)
+    }
+
+    fn integer_as_text(&mut self) -> Result<String, Error> {
+        Ok(i128::decode(self)?.to_string())
+    }
+
+    fn skip(&mut self) -> Result<(), Error> {
+        IgnoredAny::decode(self)?;
+        Ok(())
+    }
+
+    /// Enters an enum, which is either a variant name or a map from the variant name to its content.
+    fn variant(&mut self) -> Result<(Items<'_, 'de>, Option<Cow<'de, str>>), Error> {
+        if self.next()?.1 == major::MAP {
+            return Ok((self.map()?, None));
         }
-        let value = read(self)?;
-        self.step_out();
-        Ok(value)
+        let items = self.items(Some(0))?;
+        let name = items.reader.text()?;
+        Ok((items, Some(name)))
     }
 
-    /// Reads an array or map of `left` items. `None` means indefinite length, terminated by a break marker.
-    #[inline]
-    fn items<T>(
-        &mut self,
-        left: Option<usize>,
-        read: impl FnOnce(&mut Items<'_, 'de>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        self.within(|reader| {
-            let mut items = Items { reader, left };
-            let value = read(&mut items)?;
-            if items.next()? {
-                Err(Error::custom("the input has more items than the type expects"))
-            } else {
-                Ok(value)
-            }
-        })
-    }
-
-    #[inline]
-    fn list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
-        let len = types::Array::len(self)?;
-        self.items(len, |items| visitor.visit_seq(items))
-    }
-
-    #[inline]
-    fn map<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
-        let len = types::Map::len(self)?;
-        self.items(len, |items| visitor.visit_map(items))
-    }
-
-    #[inline]
-    fn text<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
-        match Cow::<str>::decode(self)? {
+    fn visit_text<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        match self.text()? {
             Cow::Borrowed(text) => visitor.visit_borrowed_str(text),
             Cow::Owned(text) => visitor.visit_string(text),
         }
     }
-
-    fn simple<V: Visitor<'de>>(&mut self, byte: u8, visitor: V) -> Result<V::Value, Error> {
-        match byte {
-            marker::F16 => visitor.visit_f32(half(types::F16::decode(self)?.0)),
-            marker::F32 => visitor.visit_f32(f32::decode(self)?),
-            marker::F64 => visitor.visit_f64(f64::decode(self)?),
-            marker::NULL | marker::UNDEFINED => {
-                self.advance(1);
-                visitor.visit_unit()
-            }
-            _ => visitor.visit_bool(bool::decode(self)?),
-        }
-    }
-}
-
-/// Decodes a half-precision float, as described in RFC 8949.
-fn half(bits: u16) -> f32 {
-    let exponent = i32::from(bits >> 10 & 0x1f);
-    let fraction = f32::from(bits & 0x3ff);
-    let value = match exponent {
-        0 => fraction * 2f32.powi(-24),
-        31 if fraction == 0.0 => f32::INFINITY,
-        31 => f32::NAN,
-        _ => (fraction + 1024.0) * 2f32.powi(exponent - 25),
-    };
-    if bits >> 15 == 0 { value } else { -value }
 }
 
 /// Implements the integer methods. As a map key, an integer may be encoded as a string.
 macro_rules! integers {
     ($($method:ident)*) => {$(
-        #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             match self.next()?.1 {
-                major::UNSIGNED => visitor.visit_u64(u64::decode(self)?),
+                major::UNSIGNED => visitor.visit_u64(self.unsigned()?),
                 major::STRING if self.is_key => {
-                    let text = Cow::<str>::decode(self)?;
+                    let text = self.text()?;
                     match (text.parse(), text.parse()) {
                         (Ok(number), _) => visitor.visit_u64(number),
                         (_, Ok(number)) => visitor.visit_i64(number),
@@ -176,14 +170,13 @@ macro_rules! integers {
 /// Implements the sequence methods. A byte string is accepted as a sequence of `u8`.
 macro_rules! lists {
     ($($method:ident($($name:ident: $type:ty),*))*) => {$(
-        #[inline]
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, Error> {
             match self.next()?.1 {
-                major::ARRAY => return self.list(visitor),
+                major::ARRAY => return self.list()?.visit_seq(visitor),
                 major::BYTES => {}
                 _ => return self.deserialize_any(visitor),
             }
-            let bytes = types::Bytes::<Cow<[u8]>>::decode(self)?.0;
+            let bytes = self.byte_string()?;
             let mut numbers = SeqDeserializer::<_, Error>::new(bytes.iter().copied());
             let list = visitor.visit_seq(&mut numbers)?;
             numbers.end()?;
@@ -195,39 +188,20 @@ macro_rules! lists {
 impl<'de> Deserializer<'de> for &mut Reader<'de> {
     type Error = Error;
 
-    #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let (byte, major) = self.next()?;
-        match major {
-            major::UNSIGNED => visitor.visit_u64(u64::decode(self)?),
-            major::NEGATIVE => {
-                let number = i128::decode(self)?;
-                match i64::try_from(number) {
-                    Ok(number) => visitor.visit_i64(number),
-                    Err(_) => visitor.visit_i128(number),
-                }
-            }
-            major::BYTES => match types::Bytes::<Cow<[u8]>>::decode(self)?.0 {
-                Cow::Borrowed(bytes) => visitor.visit_borrowed_bytes(bytes),
-                Cow::Owned(bytes) => visitor.visit_byte_buf(bytes),
-            },
-            major::STRING => self.text(visitor),
-            major::ARRAY => self.list(visitor),
-            major::MAP => self.map(visitor),
-            major::TAG if byte == 0xc2 => visitor.visit_u128(u128::decode(self)?),
-            major::TAG => visitor.visit_i128(i128::decode(self)?),
-            _ => self.simple(byte, visitor),
+        match self.next()?.1 {
+            major::ARRAY => self.list()?.visit_seq(visitor),
+            major::MAP => self.map()?.visit_map(visitor),
+            _ => self.scalar()?.visit(visitor),
         }
     }
 
     forward_to_deserialize_any! { bool char bytes byte_buf map }
 
-    #[inline]
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_f64(visitor)
     }
 
-    #[inline]
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.next()?.0 {
             marker::F64 => visitor.visit_f64(f64::decode(self)?),
@@ -246,29 +220,27 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         deserialize_tuple_struct(_name: &'static str, _len: usize)
     }
 
-    #[inline]
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.next()?.1 {
-            major::STRING => self.text(visitor),
-            major::UNSIGNED | major::NEGATIVE if self.is_key => {
-                visitor.visit_string(i128::decode(self)?.to_string())
-            }
+            major::STRING => self.visit_text(visitor),
+            major::UNSIGNED | major::NEGATIVE if self.is_key => visitor.visit_string(self.integer_as_text()?),
             _ => self.deserialize_any(visitor),
         }
     }
 
-    #[inline]
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_str(visitor)
     }
 
-    #[inline]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if matches!(self.next()?.0, marker::NULL | marker::UNDEFINED) {
             self.advance(1);
             return visitor.visit_none();
         }
-        self.within(|reader| visitor.visit_some(reader))
+        self.enter()?;
+        let value = visitor.visit_some(&mut *self);
+        self.step_out();
+        value
     }
 
     /// Also accepts and skips a map, since the sender's version of the type may have gained fields.
@@ -276,7 +248,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         if !matches!(self.next()?, (marker::NULL | marker::UNDEFINED | EMPTY, _) | (_, major::MAP)) {
             return self.deserialize_any(visitor);
         }
-        IgnoredAny::decode(self)?;
+        self.skip()?;
         visitor.visit_unit()
     }
 
@@ -288,7 +260,6 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         self.deserialize_unit(visitor)
     }
 
-    #[inline]
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -299,7 +270,6 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     /// Rejects a non-empty array, because fields are matched by name. Accepts a unit, since the sender's
     /// version of the type may have no fields yet.
-    #[inline]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -307,38 +277,35 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.next()? {
-            (_, major::MAP) => self.map(visitor),
+            (_, major::MAP) => self.map()?.visit_map(visitor),
             (marker::NULL | marker::UNDEFINED | EMPTY, _) => {
                 self.advance(1);
-                visitor.visit_map(MapDeserializer::new(std::iter::empty::<((), ())>()))
+                self.no_items().visit_map(visitor)
             }
             (_, major::ARRAY) => Err(Error::invalid_type(Unexpected::Seq, &visitor)),
-            _ => self.deserialize_any(visitor),
+            _ => self.scalar()?.visit(visitor),
         }
     }
 
-    /// Accepts a variant name, or a map from the variant name to its content.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if self.next()?.1 == major::MAP {
-            let len = types::Map::len(self)?;
-            return self.items(len, |items| visitor.visit_enum(MapAccessDeserializer::new(items)));
-        }
-        self.within(|reader| visitor.visit_enum(Name(Cow::<str>::decode(reader)?)))
+        let (mut items, name) = self.variant()?;
+        let value = visitor.visit_enum(Variant { items: &mut items, name: name.as_deref() })?;
+        items.close()?;
+        Ok(value)
     }
 
-    #[inline]
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.next()?;
-        self.text(visitor)
+        self.visit_text(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        IgnoredAny::decode(self)?;
+        self.skip()?;
         visitor.visit_unit()
     }
 
@@ -349,47 +316,66 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 }
 
-/// The name of an enum variant that was encoded without content. It may still be decoded as a variant with
-/// content, because the receiver's version of the enum may have added optional fields.
-struct Name<'de>(Cow<'de, str>);
+/// An enum variant.
+struct Variant<'v, 'a, 'de> {
+    /// The map from the variant's name to its content.
+    items: &'v mut Items<'a, 'de>,
+    /// The name, if the variant was encoded without content. It may still be decoded as a variant with
+    /// content, because the receiver's version of the enum may have added optional fields.
+    name: Option<&'v str>,
+}
 
-/// Returns a reader that yields `null`. It stands in for the content of a variant that was encoded without
-/// any.
+impl<'de> Variant<'_, '_, 'de> {
+    /// Returns the reader of the content, which is `nothing` if the variant was encoded without any.
+    fn content<'r>(&'r mut self, nothing: &'r mut Reader<'de>) -> &'r mut Reader<'de> {
+        if self.name.is_some() { nothing } else { self.items.reader }
+    }
+}
+
+/// Returns a reader that yields `null`.
 fn nothing<'de>() -> Reader<'de> {
     Reader::new(&[marker::NULL], 0)
 }
 
-impl<'de> EnumAccess<'de> for Name<'de> {
+impl<'de> EnumAccess<'de> for Variant<'_, '_, 'de> {
     type Error = Error;
     type Variant = Self;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let name: StrDeserializer<'_, Error> = StrDeserializer::new(&self.0);
-        Ok((seed.deserialize(name)?, self))
+    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, Self), Error> {
+        if let Some(name) = self.name {
+            return Ok((seed.deserialize(StrDeserializer::<Error>::new(name))?, self));
+        }
+        match self.items.next_key_seed(seed)? {
+            Some(variant) => Ok((variant, self)),
+            None => Err(Error::invalid_type(Unexpected::Map, &"enum")),
+        }
     }
 }
 
-impl<'de> VariantAccess<'de> for Name<'de> {
+impl<'de> VariantAccess<'de> for Variant<'_, '_, 'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
-        Ok(())
+        if self.name.is_some() { Ok(()) } else { <()>::deserialize(&mut *self.items.reader) }
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut nothing())
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.content(&mut nothing()))
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        nothing().deserialize_tuple(len, visitor)
+    fn tuple_variant<V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        self.content(&mut nothing()).deserialize_tuple(len, visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(
         self,
-        fields: &'static [&'static str],
+        _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        nothing().deserialize_struct("", fields, visitor)
+        match self.name {
+            Some(_) => self.items.reader.no_items().visit_map(visitor),
+            None => self.items.reader.deserialize_any(visitor),
+        }
     }
 }
 
@@ -398,11 +384,33 @@ struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
     /// The number of remaining items, or `None` for indefinite length.
     left: Option<usize>,
+    /// The reader's remaining nesting depth after the last item.
+    outer_depth: u32,
 }
 
-impl Items<'_, '_> {
+impl<'de> Items<'_, 'de> {
+    fn visit_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_seq(&mut self)?;
+        self.close()?;
+        Ok(value)
+    }
+
+    fn visit_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_map(&mut self)?;
+        self.close()?;
+        Ok(value)
+    }
+
+    /// Checks that all items have been read, and leaves the nesting level.
+    fn close(&mut self) -> Result<(), Error> {
+        if self.next()? {
+            return Err(Error::custom("the input has more items than the type expects"));
+        }
+        self.reader.depth = self.outer_depth;
+        Ok(())
+    }
+
     /// Advances to the next item. Returns `false` at the end.
-    #[inline]
     fn next(&mut self) -> Result<bool, Error> {
         match &mut self.left {
             Some(0) => return Ok(false),
@@ -420,7 +428,6 @@ impl Items<'_, '_> {
 impl<'de> SeqAccess<'de> for &mut Items<'_, 'de> {
     type Error = Error;
 
-    #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         if self.next()? { seed.deserialize(&mut *self.reader).map(Some) } else { Ok(None) }
     }
@@ -433,7 +440,6 @@ impl<'de> SeqAccess<'de> for &mut Items<'_, 'de> {
 impl<'de> MapAccess<'de> for &mut Items<'_, 'de> {
     type Error = Error;
 
-    #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         if !self.next()? {
             return Ok(None);
@@ -444,7 +450,6 @@ impl<'de> MapAccess<'de> for &mut Items<'_, 'de> {
         key.map(Some)
     }
 
-    #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         seed.deserialize(&mut *self.reader)
     }
