@@ -48,8 +48,8 @@ impl Codec {
     }
 
     /// Returns whether fields are identified by name, so that schemas may differ.
-    pub(crate) fn names_fields(self) -> bool {
-        self != Codec::Postcard
+    pub(crate) const fn names_fields(self) -> bool {
+        !matches!(self, Codec::Postcard)
     }
 
     /// Decodes a value that spans all of `bytes`.
@@ -59,11 +59,51 @@ impl Codec {
     /// Fails if the bytes are not a valid encoding of `T`, or if bytes remain after the value.
     #[inline]
     pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
-        let (value, left) = match self {
-            Codec::Postcard => from_postcard(bytes).map_err(DecodeError::Serde)?,
-            Codec::Cbor => cbor::decode(bytes).map_err(DecodeError::Serde)?,
-        };
-        if left == 0 { Ok(value) } else { Err(DecodeError::Trailing(left)) }
+        match self {
+            Codec::Postcard => Postcard::decode(bytes),
+            Codec::Cbor => Cbor::decode(bytes),
+        }
+    }
+}
+
+/// A codec that is selected at compile time. [`Codec::decode`] compiles the decoders of both codecs for a
+/// type, and decoders are the largest part of the code that is generated for an event.
+pub(crate) trait Decoder: 'static {
+    const CODEC: Codec;
+
+    /// Decodes a value that spans all of `bytes`.
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError>;
+}
+
+/// The [`Decoder`] of [`Codec::Postcard`].
+pub(crate) enum Postcard {}
+
+impl Decoder for Postcard {
+    const CODEC: Codec = Codec::Postcard;
+
+    #[inline]
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+        without_trailing(from_postcard(bytes))
+    }
+}
+
+/// The [`Decoder`] of [`Codec::Cbor`].
+pub(crate) enum Cbor {}
+
+impl Decoder for Cbor {
+    const CODEC: Codec = Codec::Cbor;
+
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+        without_trailing(cbor::decode(bytes))
+    }
+}
+
+#[inline]
+fn without_trailing<T>(decoded: Result<(T, usize), CodecError>) -> Result<T, DecodeError> {
+    match decoded {
+        Ok((value, 0)) => Ok(value),
+        Ok((_, left)) => Err(DecodeError::Trailing(left)),
+        Err(error) => Err(DecodeError::Serde(error)),
     }
 }
 
@@ -223,7 +263,7 @@ pub(crate) fn append<const HEAD: usize, T: Encode>(
 /// Decodes a postcard value that spans all of `bytes`.
 #[inline]
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    Codec::Postcard.decode(bytes)
+    Postcard::decode(bytes)
 }
 
 /// An error from decoding bytes as a value of the expected type.

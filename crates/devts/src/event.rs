@@ -1,6 +1,6 @@
 //! The [`Event`] trait: a serde type with a wire name, a version and a reply type.
 
-use crate::Codec;
+use crate::encode::{Cbor, Codec, DecodeError, Decoder, Postcard};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// A message that nodes can broadcast, send or use as a request. Implement it with the [derive
@@ -110,4 +110,10 @@ pub trait Older<E: Event> {
     fn version<O: Event<Reply = E::Reply>>(&mut self)
     where
         E: From<O>;
+}
+
+/// Decodes an event `E` or its reply. The condition is a constant, so only one decoder is compiled.
+#[inline]
+pub(crate) fn decode<E: Event, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    if const { E::CODEC.names_fields() } { Cbor::decode(bytes) } else { Postcard::decode(bytes) }
 }

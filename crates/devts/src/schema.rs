@@ -51,7 +51,8 @@ mod tests;
 #[cfg(test)]
 pub(crate) use tests::{Holds, Picky};
 
-use crate::{Codec, Event, encode};
+use crate::encode::{self, Cbor, Postcard};
+use crate::{Codec, Event};
 pub(crate) use check::{Check, ReadBack, ToSend, encoded, read, read_back};
 pub(crate) use fingerprint::Fingerprint;
 pub(crate) use layout::Layout;
@@ -92,7 +93,12 @@ pub(crate) fn of<E: Event>() -> Schema {
 
 /// Traces `E` and its reply. The time and the size of the result are bounded for any type.
 pub(crate) fn schema<E: Event>() -> Schema {
-    schema_of([Traced::sent::<E>(), Traced::sent::<E::Reply>()], E::CODEC)
+    let types = if const { E::CODEC.names_fields() } {
+        [Traced::sent::<E, Cbor>(), Traced::sent::<E::Reply, Cbor>()]
+    } else {
+        [Traced::sent::<E, Postcard>(), Traced::sent::<E::Reply, Postcard>()]
+    };
+    schema_of(types, E::CODEC)
 }
 
 fn schema_of(types: [Traced<'_>; 2], codec: Codec) -> Schema {
@@ -165,7 +171,7 @@ fn restored(ty: Traced<'_>) -> Restored {
 /// The check is conclusive if a sample could be constructed for every part of the type, or if the type
 /// contains a `Cbor`, whose values are checked individually.
 pub(crate) fn check_state<T: Serialize + DeserializeOwned>() -> (Option<String>, bool) {
-    let Checked { fault, is_whole, check, .. } = checked(Traced::sent::<T>(), Codec::Postcard);
+    let Checked { fault, is_whole, check, .. } = checked(Traced::sent::<T, Postcard>(), Codec::Postcard);
     (fault, is_whole || check == Check::EachValue)
 }
 

@@ -1,8 +1,8 @@
 //! Iterates over the encoded events that a handler processes in one *turn*, that is, without returning to
 //! dispatch.
 
-use crate::Event;
 use crate::encode::DecodeError;
+use crate::event::{self, Event};
 use crate::message::bytes::sharing;
 use bytes::Bytes;
 use devts_proto::claim::{EVENT_HEADER, event_at};
@@ -72,9 +72,9 @@ impl EventReader {
             // Only a single large event, or a message from this node to itself, can exceed `MAX_RUN`. Let
             // `Bytes` fields share the buffer instead of copying it.
             let source = self.bytes.clone();
-            return self.body().map(|body| sharing(&source, || E::CODEC.decode(body)));
+            return self.body().map(|body| sharing(&source, || event::decode::<E, E>(body)));
         }
-        self.body().map(|body| E::CODEC.decode(body))
+        self.body().map(|body| event::decode::<E, E>(body))
     }
 
     /// Returns the next body without copying it.

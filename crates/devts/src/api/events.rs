@@ -5,7 +5,7 @@ use crate::api::event_reader::EventReader;
 use crate::api::handle::BoxTurn;
 use crate::api::node::{Answer, Handler, Node};
 use crate::api::reply::Replier;
-use crate::encode::{self, Codec, CodecError, DecodeError, In, Notes};
+use crate::encode::{self, Codec, CodecError, DecodeError, In, Notes, Postcard};
 use crate::joining::error::TableError;
 use crate::message::definitions::{self, Definition, EventType};
 use crate::message::rejected::Rejected;
@@ -101,7 +101,7 @@ impl StateType {
         if let Some(hidden) = hidden {
             log::warn!(target: "devts::node", "state type: {hidden}");
         }
-        let read: ReadBack = |codec, bytes, _| codec.decode::<S>(bytes).map(|_| true);
+        let read: ReadBack = |bytes, _| encode::decode::<S>(bytes).map(|_| true);
         StateType { schema, locked, fault, read, compare: None, is_known: false }
     }
 
@@ -115,9 +115,9 @@ impl StateType {
         let read = |bytes: &[u8], notes: Notes| {
             let is_large = bytes.len() > LARGE_STATE;
             match self.compare {
-                Some(compare) if notes.left_out > 0 => read_back(state, Codec::Postcard, compare, bytes),
+                Some(compare) if notes.left_out > 0 => read_back(state, compare, bytes),
                 Some(_) if is_large && self.is_known && !notes.is_special => Ok(()),
-                _ => read_back(state, Codec::Postcard, self.read, bytes),
+                _ => read_back(state, self.read, bytes),
             }
         };
         encode::readable(|| state.to_vec(Codec::Postcard), read)
@@ -170,7 +170,7 @@ impl<N> Events<N> {
     pub fn state_type<S: Serialize + DeserializeOwned>(&mut self) {
         self.state.get_or_init(|| {
             let (fault, is_known) = schema::check_state::<S>();
-            StateType { fault, is_known, compare: Some(schema::read::<S>), ..StateType::of::<S>() }
+            StateType { fault, is_known, compare: Some(schema::read::<S, Postcard>), ..StateType::of::<S>() }
         });
     }
 

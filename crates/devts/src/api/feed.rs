@@ -173,7 +173,7 @@ impl<E: Event> Older<E> for Decoding<'_, E> {
     {
         if self.event.version == O::VERSION {
             let body = &self.event.body;
-            self.decoded = Some(sharing(body, || O::CODEC.decode::<O>(body)).map(E::from));
+            self.decoded = Some(sharing(body, || crate::event::decode::<O, O>(body)).map(E::from));
         }
     }
 }

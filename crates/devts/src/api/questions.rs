@@ -7,7 +7,7 @@ use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom};
 use crate::encode::In;
 use crate::queues::command::Command;
 use crate::sync::oneshot::oneshot;
-use crate::{Bytes, Event};
+use crate::{Bytes, Event, event};
 use devts_proto::NodeId;
 
 impl Cluster {
@@ -87,6 +87,6 @@ impl Cluster {
         self.core.command_now(Command::Query { topic, body, tx });
         let answer = answer.await.ok_or(RequestError::Stopped)?;
         let answer = answer.map_err(|text| RequestError::Remote { to: member, text })?;
-        E::CODEC.decode(&answer).map_err(|source| RequestError::Decode { to: member, source })
+        event::decode::<E, E::Reply>(&answer).map_err(|source| RequestError::Decode { to: member, source })
     }
 }

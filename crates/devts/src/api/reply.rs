@@ -18,7 +18,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// The reply check for handlers without a declared reply type. It accepts every reply.
-pub(crate) const UNTYPED: (ReadBack, Check) = (|_, _, _| Ok(true), Check::Passed);
+pub(crate) const UNTYPED: (ReadBack, Check) = (|_, _| Ok(true), Check::Passed);
 
 /// Responds to one request exactly once. If it is dropped first, it responds with an error.
 pub(crate) struct Replier {

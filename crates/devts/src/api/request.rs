@@ -1,10 +1,10 @@
 //! The future and the errors of `request`, which sends an event to one node and waits for the reply.
 
-use crate::Event;
 use crate::api::send;
 use crate::api::unaccepted::WaitingCaller;
 use crate::encode::{CodecError, DecodeError};
 use crate::error;
+use crate::event::{self, Event};
 use crate::message::bytes::sharing;
 use crate::node_core::outgoing::AnyEvent;
 use crate::node_core::turn;
@@ -301,7 +301,7 @@ impl<E: Event> Future for Request<'_, E> {
             *event = None;
         }
         let body = ready!(reply)?;
-        let decode = || E::CODEC.decode(&body);
+        let decode = || event::decode::<E, E::Reply>(&body);
         let reply = if body.len() > MAX_RUN { sharing(&body, decode) } else { decode() };
         Poll::Ready(reply.map_err(|source| RequestError::Decode { to: pending.to, source }))
     }

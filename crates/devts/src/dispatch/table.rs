@@ -172,7 +172,7 @@ mod tests {
             let ty = ty(name, version, schema);
             reader.next(&TypeEntry { codec: 253, ..ty.clone() });
             let fingerprint = reader.next(&ty).unwrap();
-            let reply = (read::<()> as _, Check::Passed);
+            let reply = (read::<(), crate::encode::Postcard> as _, Check::Passed);
             Definition { version, fingerprint, codec: Codec::Postcard, reply }
         });
         Handler { name: name.into(), typed }

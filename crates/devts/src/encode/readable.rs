@@ -8,7 +8,7 @@
 
 use super::CodecError;
 #[cfg(feature = "cbor")]
-use super::{Codec, DecodeError, In};
+use super::{Cbor, Codec, DecodeError, Decoder, In};
 #[cfg(feature = "cbor")]
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
@@ -49,7 +49,7 @@ pub(crate) fn inner<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 #[cfg(feature = "cbor")]
 pub(crate) fn decode_inner<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     NOTES.set(Notes { has_inner: true, ..NOTES.get() });
-    Codec::Cbor.decode(bytes).inspect_err(|error| match error {
+    Cbor::decode(bytes).inspect_err(|error| match error {
         DecodeError::Serde(error) => refuse(error),
         DecodeError::Trailing(_) => refuse(&CodecError::Cbor(error.to_string().into())),
     })

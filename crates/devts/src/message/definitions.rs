@@ -1,6 +1,7 @@
 //! The node's table of event types, which assigns each type a short wire id and holds the definitions
 //! announced to peers.
 
+use crate::encode::{Cbor, Postcard};
 use crate::schema::{self, Check, Fingerprint, ReadBack, Schema, TableReader, read};
 use crate::{Codec, Event};
 use devts_proto::claim::TypeEntry;
@@ -26,7 +27,11 @@ impl EventType {
             version: E::VERSION,
             codec: E::CODEC,
             schema: schema::of::<E>,
-            read: [read::<E>, read::<E::Reply>],
+            read: if const { E::CODEC.names_fields() } {
+                [read::<E, Cbor>, read::<E::Reply, Cbor>]
+            } else {
+                [read::<E, Postcard>, read::<E::Reply, Postcard>]
+            },
         }
     }
 }

@@ -5,7 +5,7 @@ use super::fault_in;
 use super::layout::Layout;
 use super::pass::unless_panic;
 use super::value::{AnyValue, Sample};
-use crate::encode::{self, Codec, CodecError, DecodeError, Encode, InPlace, Notes};
+use crate::encode::{self, Codec, CodecError, DecodeError, Decoder, Encode, InPlace, Notes};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Which values of a type need a round-trip check before they are sent.
@@ -20,15 +20,14 @@ pub(crate) enum Check {
 }
 
 /// Decodes bytes and returns whether the result equals the original value.
-pub(crate) type ReadBack = fn(Codec, &[u8], &dyn AnyValue) -> Result<bool, DecodeError>;
+pub(crate) type ReadBack = fn(&[u8], &dyn AnyValue) -> Result<bool, DecodeError>;
 
-/// The [`ReadBack`] function for `T`.
-pub(crate) fn read<T: Serialize + DeserializeOwned>(
-    codec: Codec,
+/// The [`ReadBack`] function for `T` in the codec `D`.
+pub(crate) fn read<T: Serialize + DeserializeOwned, D: Decoder>(
     bytes: &[u8],
     written: &dyn AnyValue,
 ) -> Result<bool, DecodeError> {
-    Ok(is_same(&codec.decode::<T>(bytes)?, (codec, bytes), written))
+    Ok(is_same(&D::decode::<T>(bytes)?, (D::CODEC, bytes), written))
 }
 
 /// Returns whether a decoded value matches the original. If re-encoding the value gives different bytes, the
@@ -44,12 +43,12 @@ pub(super) fn sample(sample: &dyn Sample, expected: &Layout) -> Option<String> {
     unless_panic(|| {
         // An encoding error may be specific to this sample. A real value would report its own error when it
         // is sent.
-        let bytes = sample.to_vec(Codec::Postcard).ok()?;
-        let misread = sample.layout().misread_as(expected).map(|misread| misread.what);
-        match sample.decode(Codec::Postcard, &bytes) {
+        let bytes = sample.value().to_vec(Codec::Postcard).ok()?;
+        let misread = sample.value().layout().misread_as(expected).map(|misread| misread.what);
+        match sample.decode(&bytes) {
             // Differing layouts are a problem only if the bytes differ too. Hand-written `Serialize` and
             // `Deserialize` implementations may describe the same bytes in different ways.
-            Ok(back) => misread.filter(|_| back.to_vec(Codec::Postcard) != Ok(bytes)),
+            Ok(back) => misread.filter(|_| back.value().to_vec(Codec::Postcard) != Ok(bytes)),
             Err(error) => Some(misread.unwrap_or_else(|| format!("it cannot be read back: {error}"))),
         }
     })?
@@ -58,10 +57,10 @@ pub(super) fn sample(sample: &dyn Sample, expected: &Layout) -> Option<String> {
 /// Returns whether a sample survives a round trip in a codec with field names. An encoding error counts as
 /// success, because such a value fails visibly when it is sent and never reaches a peer.
 pub(super) fn is_readable(sample: &dyn Sample, codec: Codec) -> bool {
-    let check = || match sample.to_vec(codec) {
+    let check = || match sample.value().to_vec(codec) {
         Ok(bytes) => {
-            let back = sample.decode(codec, &bytes);
-            back.is_ok_and(|back| is_same(&*back, (codec, &bytes), sample))
+            let back = sample.decode(&bytes);
+            back.is_ok_and(|back| is_same(back.value(), (codec, &bytes), sample.value()))
         }
         Err(_) => true,
     };
@@ -86,7 +85,7 @@ pub(crate) fn encoded(
 ) -> Result<Vec<u8>, CodecError> {
     let must_read = |notes: Notes| check == Check::EachValue || notes.left_out > 0;
     let read = |bytes: &[u8], notes| match must_read(notes) {
-        true => read_back(value, codec, read, bytes),
+        true => read_back(value, read, bytes),
         false => Ok(()),
     };
     encode::readable(|| value.to_vec(codec), read)
@@ -104,13 +103,8 @@ impl<T: AnyValue + ?Sized> Encode for ToSend<'_, T> {
 
 /// Checks that `bytes` decode to `value`.
 #[cold]
-pub(crate) fn read_back(
-    value: &dyn AnyValue,
-    codec: Codec,
-    read: ReadBack,
-    bytes: &[u8],
-) -> Result<(), CodecError> {
-    let why = match unless_panic(|| read(codec, bytes, value)) {
+pub(crate) fn read_back(value: &dyn AnyValue, read: ReadBack, bytes: &[u8]) -> Result<(), CodecError> {
+    let why = match unless_panic(|| read(bytes, value)) {
         Some(Ok(true)) => return Ok(()),
         Some(Ok(false)) => "it is read back as another value".into(),
         Some(Err(error)) => format!("it cannot be read back: {error}"),

@@ -5,7 +5,7 @@ use super::layout::Layout;
 use super::pass::{Refused, Tracer, enter};
 use super::tree::Id;
 use super::written::{self, Whole};
-use crate::encode::{Codec, CodecError, DecodeError, Encode, In, InPlace};
+use crate::encode::{Codec, CodecError, DecodeError, Decoder, Encode, In, InPlace};
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
 use std::marker::PhantomData;
@@ -49,19 +49,27 @@ impl<T: Serialize> AnyValue for T {
 }
 
 /// A value that can be encoded and decoded again.
-pub(super) trait Sample: AnyValue {
-    /// Decodes a value of the same type.
-    fn decode<'a>(&self, codec: Codec, bytes: &[u8]) -> Result<Box<dyn Sample + 'a>, DecodeError>
+pub(super) trait Sample {
+    fn value(&self) -> &dyn AnyValue;
+
+    /// Decodes a value of the same type, in the codec for which the type is traced.
+    fn decode<'a>(&self, bytes: &[u8]) -> Result<Box<dyn Sample + 'a>, DecodeError>
     where
         Self: 'a;
 }
 
-impl<T: Serialize + DeserializeOwned> Sample for T {
-    fn decode<'a>(&self, codec: Codec, bytes: &[u8]) -> Result<Box<dyn Sample + 'a>, DecodeError>
+struct TypedSample<T, D>(T, PhantomData<D>);
+
+impl<T: Serialize + DeserializeOwned, D: Decoder> Sample for TypedSample<T, D> {
+    fn value(&self) -> &dyn AnyValue {
+        &self.0
+    }
+
+    fn decode<'a>(&self, bytes: &[u8]) -> Result<Box<dyn Sample + 'a>, DecodeError>
     where
         Self: 'a,
     {
-        Ok(Box::new(codec.decode::<T>(bytes)?))
+        Ok(Box::new(TypedSample::<T, D>(D::decode(bytes)?, PhantomData)))
     }
 }
 
@@ -82,10 +90,12 @@ impl<'a> Traced<'a> {
         Traced { name: type_name::<T>(), make }
     }
 
-    /// Describes a type that is both serialized and deserialized.
-    pub(super) fn sent<T: Serialize + DeserializeOwned + 'a>() -> Traced<'a> {
-        let make: Make<'a> =
-            |tracer, node_id| Ok(Some(Box::new(enter(tracer, node_id, 0, PhantomData::<T>)?)));
+    /// Describes a type that is both serialized and deserialized, in the codec `D`.
+    pub(super) fn sent<T: Serialize + DeserializeOwned + 'a, D: Decoder>() -> Traced<'a> {
+        let make: Make<'a> = |tracer, node_id| {
+            let value = enter(tracer, node_id, 0, PhantomData::<T>)?;
+            Ok(Some(Box::new(TypedSample::<T, D>(value, PhantomData))))
+        };
         Traced { name: type_name::<T>(), make }
     }
 }

@@ -1,6 +1,6 @@
 //! CBOR with the checks that devts applies to events, for nodes that store or replicate a user's values.
 
-use crate::encode::{self, In, Notes};
+use crate::encode::{self, Cbor, Decoder, In, Notes};
 use crate::schema::{self, Check};
 use crate::{Codec, CodecError, DecodeError, Error};
 use serde::Serialize;
@@ -24,7 +24,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed};
 /// # devts::Result::Ok(())
 /// ```
 pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, CodecError> {
-    schema::encoded(value, Codec::Cbor, (schema::read::<T>, Check::EachValue))
+    schema::encoded(value, Codec::Cbor, (schema::read::<T, Cbor>, Check::EachValue))
 }
 
 /// Encodes a value in CBOR without the round trip of [`to_cbor`], which is expensive for a large state.
@@ -47,7 +47,7 @@ pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<V
     let write = || In(Codec::Cbor, value).to_vec().map_err(Error::from);
     let read = |bytes: &[u8], notes: Notes| {
         if notes.is_special {
-            Codec::Cbor.decode::<T>(bytes)?;
+            Cbor::decode::<T>(bytes)?;
         }
         Ok(())
     };

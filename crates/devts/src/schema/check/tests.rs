@@ -20,7 +20,11 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 fn checked<T: Serialize + DeserializeOwned>(codec: Codec) -> Checked {
-    super::super::checked(Traced::sent::<T>(), codec)
+    let ty = match codec {
+        Codec::Postcard => Traced::sent::<T, crate::encode::Postcard>(),
+        Codec::Cbor => Traced::sent::<T, crate::encode::Cbor>(),
+    };
+    super::super::checked(ty, codec)
 }
 
 fn fault<T: Serialize + DeserializeOwned>() -> Option<String> {
@@ -331,7 +335,8 @@ enum Number {
 }
 
 fn in_cbor<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: T) -> Result<(), String> {
-    let bytes = super::encoded(&value, Codec::Cbor, (super::read::<T>, Check::EachValue));
+    let bytes =
+        super::encoded(&value, Codec::Cbor, (super::read::<T, crate::encode::Cbor>, Check::EachValue));
     let bytes = bytes.map_err(|error| error.to_string())?;
     assert_eq!(Codec::Cbor.decode(&bytes), Ok(value));
     Ok(())
