@@ -177,7 +177,7 @@ impl<E: Event> Older<E> for Decoding<'_, E> {
     {
         if self.event.version == O::VERSION {
             let body = &self.event.body;
-            let decode = || O::CODEC.decode::<O>(body);
+            let decode = || crate::event::decode::<O, O>(body);
             let decoded = if body.len() < MIN_SHARED_BODY { decode() } else { sharing(body, decode) };
             self.decoded = Some(decoded.map(E::from));
         }
