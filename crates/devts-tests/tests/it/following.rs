@@ -132,7 +132,7 @@ async fn stalled_subscribers_do_not_affect_the_others(runtime: ArcRuntime) {
         node.send(node.id(), Large(number, vec![0; 1 << 20].into())).await.unwrap();
         assert_eq!(next(&mut reading, 1).await[0].0, number);
     }
-    let followed = async || node.stats().await.unwrap().queue("followed").unwrap().clone();
+    let followed = async || *node.stats().await.unwrap().queue("followed").unwrap();
     until(&runtime, async || followed().await.dropped == 2 * 1000).await;
     let queue = followed().await;
     assert_eq!((queue.count, queue.fullest >> 20, queue.held), (1001, 3, 1000 * queue.fullest));
