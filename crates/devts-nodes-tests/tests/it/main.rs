@@ -42,5 +42,6 @@ mod store_scaling;
 mod store_schedule;
 mod store_startup;
 mod store_status;
+mod store_traffic;
 mod store_upgrades;
 mod updates;

@@ -19,6 +19,7 @@ use crate::hash::hash_words;
 use crate::store::storage::map::{Map, Write};
 use crate::store::storage::record::{DiskId, Position, Record, Saved, Stored, Voters, encode};
 pub(crate) use apply::Applied;
+use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use noraft::{Log, LogIndex, Message, Node, Term};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -106,6 +107,7 @@ pub(crate) struct Replica {
     leader_round: Round,
     /// The highest round that each follower has echoed.
     confirmed: BTreeMap<DiskId, Round>,
+    broadcasts: Broadcasts,
     /// The round of the last catch-up message to each follower.
     catch_up_rounds: BTreeMap<DiskId, Round>,
     /// For each follower, the current round at the time its match index last advanced.
@@ -156,6 +158,7 @@ impl Replica {
             round: 0,
             leader_round: Round::default(),
             confirmed: BTreeMap::new(),
+            broadcasts: Broadcasts::default(),
             catch_up_rounds: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             under_repair: BTreeSet::new(),
@@ -452,6 +455,7 @@ impl Replica {
 }
 
 mod apply;
+mod broadcasts;
 mod checkpoint;
 mod damage;
 mod heartbeat;

@@ -116,7 +116,7 @@ impl Record {
 
     /// Appends the encoded record to a commit.
     pub(crate) fn add_to(&self, commit: &mut Vec<u8>) {
-        commit.append(&mut encode(self));
+        *commit = postcard::to_extend(self, std::mem::take(commit)).expect("all lengths are known");
     }
 }
 

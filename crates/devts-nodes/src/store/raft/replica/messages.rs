@@ -26,20 +26,8 @@ impl Replica {
                     let entries = self.entries(&list, usize::MAX);
                     Record::Append { after, entries }.add_to(&mut self.output.records);
                 }
-                Action::BroadcastMessage(message) => {
-                    self.round += 1;
-                    let packet = self.packet(&message);
-                    let peers = self.raft.peers().map(|to| (to.get(), packet.clone()));
-                    self.output.packets.extend(peers);
-                }
-                Action::SendMessage(to, message) => {
-                    if matches!(message, Message::AppendEntriesCall { .. }) && !self.start_catch_up(to.get())
-                    {
-                        continue;
-                    }
-                    let packet = self.packet(&message);
-                    self.output.packets.push((to.get(), packet));
-                }
+                Action::BroadcastMessage(message) => self.broadcast(message),
+                Action::SendMessage(to, message) => self.send(to.get(), &message),
                 Action::InstallSnapshot(to) => _ = self.output.snapshots.insert(to.get()),
             }
         }
@@ -51,9 +39,44 @@ impl Replica {
         self.output.commit = self.committed();
     }
 
+    /// Sends a message to all peers. Entries that exceed [`MAX_APPEND`] continue in further messages, because
+    /// a follower would reject every later broadcast after a gap.
+    fn broadcast(&mut self, mut message: Message) {
+        loop {
+            self.round += 1;
+            let packet = self.packet(&message);
+            let count = if let Body::Append { entries, .. } = &packet.body { entries.len() } else { 0 };
+            let round = Round { term: packet.term, number: self.round };
+            let copies = std::iter::repeat_n(packet, self.raft.peers().count());
+            self.output.packets.extend(self.raft.peers().map(|to| to.get()).zip(copies));
+            let Message::AppendEntriesCall { entries: unsent, .. } = &mut message else { return };
+            let Some((last_sent, _)) = unsent.iter_with_positions().take(count).last() else { return };
+            self.broadcasts.record(from_core(unsent.prev_position()), round);
+            *unsent = unsent.since(last_sent).expect("the position is in the list");
+            if unsent.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Sends a message to one peer, unless it is a catch-up that the peer does not need now.
+    fn send(&mut self, to: DiskId, message: &Message) {
+        if let Message::AppendEntriesCall { entries, .. } = message {
+            let echoed = self.confirmed.get(&to).copied().unwrap_or_default();
+            // An append without entries is no retransmission: it makes the follower drop a conflicting entry.
+            let is_in_flight = !entries.is_empty()
+                && self.broadcasts.is_in_flight(from_core(entries.prev_position()), echoed);
+            if is_in_flight || !self.start_catch_up(to) {
+                return;
+            }
+        }
+        let packet = self.packet(message);
+        self.output.packets.push((to, packet));
+    }
+
     /// Returns whether another catch-up message may be sent to a follower. If so, starts a new round for it.
     ///
-    /// Under continuous writes a follower is always behind, so each response would trigger an append and each
+    /// A follower that is behind responds to every broadcast. Each response would trigger an append and each
     /// append a response, and their number would grow without bound. So only one is in flight: the follower
     /// must first echo its round, or a later round if it was lost.
     pub(super) fn start_catch_up(&mut self, to: DiskId) -> bool {

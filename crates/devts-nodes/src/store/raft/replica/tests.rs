@@ -46,6 +46,57 @@ fn messages_in_flight_stay_bounded_under_continuous_writes() {
     assert!(most <= 8, "{most} messages were in flight at once");
 }
 
+/// Returns a leader and a follower of two voters, with equal logs and no pending output.
+fn settled_pair() -> (Replica, Replica) {
+    let mut leader = Replica::new_store(1, [1, 2].into());
+    let mut follower = Replica::new_store(2, [1, 2].into());
+    leader.on_timeout();
+    while leader.committed() == 0 {
+        deliver(&mut leader, &mut follower);
+        deliver(&mut follower, &mut leader);
+    }
+    (leader, follower)
+}
+
+fn deliver(from: &mut Replica, to: &mut Replica) {
+    from.take_output().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
+}
+
+/// Appends a write, and returns its broadcast.
+fn broadcast_write(leader: &mut Replica) -> Packet {
+    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always });
+    leader.take_output().packets.remove(0).1
+}
+
+#[test]
+fn entries_in_flight_are_not_retransmitted() {
+    let (mut leader, mut follower) = settled_pair();
+    for packet in [(); 3].map(|()| broadcast_write(&mut leader)) {
+        follower.receive(packet).unwrap();
+        deliver(&mut follower, &mut leader);
+        assert!(leader.take_output().packets.is_empty());
+    }
+    assert_eq!(leader.committed(), leader.last().index);
+}
+
+/// The later message is another broadcast of entries, or a heartbeat if the last broadcast was lost.
+#[test]
+fn lost_entries_are_retransmitted_after_the_response_to_any_later_message() {
+    for lost in 0..3 {
+        let (mut leader, mut follower) = settled_pair();
+        let mut packets = Vec::from([(); 3].map(|()| broadcast_write(&mut leader)));
+        leader.on_timeout();
+        packets.push(leader.take_output().packets.remove(0).1);
+        packets.remove(lost);
+        for packet in packets.into_iter().take(lost + 1) {
+            follower.receive(packet).unwrap();
+            deliver(&mut follower, &mut leader);
+        }
+        deliver(&mut leader, &mut follower);
+        assert_eq!(follower.last(), leader.last(), "broadcast {lost} was lost");
+    }
+}
+
 /// While a follower's disk hangs, incoming entries must not fill its memory.
 #[test]
 fn follower_drops_appends_while_its_disk_is_behind() {
@@ -129,16 +180,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
 /// assume data loss.
 #[test]
 fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
-    let mut leader = Replica::new_store(1, [1, 2].into());
-    let mut follower = Replica::new_store(2, [1, 2].into());
-    let deliver = |from: &mut Replica, to: &mut Replica| {
-        from.take_output().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
-    };
-    leader.on_timeout();
-    while leader.committed() == 0 {
-        deliver(&mut leader, &mut follower);
-        deliver(&mut follower, &mut leader);
-    }
+    let (mut leader, mut follower) = settled_pair();
     leader
         .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
         .expect("the replica is the leader");
