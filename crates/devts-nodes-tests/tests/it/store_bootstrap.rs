@@ -1,8 +1,10 @@
 //! Tests of bootstrapping a `Store`: one node becomes the leader quickly, and stays the leader.
 
 use crate::store::{completes_within, start, store_on};
-use devts::Result;
+use crate::store_hosts::with_hosts;
+use crate::store_mixed_versions::{Order, Stock};
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts::{Result, Runtime};
 use devts_nodes::store::{Store, StoreHandle, status};
 use std::time::Duration;
 
@@ -46,6 +48,23 @@ fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
             });
         }
         sim.eventually("all tasks have completed", Duration::ZERO, move || ends.get() == TASKS);
+    });
+}
+
+/// The only voter has no other leader to wait for. An election timeout would take at least a second.
+#[test]
+fn single_node_leads_without_an_election_timeout() {
+    with_hosts(1, async |world, hosts| {
+        for start in 1..=3 {
+            let store = Store::on(Runtime::disk(&hosts[0], "store".as_ref())?).machine::<Stock>();
+            let node = devts::join((), store).expect(1).runtime(hosts[0].clone()).await?;
+            let joined = world.now();
+            assert_eq!(StoreHandle::from(node.clone()).apply(Order::Tea(1)).await, Ok(start));
+            let took = world.now() - joined;
+            assert!(took < Duration::from_millis(100), "the first write of start {start} took {took:?}");
+            node.stop().await?;
+        }
+        Ok(())
     });
 }
 

@@ -54,6 +54,11 @@ impl Server {
             let opened = self.open_disk(cx).await;
             self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
             self.restart_timer(cx);
+            if cx.expected() == 1 {
+                // A single node has no peers to wait for, so it can bootstrap and lead before the first tick.
+                self.review_membership(cx);
+                self.advance(cx);
+            }
             self.publish_readiness(cx);
             Ok(())
         })

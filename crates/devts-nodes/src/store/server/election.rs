@@ -94,6 +94,17 @@ impl Server {
         });
     }
 
+    /// Becomes the leader without waiting for the election timeout, if this node is a quorum by itself.
+    ///
+    /// The caller must have no peer in its view. With peers, the timeout gives them time to reveal that this
+    /// disk is an old copy, or that the cluster has another store.
+    pub(super) fn lead_if_only_voter(&mut self) {
+        let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
+        if !replica.is_leader() && replica.is_quorum(|disk| disk == self.me) {
+            replica.on_timeout();
+        }
+    }
+
     /// Keeps heartbeats and their responses flowing during a slow write. Otherwise a slow disk would cause
     /// one election after another.
     pub(crate) fn heartbeat_during_write(&mut self, cx: &mut Cx) {

@@ -165,6 +165,9 @@ impl Server {
         self.members.report(missing, cx);
         self.compare_stores(cx);
         self.change_voters(cx);
+        if others.is_empty() {
+            self.lead_if_only_voter();
+        }
     }
 
     /// Returns a log message that names the missing voters, if there is no quorum without them.
