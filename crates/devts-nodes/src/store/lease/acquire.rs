@@ -29,6 +29,31 @@ const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Starts the work of a lease. It is called each time this node acquires the lease.
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
 
+/// The stored grant, as a candidate for the lease last saw it.
+struct Seen {
+    found: Option<Versioned>,
+    /// When this node first saw this version of the grant. The holder sent that version earlier, and counts
+    /// its lease from then. So measuring the expiry from here errs on the safe side, and needs no synchronized
+    /// clocks.
+    at: Moment,
+}
+
+impl Seen {
+    fn version(&self) -> u64 {
+        self.found.as_ref().map_or(0, |found| found.version)
+    }
+}
+
+/// The failed writes of a candidate for the lease.
+#[derive(Default)]
+struct Failures {
+    /// The number of consecutive failures.
+    count: u32,
+    /// When the first write with an unknown outcome was sent. We may learn much later that it succeeded. The
+    /// lease must then count from this time, because other nodes may have been counting since.
+    unknown_at: Option<Moment>,
+}
+
 impl LeaseClient {
     /// Starts the task that competes for the lease, and runs continuous work while this node holds it.
     pub(crate) fn spawn(self, mut work: LeaseWork) -> Task {
@@ -109,83 +134,90 @@ impl LeaseClient {
     /// Waits until this node has acquired the lease. Fails if the node stops, or if the stored grant cannot
     /// be decoded.
     async fn acquire(&self) -> std::result::Result<Claim, StoreError> {
-        let store = &self.store;
-        let (ownership, mut found, mut changes) = self.register().await?;
+        let node = self.store.node();
+        let (ownership, found, mut changes) = self.register().await?;
         // The claim exists before the first write, so that dropping this future releases a grant that is in
         // flight.
         let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
-        // When this node first saw the current version of the grant. The holder sent that version earlier,
-        // and counts its lease from then. So measuring the expiry from here errs on the safe side, and needs
-        // no synchronized clocks.
-        let mut seen_at = Moment::of(store.node());
-        // When the first write with an unknown outcome was sent. We may learn much later that it succeeded.
-        // The lease must then count from this time, because other nodes may have been counting since.
-        let mut unknown_at: Option<Moment> = None;
-        let mut failures = 0;
+        let mut seen = self.seen_now(found);
+        let mut failures = Failures::default();
         loop {
-            let grant = found.as_ref().map(Grant::read).transpose()?;
+            let grant = seen.found.as_ref().map(Grant::read).transpose()?;
             let free_at = match &grant {
                 // The grant is ours, so one of our writes with an unknown outcome was applied.
                 Some(grant) if grant.holder == ownership.holder => {
-                    let version = version(found.as_ref());
-                    claim.running =
-                        Some(ownership.hold(grant.clone(), version, unknown_at.unwrap_or(seen_at)));
+                    let since = failures.unknown_at.unwrap_or(seen.at);
+                    claim.running = Some(ownership.hold(grant.clone(), seen.version(), since));
                     return Ok(claim);
                 }
-                Some(grant) if !grant.is_free() => seen_at.now + grant.expiry(),
-                _ => seen_at.now,
+                Some(grant) if !grant.is_free() => seen.at.now + grant.expiry(),
+                _ => seen.at.now,
             };
-            let now = Moment::of(store.node());
+            let now = Moment::of(node);
             if now.now < free_at {
-                let change = pin!(changes.next());
-                if let Either::Left((change, _)) =
-                    select(change, pin!(store.node().sleep(free_at - now.now))).await
-                {
-                    let now = match change {
-                        None => return Err(StoreError::Stopped),
-                        Some(FeedItem::Item(change)) if change.key == self.key => change.value,
-                        Some(FeedItem::Item(_)) => continue,
-                        Some(FeedItem::Lagged(_)) => self.read_again().await?,
-                    };
-                    if version(now.as_ref()) != version(found.as_ref()) {
-                        found = now;
-                        seen_at = Moment::of(store.node());
-                    }
-                }
+                self.wait_for_change(&mut changes, &mut seen, free_at - now.now).await?;
                 continue;
             }
             // The lease is free or has expired. The compare-and-swap fails if the holder has renewed it or
             // another node has claimed it, so a stale local replica cannot produce two holders.
             let grant = self.grant(ownership.holder, grant.unwrap_or_default());
-            let version = version(found.as_ref());
             ownership.attempt(grant.clone());
-            let write = grant.write(self.key.clone(), Only::Version(version));
-            match store.write(write, self.duration.min(TIMEOUT)).await {
+            let write = grant.write(self.key.clone(), Only::Version(seen.version()));
+            match self.store.write(write, self.duration.min(TIMEOUT)).await {
                 Ok(version) => {
                     // The lease counts from before the write was sent, not from the response.
                     claim.running = Some(ownership.hold(grant, version, now));
                     return Ok(claim);
                 }
-                Err(StoreError::Changed { now }) => {
-                    found = now;
-                    seen_at = Moment::of(store.node());
+                Err(StoreError::Changed { now: found }) => {
+                    seen = self.seen_now(found);
                     ownership.clear_grant();
-                    failures = 0;
+                    failures.count = 0;
                 }
                 Err(error @ (StoreError::Stopped | StoreError::InTurn)) => return Err(error),
                 Err(error) => {
-                    if error == StoreError::Unknown {
-                        unknown_at.get_or_insert(now);
-                    }
-                    failures += 1;
-                    if failures == 2 {
-                        let name = self.name();
-                        let text = format!("cannot acquire the lease {name:?}, retrying: {error}");
-                        self.warn("contest", text);
-                    }
-                    store.node().sleep(RETRY_DELAY).await;
+                    self.record_failure(&mut failures, &error, now);
+                    node.sleep(RETRY_DELAY).await;
                 }
             }
+        }
+    }
+
+    fn seen_now(&self, found: Option<Versioned>) -> Seen {
+        Seen { found, at: Moment::of(self.store.node()) }
+    }
+
+    /// Waits up to `timeout` for the next item of the change feed, and updates `seen` if the grant has changed.
+    async fn wait_for_change(
+        &self,
+        changes: &mut Feed<Change>,
+        seen: &mut Seen,
+        timeout: Duration,
+    ) -> std::result::Result<(), StoreError> {
+        let change = pin!(changes.next());
+        let timeout = pin!(self.store.node().sleep(timeout));
+        let Either::Left((change, _)) = select(change, timeout).await else { return Ok(()) };
+        let latest = self.seen_now(match change {
+            None => return Err(StoreError::Stopped),
+            Some(FeedItem::Item(change)) if change.key == self.key => change.value,
+            Some(FeedItem::Item(_)) => return Ok(()),
+            Some(FeedItem::Lagged(_)) => self.read_again().await?,
+        });
+        if latest.version() != seen.version() {
+            *seen = latest;
+        }
+        Ok(())
+    }
+
+    /// Records a write that has failed and will be retried. Warns at the second failure in a row.
+    fn record_failure(&self, failures: &mut Failures, error: &StoreError, sent_at: Moment) {
+        if *error == StoreError::Unknown {
+            failures.unknown_at.get_or_insert(sent_at);
+        }
+        failures.count += 1;
+        if failures.count == 2 {
+            let name = self.name();
+            self.warn("contest", format!("cannot acquire the lease {name:?}, retrying: {error}"));
         }
     }
 
@@ -219,8 +251,4 @@ impl LeaseClient {
         let since = self.store.node().wall().as_millis() as u64;
         Grant { holder, node, fence: 0, duration, once, since, renewed: since, plan }
     }
-}
-
-fn version(found: Option<&Versioned>) -> u64 {
-    found.map_or(0, |found| found.version)
 }
