@@ -3,7 +3,7 @@
 use crate::logs;
 use crate::store::{completes_within, leader};
 use bytes::Bytes;
-use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
+use devts::sim::{Disk, Fault, MachineId, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
 use devts_nodes::store::{At, Machine, RemoteStore, Store, StoreHandle, status};
 use serde::{Deserialize, Serialize};
@@ -108,6 +108,47 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
             Ok(())
         });
     });
+}
+
+/// A large snapshot is written as a checkpoint instead of a record. Whatever interrupts that write, the
+/// follower must have the snapshot on its own disk in the end.
+#[test]
+fn large_snapshot_is_persisted_despite_disk_faults() {
+    let faults: [fn(&Disk); 3] =
+        [|_| {}, |disk| disk.set_capacity(Some(disk.used() + 3_000_000)), Disk::fail_next_sync];
+    for fault in faults {
+        seeds(1).check(move |sim: &mut Sim<Store<Book>>| {
+            let disks = replaceable(sim);
+            completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
+                for number in 0..6 {
+                    store_on(&run, 0).apply((number, page(number))).await?;
+                }
+                logs::capture();
+                let new = (leader(&run).await + 1) % 3;
+                let disk = run.cluster().machine(new).expect("the host exists").disk();
+                let snapshots = || logs::count("sending the state of `book`");
+                let before = snapshots();
+                run.kill(new);
+                disks.with(|disks| disks[new] += 1);
+                run.start(new);
+                while snapshots() == before {
+                    run.sleep(Duration::from_millis(1)).await;
+                }
+                fault(&disk);
+                run.sleep(3 * SECOND).await;
+                disk.set_capacity(None);
+                run.sleep(5 * SECOND).await;
+                let sent = snapshots();
+                run.power_off(new);
+                run.start(new);
+                run.sleep(3 * SECOND).await;
+                let is_whole = |book: &Book| (0..6).all(|number| book.pages[&number] == page(number));
+                assert!(store_on(&run, new).read(is_whole).await?);
+                assert_eq!(snapshots(), sent, "the follower needed another snapshot after its restart");
+                Ok(())
+            });
+        });
+    }
 }
 
 #[test]

@@ -97,6 +97,10 @@ impl RunningMachine {
         &self.compaction
     }
 
+    pub(crate) fn is_compacting(&self) -> bool {
+        self.is_compacting
+    }
+
     pub(crate) fn callers(&mut self) -> &mut Callers<Box<dyn AnyReply>> {
         &mut self.callers
     }

@@ -62,7 +62,7 @@ impl Machine {
     /// Simulates a power loss. `is_stored` decides whether the write in progress reached the disk.
     fn crash(&mut self, is_stored: bool) {
         if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
-            self.store(output.take_records()(), checkpoint);
+            self.store(output.take_records().into_commit(), checkpoint);
         }
         *self = Machine { disk: std::mem::take(&mut self.disk), ..Machine::default() };
     }
@@ -153,7 +153,7 @@ impl World {
     fn stored(&mut self, id: DiskId) {
         let machine = self.machines.get_mut(&id).expect("the host exists");
         if let Some((mut output, checkpoint)) = machine.writing.take() {
-            machine.store(output.take_records()(), checkpoint);
+            machine.store(output.take_records().into_commit(), checkpoint);
             self.perform(id, output);
             self.advance(id);
         }

@@ -16,8 +16,9 @@
 use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
 use crate::hash::hash_words;
+use crate::store::storage::journal::Records;
 use crate::store::storage::map::{Map, Write};
-use crate::store::storage::record::{DiskId, Position, Record, Saved, Stored, Voters, encode};
+use crate::store::storage::record::{DiskId, Position, Saved, Stored, Voters};
 pub(crate) use apply::Applied;
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
@@ -36,11 +37,8 @@ const MAX_UNSENT: usize = 4096;
 /// The side effects that the replica requests, in the order in which they must be performed.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// A full state that replaces the contents of the journal. It can be large, so it is encoded on the disk
-    /// thread.
-    state: Option<Saved>,
-    /// The records that follow `state`. They are persisted as one group commit.
-    records: Vec<u8>,
+    /// The records to persist, as one group commit.
+    records: Records,
     pub(crate) packets: Vec<(DiskId, Packet)>,
     /// The followers that need a snapshot.
     pub(crate) snapshots: BTreeSet<DiskId>,
@@ -53,20 +51,11 @@ pub(crate) struct Output {
 impl Output {
     /// Returns whether there is anything to persist.
     pub(crate) fn has_records(&self) -> bool {
-        self.state.is_some() || !self.records.is_empty()
+        self.records.state.is_some() || !self.records.encoded.is_empty()
     }
 
-    /// Takes the records. They are returned as a closure, so that the caller can encode them on another
-    /// thread.
-    pub(crate) fn take_records(&mut self) -> impl FnOnce() -> Vec<u8> + use<> {
-        let state = self.state.take();
-        let records = std::mem::take(&mut self.records);
-        move || {
-            let Some(state) = state else { return records };
-            let mut all = encode(&Record::State(state));
-            all.extend_from_slice(&records);
-            all
-        }
+    pub(crate) fn take_records(&mut self) -> Records {
+        std::mem::take(&mut self.records)
     }
 }
 
@@ -128,7 +117,7 @@ impl Replica {
         let voters = Voters { voters: founders.clone(), ..Voters::default() };
         let saved = Saved { founders, voters, ..initial };
         let mut replica = Replica::restart(me, saved.clone().into(), 0);
-        replica.output.state = Some(saved);
+        replica.output.records.state = Some(saved);
         replica
     }
 
@@ -323,7 +312,7 @@ impl Replica {
 
     /// Returns whether too much output is waiting for the disk. This bounds memory while a disk hangs.
     fn is_overloaded(&self) -> bool {
-        self.output.records.len() > MAX_UNWRITTEN || self.output.packets.len() >= MAX_UNSENT
+        self.output.records.encoded.len() > MAX_UNWRITTEN || self.output.packets.len() >= MAX_UNSENT
     }
 
     /// Handles a Raft message. If it installs a snapshot, returns the map that was replaced.
@@ -395,7 +384,8 @@ impl Replica {
         self.writes.forget(at);
         // The new state supersedes the pending records. The pending responses are dropped as well: they
         // report the old, short log, and would make the leader send the snapshot again.
-        self.output = Output { state: Some(self.saved(at.index)), ..Output::default() };
+        self.output = Output::default();
+        self.output.records.state = Some(self.saved(at.index));
         self.drain();
         Some(old)
     }
@@ -437,8 +427,13 @@ impl Replica {
     /// advance here.
     pub(crate) fn take_output(&mut self) -> Output {
         self.drain();
-        let state = self.output.state.as_ref().map(|Saved { map, .. }| map.bytes() + map.machine.state_len());
-        self.since_checkpoint += state.unwrap_or(0) + self.output.records.len();
+        let records = &self.output.records;
+        if records.streamed_state().is_some() {
+            self.since_checkpoint = 0;
+        } else if let Some(Saved { map, .. }) = &records.state {
+            self.since_checkpoint += map.bytes() + map.machine.state_len();
+        }
+        self.since_checkpoint += records.encoded.len();
         self.on_disk = std::mem::replace(&mut self.being_written, from_core(self.raft.log().last_position()));
         std::mem::take(&mut self.output)
     }

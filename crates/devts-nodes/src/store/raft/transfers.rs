@@ -27,6 +27,10 @@ impl Transfers {
         self.next.insert(to, now + RETRY);
     }
 
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.is_receiving
+    }
+
     /// Returns false if another snapshot is already being received.
     pub(crate) fn start_receiving(&mut self) -> bool {
         !std::mem::replace(&mut self.is_receiving, true)

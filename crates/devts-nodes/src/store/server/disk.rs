@@ -10,7 +10,7 @@ use crate::store::raft::replica::{Output, Replica};
 use crate::store::raft::voters::Votes;
 use crate::store::storage::backup;
 use crate::store::storage::discard::discard;
-use crate::store::storage::journal::{Begun, JournalState, write};
+use crate::store::storage::journal::{Begun, JournalState, Records, write};
 use crate::store::storage::record::{Saved, Stored, read};
 use crate::store::waiters::writers::Writers;
 use bytes::Bytes;
@@ -216,7 +216,7 @@ impl Server {
             self.journal = JournalState::Writing(journal.clone());
             self.latency.begin(cx.now());
             let records = output.take_records();
-            let written = unblock_disk(cx, move || write(&journal, &records(), state));
+            let written = unblock_disk(cx, move || write(&journal, records, state));
             cx.then(written, |server, cx, written| server.written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
@@ -269,7 +269,7 @@ impl Server {
                 }
                 self.journal = JournalState::Full(journal.clone());
                 let delay = cx.sleep(DISK_RETRY);
-                let retry = unblock_disk(cx, move || write(&journal, &[], None));
+                let retry = unblock_disk(cx, move || write(&journal, Records::default(), None));
                 let written = async move {
                     delay.await;
                     retry.await

@@ -18,8 +18,11 @@ use devts::{Channel, ChannelError, Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const PIECE: usize = 64 << 10;
+/// How often a received snapshot checks whether the compaction that it waits for has finished.
+const COMPACTION_POLL: Duration = Duration::from_millis(50);
 
 /// Opens a channel for a snapshot with a state machine. The values of its parts follow in pieces, and the
 /// follower closes the channel once it has handled the snapshot.
@@ -30,6 +33,15 @@ pub(crate) struct Offer {
     packet: Packet,
     /// The key, the version and the length of each part.
     parts: Vec<(String, u64, u64)>,
+}
+
+/// A snapshot that has arrived completely, but is not decoded yet.
+struct Received {
+    /// The snapshot without the state.
+    packet: Packet,
+    encoded: Encoded,
+    /// The leader sends no further snapshot while this is open.
+    channel: Channel<(), Bytes>,
 }
 
 /// Returns the encoded state machine in a snapshot packet.
@@ -70,36 +82,46 @@ impl Server {
 
     /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
     pub(crate) fn receive_snapshot(&mut self, offer: Offer, channel: Channel<(), Bytes>, cx: &mut Cx) {
-        let node = Cluster::clone(cx);
-        let machine_type = self.machine_type;
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
         if !is_own || self.journal.is_full() || !self.transfers.start_receiving() {
             return;
         }
-        let arrived = async move {
-            let Offer { mut packet, parts } = offer;
-            let mut encoded = receive(&channel, parts).await?;
-            let text =
-                format!("received a snapshot ({}) from node {}", length(&encoded), short(channel.peer()));
-            log_line(&node, Level::Info, module_path!(), text);
-            let (loaded, encoded) =
-                unblock_disk(&node, move || (Loaded::of(machine_type, &mut encoded), encoded)).await;
-            *machine(&mut packet)? = encoded;
-            Some((packet, loaded, channel))
+        let received = async move {
+            let encoded = receive(&channel, offer.parts).await?;
+            Some(Received { packet: offer.packet, encoded, channel })
         };
-        cx.then(arrived, |server, cx, arrived| {
+        cx.then(received, |server, cx, received| {
+            let Some(received) = received else { return server.transfers.finish_receiving() };
+            let sender = short(received.channel.peer());
+            let text = format!("received a snapshot ({}) from node {sender}", length(&received.encoded));
+            log_line(cx, Level::Info, module_path!(), text);
+            server.decode_snapshot(received, cx);
+        });
+    }
+
+    /// Decodes a snapshot on another thread, and passes it to the replica.
+    ///
+    /// A running compaction has to finish first, and none starts until the snapshot is handled. Otherwise the
+    /// node would hold three decoded states: the running one, the compaction's and the snapshot's.
+    fn decode_snapshot(&mut self, received: Received, cx: &mut Cx) {
+        if self.machine.is_compacting() {
+            return cx.then(cx.sleep(COMPACTION_POLL), |server, cx, ()| server.decode_snapshot(received, cx));
+        }
+        let Received { mut packet, mut encoded, channel } = received;
+        let machine_type = self.machine_type;
+        let decoded = unblock_disk(cx, move || (Loaded::of(machine_type, &mut encoded), encoded));
+        cx.then(decoded, move |server, cx, (loaded, encoded)| {
             server.transfers.finish_receiving();
-            match arrived {
-                Some((mut packet, Ok(loaded), _channel)) => {
-                    let encoded = machine(&mut packet).cloned();
-                    let mut loaded = Some(loaded);
-                    server.receive(packet, &mut loaded, cx);
-                    // If the snapshot was not installed, these are the last references.
-                    discard(cx, (encoded, loaded));
-                }
-                Some((_, Err(why), _)) => server.halt(why, cx),
-                None => {}
-            }
+            let Some(state) = machine(&mut packet) else { return };
+            *state = encoded.clone();
+            let mut loaded = match loaded {
+                Ok(loaded) => Some(loaded),
+                Err(why) => return server.halt(why, cx),
+            };
+            server.receive(packet, &mut loaded, cx);
+            // If the snapshot was not installed, these are the last references.
+            discard(cx, (encoded, loaded));
+            drop(channel);
         });
     }
 

@@ -1,10 +1,14 @@
 //! The write-ahead log of a store: its state, and the blocking write to it.
 
-use super::record::Saved;
+use super::record::{Record, Saved, encode};
 use devts::data::{Checkpoint, Journal};
 use devts::rt::is_full;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// A full state of at least this size is written as a checkpoint, which is streamed to the disk. As a record
+/// it would be held in memory twice more: encoded, and in the journal's buffer.
+const STREAMED_LEN: usize = 4 << 20;
 
 /// The state of a store's journal.
 #[derive(Debug)]
@@ -40,6 +44,33 @@ impl JournalState {
     }
 }
 
+/// The contents of one write to the journal.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    /// A full state that replaces the contents of the journal. It can be large, so it is encoded on the disk
+    /// thread.
+    pub(crate) state: Option<Saved>,
+    /// The encoded records that follow `state`.
+    pub(crate) encoded: Vec<u8>,
+}
+
+impl Records {
+    /// Returns `state`, if it is large enough to be written as a checkpoint.
+    pub(crate) fn streamed_state(&self) -> Option<&Saved> {
+        let len =
+            |Saved { map, .. }: &Saved| map.bytes() + map.machine.state_len() + map.machine.commands_len();
+        self.state.as_ref().filter(|state| len(state) >= STREAMED_LEN)
+    }
+
+    /// Encodes everything as one commit.
+    pub(crate) fn into_commit(self) -> Vec<u8> {
+        let Some(state) = self.state else { return self.encoded };
+        let mut commit = encode(&Record::State(state));
+        commit.extend_from_slice(&self.encoded);
+        commit
+    }
+}
+
 /// A checkpoint that has been started, and the state to write into it. Appends can continue meanwhile.
 pub(crate) type Begun = (Checkpoint, Saved);
 
@@ -47,11 +78,20 @@ pub(crate) type Begun = (Checkpoint, Saved);
 /// records.
 pub(crate) fn write(
     journal: &Mutex<Journal>,
-    records: &[u8],
+    mut records: Records,
     state: Option<Saved>,
 ) -> io::Result<Option<Begun>> {
     let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
-    journal.push(records);
+    // A crash can now separate the state from the records after it. That is safe, because the state is
+    // consistent by itself, and the replica sends no message until this function has returned.
+    if let Some(streamed) = records.streamed_state() {
+        match journal.checkpoint().and_then(|checkpoint| checkpoint.store_encoded(streamed)) {
+            Ok(()) => records.state = None,
+            Err(error) if is_full(&error) => {} // as a record, it stays buffered until there is free space
+            Err(error) => return Err(error),
+        }
+    }
+    journal.push(&records.into_commit());
     journal.commit()?;
     let Some(state) = state else { return Ok(None) };
     match journal.checkpoint() {

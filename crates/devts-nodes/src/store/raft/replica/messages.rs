@@ -21,10 +21,10 @@ impl Replica {
                     // entries without a leader. This record truncates the log at `after`, just as the append
                     // does.
                     if self.committed() >= after {
-                        Record::committed(after).add_to(&mut self.output.records);
+                        Record::committed(after).add_to(&mut self.output.records.encoded);
                     }
                     let entries = self.entries(&list, usize::MAX);
-                    Record::Append { after, entries }.add_to(&mut self.output.records);
+                    Record::Append { after, entries }.add_to(&mut self.output.records.encoded);
                 }
                 Action::BroadcastMessage(message) => self.broadcast(message),
                 Action::SendMessage(to, message) => self.send(to.get(), &message),
@@ -34,7 +34,8 @@ impl Replica {
         self.output.packets.truncate(MAX_UNSENT);
         if voted {
             let vote = self.raft.voted_for().map(|id| id.get());
-            Record::Vote { term: self.raft.current_term().get(), vote }.add_to(&mut self.output.records);
+            Record::Vote { term: self.raft.current_term().get(), vote }
+                .add_to(&mut self.output.records.encoded);
         }
         self.output.commit = self.committed();
     }

@@ -119,7 +119,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     while exchange(&mut follower, true) == 0 {}
     let before = exchange(&mut follower, true);
     (0..50).for_each(|_| _ = exchange(&mut follower, false));
-    let waiting = follower.output.records.len();
+    let waiting = follower.output.records.encoded.len();
     assert!(waiting < 10 << 20, "{waiting} bytes wait for the disk");
     assert!(waiting > 1 << 20);
     while exchange(&mut follower, true) < before + 50 {}
@@ -172,7 +172,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
     for mut replica in [leader, candidate] {
         let Output { packets, records, .. } = replica.take_output();
         assert!(packets.len() < 5000, "{} packets wait for the disk", packets.len());
-        assert!(records.len() < 1 << 20, "{} bytes wait for the disk", records.len());
+        assert!(records.encoded.len() < 1 << 20, "{} bytes wait for the disk", records.encoded.len());
     }
 }
 

@@ -6,9 +6,10 @@ use crate::store::storage::discard::discard;
 use devts::toolkit::unblock_disk;
 
 impl Server {
-    /// Starts a compaction if one is due and none is running.
+    /// Starts a compaction if one is due and none is running. A snapshot that is being received is about to
+    /// replace the state, so compacting it would only cost memory.
     pub(crate) fn begin_compaction(&mut self, cx: &mut Cx) {
-        let Some(replica) = &self.replica else { return };
+        let Some(replica) = self.replica.as_ref().filter(|_| !self.transfers.is_receiving()) else { return };
         let Some((running, work)) = self.machine.start_compaction(&replica.map().machine, cx.now()) else {
             return;
         };

@@ -63,7 +63,7 @@ impl Server {
         }
         let journal = journal.clone();
         let records = replica.take_output().take_records();
-        if unblock_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
+        if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
             for (to, packet) in replica.final_appends() {
                 if let Some(node) = self.members.node(to) {
                     _ = cx.send_packet(node, packet);
