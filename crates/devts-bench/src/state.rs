@@ -1,5 +1,5 @@
-//! Measures a three-node `Store` with a large state: the latency of turns and writes while the state is
-//! checkpointed, and while it is transferred to a node with an empty disk.
+//! Measures a three-node `Store` with a large state: the latency of turns and writes and the peak memory,
+//! while the state is checkpointed, transferred to a node with an empty disk, and read after a restart.
 
 use crate::Result;
 use crate::host::Host;
@@ -12,24 +12,28 @@ use std::time::{Duration, Instant};
 /// The subcommand for this benchmark.
 pub(crate) const SUBCOMMAND: &str = "state";
 
-static VALUE: [u8; 1024] = [7; 1024];
-/// The number of rows per command.
-const ROWS: u64 = 64;
+/// The total size of the values in one command.
+const COMMAND_BYTES: usize = 64 << 10;
 /// The delay between commands once the state has reached its full size. This yields about 12 MiB per second.
 const PAUSE: Duration = Duration::from_millis(4);
 const REPORT: Duration = Duration::from_secs(1);
 /// The timeout for each phase.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs `state DIRECTORY [MIB]`.
+/// Runs `state DIRECTORY [MIB [ROW_BYTES]]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let directory = PathBuf::from(arguments.first().ok_or("state requires a directory, see --help")?);
     let mib: u64 = arguments.get(1).map_or(Ok(1024), |mib| mib.parse())?;
+    let row_bytes: usize = arguments.get(2).map_or(Ok(1024), |bytes| bytes.parse())?;
+    if mib == 0 || !(1..=COMMAND_BYTES).contains(&row_bytes) {
+        return Err(format!("the state needs at least 1 MiB, and a row 1 to {COMMAND_BYTES} bytes").into());
+    }
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
         let trio = Trio::start(&runtime, &directory, true).await?;
-        let mut writer = Writer { trio, rows: mib << 10, next: 0 };
-        println!("| phase | duration | commands/s | max command latency | max wait for a turn |\n|---|---:|---:|---:|---:|");
+        let mut writer = Writer { trio, value: vec![7; row_bytes].into(), rows: (mib << 20) / row_bytes as u64, next: 0 };
+        println!("| phase | duration | commands/s | max command latency | max wait for a turn | peak MiB of each member |");
+        println!("|---|---:|---:|---:|---:|---:|");
         measure(&mut writer).await?;
         writer.trio.stop().await
     })
@@ -39,18 +43,24 @@ async fn measure(writer: &mut Writer) -> Result {
     let rows = writer.rows;
     let all_have_it = move |reports: &[Report]| Ok(reports.iter().all(|report| report.rows == rows));
     writer.until("filling the state", all_have_it).await?;
-    let directories = [0, 1, 2].map(|member| writer.trio.directory(member));
+    writer.until("compaction and checkpoint on all members", next_checkpoints(&writer.trio)?).await?;
+    writer.trio.replace_disk()?;
+    writer.until("transfer to an empty disk", all_have_it).await?;
+    writer.until("compaction and checkpoint after the transfer", next_checkpoints(&writer.trio)?).await?;
+    writer.trio.restart()?;
+    writer.until("restart", all_have_it).await?;
+    writer.until("compaction and checkpoint after the restart", next_checkpoints(&writer.trio)?).await
+}
+
+/// Returns a condition that holds once every member has written a checkpoint that it starts after this call.
+fn next_checkpoints(trio: &Trio) -> Result<impl Fn(&[Report]) -> Result<bool> + use<>> {
+    let directories = [0, 1, 2].map(|member| trio.directory(member));
     let segments = directories.iter().map(|directory| last(directory, "log-")).collect::<Result<Vec<_>>>()?;
-    let all_have_stored_it = move |_: &[Report]| {
+    Ok(move |_: &[Report]| {
         let states =
             directories.iter().map(|directory| last(directory, "state-")).collect::<Result<Vec<_>>>()?;
         Ok(states.iter().zip(&segments).all(|(state, segment)| state > segment))
-    };
-    writer.until("compaction and checkpoint on all members", all_have_stored_it).await?;
-    writer.trio.replace_disk()?;
-    writer.until("transfer to an empty disk", all_have_it).await?;
-    let end = Instant::now() + 10 * REPORT;
-    writer.until("persisting the transferred state", move |_| Ok(Instant::now() >= end)).await
+    })
 }
 
 /// Returns the highest numeric suffix among the files whose names start with `prefix`.
@@ -62,6 +72,8 @@ fn last(directory: &Path, prefix: &str) -> Result<u64> {
 /// Overwrites all rows in a loop, one command at a time.
 struct Writer {
     trio: Trio,
+    /// The value of every row.
+    value: Bytes,
     rows: u64,
     next: u64,
 }
@@ -88,7 +100,8 @@ impl Writer {
             if has_ended(&reports)? {
                 let took = begun.elapsed();
                 let rate = f64::from(commands) / took.as_secs_f64();
-                println!("| {phase} | {took:.0?} | {rate:.0} | {longest:.0?} | {wait:.0?} |");
+                let peaks: Vec<u64> = reports.iter().map(|report| report.peak_memory >> 20).collect();
+                println!("| {phase} | {took:.0?} | {rate:.0} | {longest:.0?} | {wait:.0?} | {peaks:?} |");
                 return Ok(());
             }
         }
@@ -97,11 +110,12 @@ impl Writer {
 
     /// Applies the next command and returns its latency.
     async fn write(&mut self, store: &StoreHandle<Table>) -> Result<Duration> {
-        let rows = (self.next..self.next + ROWS).map(|row| (row % self.rows, Bytes::from_static(&VALUE)));
+        let count = (COMMAND_BYTES / self.value.len()) as u64;
+        let rows = (self.next..self.next + count).map(|row| (row % self.rows, self.value.clone()));
         let begun = Instant::now();
         store.apply(rows.collect()).await?;
         let took = begun.elapsed();
-        self.next += ROWS;
+        self.next += count;
         if self.next > self.rows {
             store.node().sleep(PAUSE).await;
         }

@@ -73,8 +73,16 @@ impl Probe {
     }
 
     fn report(&self) -> String {
-        format!("{} {}", self.wait.swap(0, Relaxed), self.rows.load(Relaxed))
+        let peak_memory = peak_memory().unwrap_or_default();
+        format!("{} {} {peak_memory}", self.wait.swap(0, Relaxed), self.rows.load(Relaxed))
     }
+}
+
+/// Returns the peak resident memory of this process in bytes. It is only available on Linux.
+fn peak_memory() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
+    Some(kib.trim().parse::<u64>().ok()? << 10)
 }
 
 /// A member's measurements since its previous report.
@@ -82,6 +90,8 @@ pub(crate) struct Report {
     /// The longest wait for a turn.
     pub(crate) wait: Duration,
     pub(crate) rows: u64,
+    /// The peak resident memory since the process started, in bytes.
+    pub(crate) peak_memory: u64,
 }
 
 /// Runs `store-member DIRECTORY PORT PORT PORT`, where the first port is this member's own.
@@ -148,9 +158,11 @@ impl Trio {
     pub(crate) fn reports(&mut self) -> Result<Vec<Report>> {
         let others = self.others.iter_mut().map(Process::ask);
         let parse = |line: Result<String>| {
-            let line = line?;
-            let (wait, rows) = line.split_once(' ').ok_or("invalid report: expected two numbers")?;
-            Ok(Report { wait: Duration::from_micros(wait.parse()?), rows: rows.parse()? })
+            let numbers = line?.split(' ').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
+            let [wait, rows, peak_memory] = numbers[..] else {
+                return Err("invalid report: expected three numbers".into());
+            };
+            Ok(Report { wait: Duration::from_micros(wait), rows, peak_memory })
         };
         std::iter::once(Ok(self.probe.report())).chain(others).map(parse).collect()
     }
@@ -159,6 +171,13 @@ impl Trio {
     pub(crate) fn replace_disk(&mut self) -> Result {
         self.others.pop();
         std::fs::rename(self.directory(2), self.directory.join("lost"))?;
+        self.others.push(spawn(&self.directory, &self.ports, 2)?);
+        Ok(())
+    }
+
+    /// Kills the last member and restarts it with its data directory.
+    pub(crate) fn restart(&mut self) -> Result {
+        self.others.pop();
         self.others.push(spawn(&self.directory, &self.ports, 2)?);
         Ok(())
     }
