@@ -33,8 +33,8 @@ pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Resul
 struct Seen {
     found: Option<Versioned>,
     /// When this node first saw this version of the grant. The holder sent that version earlier, and counts
-    /// its lease from then. So measuring the expiry from here errs on the safe side, and needs no synchronized
-    /// clocks.
+    /// its lease from then. So measuring the expiry from here errs on the safe side, and needs no
+    /// synchronized clocks.
     at: Moment,
 }
 
@@ -187,7 +187,8 @@ impl LeaseClient {
         Seen { found, at: Moment::of(self.store.node()) }
     }
 
-    /// Waits up to `timeout` for the next item of the change feed, and updates `seen` if the grant has changed.
+    /// Waits up to `timeout` for the next item of the change feed, and updates `seen` if the grant has
+    /// changed.
     async fn wait_for_change(
         &self,
         changes: &mut Feed<Change>,

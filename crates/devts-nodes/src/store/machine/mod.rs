@@ -100,8 +100,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
     /// must check the size itself.
     ///
-    /// A node needs memory for three copies of the state, and up to five copies of its encoding. The allocator
-    /// may retain more: see "Large states" in `docs/store.md`.
+    /// A node needs memory for three copies of the state, and up to five copies of its encoding. The
+    /// allocator may retain more: see "Large states" in `docs/store.md`.
     const MAX_BYTES: usize = 256 << 20;
     /// The input that changes the state. An encoded command can have up to 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;

@@ -1,9 +1,10 @@
-//! The leader's recent broadcasts of entries. They tell entries that are in flight from entries that were lost.
+//! The leader's recent broadcasts of entries. They tell entries that are in flight from entries that were
+//! lost.
 //!
 //! The leader broadcasts each new entry once, without waiting for responses. Under concurrent writes, every
 //! response therefore reports a log that is shorter than the leader's, and `noraft` requests a retransmission
-//! each time. Messages to a follower arrive in order, so the round that it echoes shows whether it should have
-//! had the missing entries already.
+//! each time. Messages to a follower arrive in order, so the round that it echoes shows whether it should
+//! have had the missing entries already.
 //!
 //! This only ever suppresses a retransmission, so it cannot affect safety. It cannot stall a follower either:
 //! the next heartbeat has a later round than all recorded broadcasts.
@@ -27,8 +28,8 @@ impl Broadcasts {
         }
     }
 
-    /// Returns whether the entries after a follower's `last` position were broadcast later than the round that
-    /// it has `echoed`, in the same term.
+    /// Returns whether the entries after a follower's `last` position were broadcast later than the round
+    /// that it has `echoed`, in the same term.
     pub(super) fn is_in_flight(&self, last: Position, echoed: Round) -> bool {
         self.0.get(&last).is_some_and(|sent| sent.term == echoed.term && sent.number > echoed.number)
     }
