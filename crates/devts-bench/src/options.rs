@@ -27,7 +27,7 @@ devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw 
 devts-bench store DIRECTORY: measures writes to a three-node Store, and to etcd if it is installed
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
 devts-bench web: compares sessions, rate limits and jobs with Redis (needs `--features redis`, see web --help)
-devts-bench state DIRECTORY [MIB]: measures a large Store (default: 1024 MiB) during checkpoints and disk loss";
+devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss";
 
 /// The encoded event sizes to measure.
 pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];
