@@ -254,10 +254,11 @@ impl Runner {
         self.is_in_doubt |= matches!(reply, Err(StoreError::Unknown));
         let Response::Held(held) = reply?.0 else { unreachable!("not a response to an exchange") };
         self.is_in_doubt = false;
+        let is_renewal = !self.running.is_empty() && sent >= self.renewed + RENEWAL;
         self.renewed = sent;
         let has_reported = !std::mem::take(&mut self.reports).is_empty();
         let started = self.reconcile(held);
-        if !has_reported && started.is_empty() {
+        if !has_reported && !is_renewal && started.is_empty() {
             self.pacing.lost_race(node.now().saturating_sub(sent));
         }
         self.pacing.started(started, node.now());

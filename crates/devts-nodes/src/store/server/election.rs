@@ -97,10 +97,12 @@ impl Server {
     /// Becomes the leader without waiting for the election timeout, if this node is a quorum by itself.
     ///
     /// The caller must have no peer in its view. With peers, the timeout gives them time to reveal that this
-    /// disk is an old copy, or that the cluster has another store.
+    /// disk is an old copy, or that the cluster has another store. The same applies to learners that have not
+    /// reconnected yet.
     pub(super) fn lead_if_only_voter(&mut self) {
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
-        if !replica.is_leader() && replica.is_quorum(|disk| disk == self.me) {
+        let has_learners = !replica.voters().others.is_empty();
+        if !replica.is_leader() && !has_learners && replica.is_quorum(|disk| disk == self.me) {
             replica.on_timeout();
         }
     }

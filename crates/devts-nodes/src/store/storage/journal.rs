@@ -74,15 +74,16 @@ impl Records {
 /// A checkpoint that has been started, and the state to write into it. Appends can continue meanwhile.
 pub(crate) type Begun = (Checkpoint, Saved);
 
-/// Appends and fsyncs the records. If `state` is given, also starts a checkpoint. The state must include the
-/// records.
+/// Appends and fsyncs the records. A large full state among them is written as a checkpoint first.
+///
+/// If `next_checkpoint` is given, also starts a checkpoint of that state, which must include the records.
 pub(crate) fn write(
     journal: &Mutex<Journal>,
     mut records: Records,
-    state: Option<Saved>,
+    next_checkpoint: Option<Saved>,
 ) -> io::Result<Option<Begun>> {
     let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
-    // A crash can now separate the state from the records after it. That is safe, because the state is
+    // A crash can separate a streamed state from the records after it. That is safe, because the state is
     // consistent by itself, and the replica sends no message until this function has returned.
     if let Some(streamed) = records.streamed_state() {
         match journal.checkpoint().and_then(|checkpoint| checkpoint.store_encoded(streamed)) {
@@ -93,7 +94,7 @@ pub(crate) fn write(
     }
     journal.push(&records.into_commit());
     journal.commit()?;
-    let Some(state) = state else { return Ok(None) };
+    let Some(state) = next_checkpoint else { return Ok(None) };
     match journal.checkpoint() {
         Ok(checkpoint) => Ok(Some((checkpoint, state))),
         Err(error) if is_full(&error) => Ok(None), // the records are durable; checkpoint later

@@ -6,6 +6,11 @@ use crate::store::raft::message::{Body, Packet};
 use crate::store::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
+/// A broadcast sends no further message once it has this many bytes of entries. A link drops calls beyond 4
+/// MiB that are unacknowledged, and entries that count as in flight are not retransmitted before the next
+/// heartbeat.
+const MAX_BROADCAST: usize = 3 << 20;
+
 impl Replica {
     /// Moves the core's pending actions to the output. This must follow every message, because the core's own
     /// queue merges the actions of consecutive messages.
@@ -41,12 +46,16 @@ impl Replica {
     }
 
     /// Sends a message to all peers. Entries that exceed [`MAX_APPEND`] continue in further messages, because
-    /// a follower would reject every later broadcast after a gap.
+    /// a follower would reject every later broadcast after a gap. Entries beyond [`MAX_BROADCAST`] are left
+    /// to catch-up.
     fn broadcast(&mut self, mut message: Message) {
-        loop {
+        let mut bytes = 0;
+        while bytes < MAX_BROADCAST {
             self.round += 1;
             let packet = self.packet(&message);
-            let count = if let Body::Append { entries, .. } = &packet.body { entries.len() } else { 0 };
+            let entries = if let Body::Append { entries, .. } = &packet.body { &entries[..] } else { &[] };
+            let count = entries.len();
+            bytes += entries.iter().map(payload_len).sum::<usize>();
             let round = Round { term: packet.term, number: self.round };
             let copies = std::iter::repeat_n(packet, self.raft.peers().count());
             self.output.packets.extend(self.raft.peers().map(|to| to.get()).zip(copies));
@@ -119,7 +128,7 @@ impl Replica {
                 LogEntry::ClusterConfig(config) => Entry::Voters(from_config(&config)),
                 LogEntry::Command => Entry::Write(self.writes.get(from_core(at)).clone()),
             };
-            let len = if let Entry::Write(write) = &entry { write.len() } else { 0 };
+            let len = payload_len(&entry);
             if len > budget && !entries.is_empty() {
                 break;
             }
@@ -137,4 +146,8 @@ impl Replica {
             }
         }
     }
+}
+
+fn payload_len(entry: &Entry) -> usize {
+    if let Entry::Write(write) = entry { write.len() } else { 0 }
 }
