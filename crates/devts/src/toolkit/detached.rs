@@ -13,15 +13,15 @@ use futures_util::FutureExt;
 /// # Examples
 ///
 /// ```
-/// use devts::{Context, Event, NodeId};
+/// use devts::{Cluster, Event, NodeId};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize, Deserialize, Event)]
 /// #[event("shop.flush")]
 /// struct Flush;
 ///
-/// fn flush<N>(peer: NodeId, cx: &mut Context<N>) {
-///     let node = cx.handle();
+/// fn flush(peer: NodeId, cx: &Cluster) {
+///     let node = cx.clone();
 ///     let mut flushed = Box::pin(async move { _ = node.request(peer, Flush).await });
 ///     if devts::toolkit::poll_detached(cx, &mut flushed).is_none() {
 ///         cx.spawn(flushed);
