@@ -3,7 +3,7 @@
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
 use devts::{Event, Node, Result};
 use devts_nodes::{Kv, KvError, KvHandle, Version, Written};
-use futures_util::future::{join, select, try_join_all};
+use futures_util::future::{Either, join, join_all, select, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -124,6 +124,51 @@ fn cancelled_write_does_not_stall_the_writes_of_its_round() {
         };
         join(cancelled, write("kept")).await.1?;
         assert_eq!(nodes[2].get("kept").await?, Some("v".into()));
+        Ok(())
+    });
+}
+
+/// Races between threads do not occur in the simulator. A lost wakeup would leave a writer waiting forever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn writes_complete_while_other_threads_cancel_theirs() -> Result {
+    let first = devts::join((), Kv::default()).await?;
+    let second = devts::join(first.address(), Kv::default()).must_join().await?;
+    let writers = (0..16).map(|writer| {
+        let kv = KvHandle::from(first.clone());
+        tokio::spawn(async move {
+            for number in 0..200 {
+                let write = kv.put(format!("{writer}/{number}"), "v").everywhere();
+                match writer % 4 {
+                    0 => _ = select(write, pin!(kv.node().sleep(SECOND / 1000))).await,
+                    _ => write.await.unwrap(),
+                }
+            }
+        })
+    });
+    let Either::Left((written, _)) =
+        select(pin!(try_join_all(writers)), pin!(first.sleep(120 * SECOND))).await
+    else {
+        panic!("a write never completed");
+    };
+    written?;
+    second.stop().await?;
+    Ok(first.stop().await?)
+}
+
+#[test]
+fn waiting_writes_fail_when_their_node_stops() {
+    run(async |world, cluster| {
+        let nodes = nodes(&cluster);
+        let busy = nodes[2].node().call(|_, cx| Box::pin(cx.sleep(120 * SECOND)));
+        let writes = join_all((0..3).map(|key| nodes[0].put(key.to_string(), "v").everywhere()));
+        let stop = async {
+            world.sleep(SECOND).await;
+            nodes[0].node().stop().await
+        };
+        let (_, (written, _)) = join(busy, join(writes, stop)).await;
+        for result in written {
+            assert!(matches!(result, Err(KvError::Unconfirmed(_))), "{result:?}");
+        }
         Ok(())
     });
 }

@@ -1,14 +1,17 @@
 //! Batches the confirmations of concurrent writes.
 //!
-//! A write starts a round immediately if no other round is running. Otherwise it joins the next round, which
-//! starts when the running one completes, or after [`LINGER`] at the latest. A round is a shared future that
-//! its waiting callers drive, so it needs no task and is cancelled with the last of them.
+//! If no round is running, a write is a round by itself, which its caller polls. Otherwise the write joins
+//! the next round. That round is a task, and starts when the running one completes, or after [`LINGER`] at
+//! the latest.
+//!
+//! Every round has exactly one task that polls it. The callers must not poll a round jointly through
+//! `futures::Shared`, which can lose a wakeup if one of them stops polling.
 
 use super::query::{Method, OlderMembers, Query, Writes};
 use devts::toolkit::poll_detached;
 use devts::{Cluster, NodeId};
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, WeakShared, select};
+use futures_channel::oneshot::{self, Receiver, Sender};
+use futures_util::future::{BoxFuture, select};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,38 +20,51 @@ use std::time::Duration;
 /// each write on a slow network, and pass the delay of one round on to the next.
 const LINGER: Duration = Duration::from_millis(1);
 
-type Round = Shared<BoxFuture<'static, Query>>;
+/// A call whose writes wait for the next round, and the channel for the result.
+type Call = (Writes, Sender<Query>);
 
-/// The writes of a round, or `None` once the round has started.
+/// The calls of the next round, or `None` if no round is waiting to start.
 #[derive(Clone, Debug, Default)]
-struct Batch(Arc<Mutex<Option<Vec<Writes>>>>);
+struct Batch(Arc<Mutex<Option<Vec<Call>>>>);
 
 impl Batch {
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<Writes>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<Call>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// How a caller gets the result of its round.
+enum Round {
+    /// The call has emitted nothing, and takes part in no round.
+    None,
+    Completed(Query),
+    Own(BoxFuture<'static, Query>),
+    Batched(Receiver<Query>),
 }
 
 /// What one caller has to wait for.
 pub(crate) struct Confirmation {
     writes: Writes,
-    /// `None` if the call has emitted nothing.
-    round: Option<Round>,
+    round: Round,
 }
 
 impl Confirmation {
     /// Returns a confirmation of entries that a call has found and left unchanged. They can come from a node
     /// that is cut off, so they must not hold up a round.
     pub(crate) fn of_existing(writes: Writes) -> Confirmation {
-        Confirmation { writes, round: None }
+        Confirmation { writes, round: Round::None }
     }
 
     /// Returns the members that have not confirmed the writes in time. The writes must be durable by now.
     pub(crate) async fn wait(self, cluster: &Cluster) -> Vec<NodeId> {
-        let (mut query, method) = match self.round {
-            Some(round) => (round.await, Method::Batched),
-            None => (Query::new(cluster.clone(), OlderMembers::default()), Method::Polled),
+        let method = if matches!(self.round, Round::None) { Method::Polled } else { Method::Batched };
+        let result = match self.round {
+            Round::None => None,
+            Round::Completed(query) => Some(query),
+            Round::Own(round) => Some(round.await),
+            Round::Batched(result) => result.await.ok(), // a node that stops aborts its rounds
         };
+        let mut query = result.unwrap_or_else(|| Query::new(cluster.clone(), OlderMembers::default()));
         // A round can complete before the writes are durable and have been sent, for example if there was no
         // other member. Any member that has become ready since then is still missing them.
         query.run(&[self.writes], method).await;
@@ -59,47 +75,52 @@ impl Confirmation {
 /// The confirmation rounds of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
-    latest: Option<WeakShared<BoxFuture<'static, Query>>>,
-    /// The writes of the latest round.
-    batch: Batch,
+    /// Is closed when the latest round has completed or was cancelled.
+    latest: Option<Receiver<()>>,
+    next: Batch,
     older_members: OlderMembers,
 }
 
 impl Rounds {
     /// Adds writes that the current turn has just emitted to a round.
     pub(crate) fn confirm(&mut self, writes: Writes, cluster: &Cluster) -> Confirmation {
-        Confirmation { round: Some(self.join(writes.clone(), cluster)), writes }
+        Confirmation { round: self.join(writes.clone(), cluster), writes }
     }
 
     fn join(&mut self, writes: Writes, cluster: &Cluster) -> Round {
-        let latest =
-            self.latest.as_ref().and_then(WeakShared::upgrade).filter(|round| round.peek().is_none());
-        if let Some(round) = &latest
-            && let Some(batch) = self.batch.lock().as_mut()
-        {
-            batch.push(writes);
-            return round.clone();
+        let (sender, result) = oneshot::channel();
+        if let Some(calls) = self.next.lock().as_mut() {
+            calls.push((writes, sender));
+            return Round::Batched(result);
         }
-        let is_idle = latest.is_none();
-        self.batch = Batch(Arc::new(Mutex::new(Some(vec![writes]))));
-        let round = run(cluster.clone(), latest, self.batch.clone(), self.older_members.clone());
-        let round = round.boxed().shared();
-        self.latest = round.downgrade();
-        if is_idle {
-            // The requests then travel together with the event, and each member wakes up once instead of
-            // twice.
-            poll_detached(cluster, &mut round.clone());
+        let (running, completed) = oneshot::channel();
+        let query = Query::new(cluster.clone(), self.older_members.clone());
+        let mut previous = self.latest.replace(completed);
+        if let Some(previous) = previous.take_if(|previous| previous.try_recv().is_ok()) {
+            *self.next.lock() = Some(vec![(writes, sender)]);
+            let linger = cluster.sleep(LINGER);
+            let batch = self.next.clone();
+            cluster.spawn(async move {
+                select(previous, pin!(linger)).await;
+                run_batch(batch, query, running).await;
+            });
+            return Round::Batched(result);
         }
-        round
+        // Start now, so that the requests travel together with the event and each member wakes up only once.
+        let mut round: BoxFuture<'static, Query> = Box::pin(run(vec![writes], query, running));
+        poll_detached(cluster, &mut round).map_or(Round::Own(round), Round::Completed)
     }
 }
 
-async fn run(cluster: Cluster, previous: Option<Round>, batch: Batch, older: OlderMembers) -> Query {
-    if let Some(previous) = previous {
-        select(previous, pin!(cluster.sleep(LINGER))).await;
-    }
+async fn run_batch(batch: Batch, query: Query, running: Sender<()>) {
     let calls = batch.lock().take().expect("a round starts once");
-    let mut query = Query::new(cluster, older);
+    let (writes, callers): (Vec<_>, Vec<_>) = calls.into_iter().unzip();
+    let query = run(writes, query, running).await;
+    callers.into_iter().for_each(|caller| _ = caller.send(query.clone()));
+}
+
+/// Runs one round. Dropping `_running` lets the next round start.
+async fn run(calls: Vec<Writes>, mut query: Query, _running: Sender<()>) -> Query {
     query.run(&calls, Method::Batched).await;
     query
 }
