@@ -66,7 +66,7 @@ impl Confirmation {
         };
         let mut query = result.unwrap_or_else(|| Query::new(cluster.clone(), OlderMembers::default()));
         // A round can complete before the writes are durable and have been sent, for example if there was no
-        // other member. Any member that has become ready since then is still missing them.
+        // other member. A member that became ready afterwards is still missing them.
         query.run(&[self.writes], method).await;
         query.unconfirmed
     }
