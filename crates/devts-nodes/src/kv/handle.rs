@@ -200,7 +200,7 @@ impl KvHandle {
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// // Returns only once the session is gone on every node.
+    /// // Returns only once the session is gone on every current member.
     /// kv.delete("session/7").everywhere().await?;
     /// # Ok(()) }
     /// ```

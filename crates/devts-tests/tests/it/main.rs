@@ -51,6 +51,7 @@ mod runtime_shutdown;
 mod schemas;
 mod secure;
 mod seeds;
+mod shared_state;
 mod shutdown;
 mod sim;
 mod single_thread;

@@ -7,9 +7,10 @@
 use super::extension::extension;
 use crate::node_core::turn::yield_now;
 use crate::{Cluster, Context};
+use std::any::type_name;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// One in this many reads yields to the runtime. A task that reads in a loop would otherwise starve the node
@@ -20,11 +21,13 @@ const YIELD_EVERY: usize = 128;
 struct Slot<T> {
     value: RwLock<Option<Arc<T>>>,
     reads: AtomicUsize,
+    /// Whether [`share_state`] has been called for this type.
+    is_claimed: AtomicBool,
 }
 
 impl<T> Default for Slot<T> {
     fn default() -> Slot<T> {
-        Slot { value: RwLock::new(None), reads: AtomicUsize::new(0) }
+        Slot { value: RwLock::new(None), reads: AtomicUsize::new(0), is_claimed: AtomicBool::new(false) }
     }
 }
 
@@ -135,11 +138,22 @@ impl<T: fmt::Debug> fmt::Debug for SharedState<T> {
 
 /// Makes a field of the node readable through a [`StateReader`], from the end of the current turn. Call this
 /// in the `joined` hook. See [`SharedState`] for an example.
+///
+/// # Panics
+///
+/// Panics if the node already shares a value of type `T`. Readers find the value by its type, so wrap one of
+/// the two in a type of its own.
 pub fn share_state<N: 'static, T: Send + Sync + 'static>(
     cx: &mut Context<N>,
     field: fn(&mut N) -> &mut SharedState<T>,
 ) {
     let slot = extension::<Slot<T>>(cx);
+    let was_claimed = slot.is_claimed.swap(true, Relaxed);
+    assert!(
+        !was_claimed,
+        "the node already shares a `{}`: wrap the second one in a new type",
+        type_name::<T>()
+    );
     cx.publishers.push(Box::new(move |node, is_readable| match is_readable {
         true => field(node).publish(&slot),
         false => field(node).withdraw(),
@@ -160,9 +174,10 @@ impl<T: Send + Sync + 'static> StateReader<T> {
 
     /// Calls `read` with the value, and returns its result.
     ///
-    /// Returns `None` if the value cannot be read right now: a turn is changing it, the node is waiting for a
-    /// snapshot or has stopped, or the caller is one of the node's own turns. Fall back to
-    /// [`NodeHandle::with`](crate::NodeHandle::with), which waits or reports the error.
+    /// Returns `None` if the value cannot be read right now: a turn is changing it or has only just finished,
+    /// the node is waiting for a snapshot or has stopped, or the caller is one of the node's own turns. This
+    /// is common right after a change, so always fall back to [`NodeHandle::with`](crate::NodeHandle::with),
+    /// which waits or reports the error.
     ///
     /// Like `with`, this returns only once the events that the node has emitted are
     /// [persisted](crate::Builder::data), so the result never reflects a change that a power loss could undo.
