@@ -43,13 +43,12 @@ impl Pacing {
         (!self.batch.is_empty() && !remaining.is_zero()).then_some(remaining)
     }
 
-    /// Records a command that has neither reported nor claimed a job, typically because another worker was
-    /// faster.
+    /// Records an attempt to claim a job that got none, typically because another worker was faster.
     pub(super) fn lost_race(&mut self, round_trip: Duration) {
         self.claim_delay = (round_trip * YIELDED_ROUND_TRIPS).min(MAX_YIELD);
     }
 
-    /// Returns how long a job must have been due before this worker sends a command to claim it.
+    /// Returns how long a job must be overdue for this worker to send a command that claims it.
     ///
     /// All idle workers see a new job, and only one can get it. The losers leave the next jobs to the winner,
     /// until a job waits long enough to show that the winner is busy or gone.
