@@ -486,6 +486,14 @@ impl Cluster {
         self.core.config.engine.expect
     }
 
+    /// Returns whether this node may create a new, empty store if it finds none.
+    ///
+    /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
+    /// forbids it.
+    pub fn may_bootstrap(&self) -> bool {
+        self.core.may_bootstrap
+    }
+
     /// Returns the wall-clock time since the Unix epoch. In the simulator this is virtual time.
     ///
     /// Use it only for timestamps: the wall clock can stall or jump in either direction, and it differs

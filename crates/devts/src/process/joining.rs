@@ -21,6 +21,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct Inherited {
     config: Config,
+    may_bootstrap: bool,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
     security: Option<Protection>,
@@ -91,6 +92,7 @@ impl Process {
         let core = start(options, node).await.map_err(|error| settings.name_variable(error))?;
         lock(&self.0.state).inherited = Some(Inherited {
             config: core.config.clone(),
+            may_bootstrap: core.may_bootstrap,
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
             security,
@@ -153,6 +155,7 @@ impl Inherited {
         if !options.has_own_config {
             options.config = self.config;
         }
+        options.bootstrap.get_or_insert(self.may_bootstrap);
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

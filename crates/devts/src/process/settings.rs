@@ -1,7 +1,7 @@
 //! The settings of a process, and how they become the options of its first node.
 
 use super::data::TemporaryDirectory;
-use super::env::{ADVERTISE, BIND, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, Variables};
+use super::env::{ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, Variables};
 use crate::address;
 use crate::config::ConfigError;
 use crate::joining::error::JoinError;
@@ -25,6 +25,7 @@ const DRAIN_TIMEOUT_ALONE: Duration = Duration::from_secs(1);
 pub(crate) struct Settings {
     pub(super) seeds: Vec<String>,
     pub(super) expect: Option<usize>,
+    pub(super) bootstrap: Option<bool>,
     pub(super) cluster: Option<String>,
     pub(super) bind: Option<String>,
     pub(super) advertise: Option<String>,
@@ -76,6 +77,7 @@ impl Settings {
         let advertise = variables.get(ADVERTISE)?.map(|text| parse_address(ADVERTISE, &text, port));
         let settings = Settings {
             expect,
+            bootstrap: variables.get(BOOTSTRAP)?.map(|text| parse_bootstrap(&text)).transpose()?,
             cluster,
             bind,
             advertise: advertise.transpose()?,
@@ -111,6 +113,7 @@ impl Settings {
         if options.config.engine.cluster.is_empty() {
             options.cluster = options.cluster.take().or_else(|| self.cluster.clone());
         }
+        options.bootstrap = options.bootstrap.or(self.bootstrap);
         options.security = options.security.take().or_else(|| self.security.clone());
         options.runtime = options.runtime.take().or_else(|| self.runtime.clone());
         options.bind = options.bind.take().or_else(|| self.bind.clone());
@@ -211,6 +214,14 @@ fn parse_seeds(list: &str) -> Result<Vec<String>, EnvError> {
 fn parse_expect(text: &str) -> Result<usize, EnvError> {
     let problem = || format!("is {text:?}: set it to the number of instances, such as 3");
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| EnvError::new(EXPECT, problem()))
+}
+
+fn parse_bootstrap(text: &str) -> Result<bool, EnvError> {
+    match text.to_ascii_lowercase().as_str() {
+        "auto" => Ok(true),
+        "never" => Ok(false),
+        _ => Err(EnvError::new(BOOTSTRAP, format!("is {text:?}: set it to `auto` or `never`"))),
+    }
 }
 
 /// Parses `host:port`, or a host that gets `default_port`.

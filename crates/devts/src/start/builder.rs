@@ -111,6 +111,7 @@ pub(crate) struct Options {
     pub(crate) must_join: bool,
     pub(crate) cluster: Option<String>,
     pub(crate) expect: Option<usize>,
+    pub(crate) bootstrap: Option<bool>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,
@@ -141,6 +142,7 @@ impl Options {
             must_join: false,
             cluster: None,
             expect: None,
+            bootstrap: None,
             remove_after: None,
             timeout: None,
             on_minority: OnMinority::default(),
@@ -233,6 +235,18 @@ impl<N: Node> Builder<N> {
     /// ```
     pub fn expect(mut self, nodes: usize) -> Self {
         self.options.expect = Some(nodes);
+        self
+    }
+
+    /// Sets whether the node may create a new, empty store if it finds none. The default is `true`.
+    ///
+    /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
+    /// after the first deployment, so that a lost store is reported instead of being replaced by an empty one.
+    ///
+    /// The option does not affect how the cluster itself forms. `Store` follows it, and a node of your own
+    /// can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
+    pub fn bootstrap(mut self, is_allowed: bool) -> Self {
+        self.options.bootstrap = Some(is_allowed);
         self
     }
 

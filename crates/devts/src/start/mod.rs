@@ -261,6 +261,7 @@ fn launch(
         config,
         on_panic: options.on_panic,
         on_minority: options.on_minority,
+        may_bootstrap: options.bootstrap.unwrap_or(true),
         runtime,
         transport,
         join,
