@@ -6,6 +6,7 @@ mod hangup;
 mod signals;
 
 use crate::Result;
+use crate::sync::latch::Latch;
 use devts_rt::Runtime;
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 use signals::exit_on_next_signal;
@@ -146,6 +147,8 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
     exit_on_next_signal(false);
     let signal = listen();
+    #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+    signals::note_listener();
     async move {
         #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
         hangup::reached(hangup::Milestone::AwaitsCtrlC);
@@ -156,6 +159,20 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// Sets `latch` if ctrl-c or `SIGTERM` arrives before the first call to [`ctrl_c`], and would have no effect.
+///
+/// That is the case only in process 1, for which the kernel ignores signals without a handler. Any other
+/// process is terminated, and must stay that way: a program need not ever wait for a signal, and one that
+/// does may use a handler of its own, of which devts cannot learn.
+pub(crate) fn catch_lost_signal(latch: &Latch) {
+    #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+    if std::process::id() == 1 {
+        signals::catch_early(latch);
+    }
+    #[cfg(not(all(unix, any(feature = "tokio", feature = "smol"))))]
+    let _ = latch;
 }
 
 /// Records that a node in this process has joined, which means that there is a cluster to leave on `SIGHUP`.

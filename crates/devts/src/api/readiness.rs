@@ -1,15 +1,16 @@
 //! Lets a node report that it cannot serve requests, which makes the readiness check of its process fail.
 
 use crate::api::cluster::Cluster;
+use crate::node_core::Objection;
 use crate::sync::lock;
 use std::fmt;
 
 impl Cluster {
-    /// Makes [`Process::ready`](crate::Process::ready) fail with `reason`, until
-    /// [`mark_ready`](Cluster::mark_ready) is called.
+    /// Makes [`Process::can_serve`](crate::Process::can_serve) and [`Process::ready`](crate::Process::ready)
+    /// fail with `reason`, until [`mark_ready`](Cluster::mark_ready) is called.
     ///
-    /// Call it while the node cannot serve requests, for example without a quorum or while a cache is warming
-    /// up. The node keeps running, and other members are not notified.
+    /// Call it while requests should go to other instances, for example while a cache is warming up. The node
+    /// keeps running, and other members are not notified.
     ///
     /// ```
     /// # struct Catalog;
@@ -24,11 +25,33 @@ impl Cluster {
     /// # process.stop().await }) }
     /// ```
     pub fn mark_not_ready(&self, reason: impl fmt::Display) {
-        let reason = reason.to_string();
-        *lock(&self.core.not_ready_reason) = Some(reason);
+        let objection = Objection::cannot_serve(reason.to_string());
+        *lock(&self.core.not_ready_reason) = Some(objection);
     }
 
-    /// Reverts [`mark_not_ready`](Cluster::mark_not_ready). A node that has joined is ready by default.
+    /// Like [`mark_not_ready`](Cluster::mark_not_ready), but leaves
+    /// [`Process::can_serve`](crate::Process::can_serve) unaffected. The latest of the two calls counts.
+    ///
+    /// Call it for a problem that all instances share, such as a lost quorum. Taking them all out of the load
+    /// balancer would also fail the requests that do not need this node.
+    ///
+    /// ```
+    /// # struct Payments;
+    /// # #[devts::node("payments")] impl devts::Node for Payments {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::new(());
+    /// let payments = process.join(Payments).await?;
+    /// payments.mark_degraded("the bank does not respond");
+    /// assert!(process.can_serve().is_ok() && process.ready().is_err());
+    /// # process.stop().await }) }
+    /// ```
+    pub fn mark_degraded(&self, reason: impl fmt::Display) {
+        let objection = Objection { reason: reason.to_string(), can_serve: true };
+        *lock(&self.core.not_ready_reason) = Some(objection);
+    }
+
+    /// Reverts [`mark_not_ready`](Cluster::mark_not_ready) and [`mark_degraded`](Cluster::mark_degraded). A
+    /// node that has joined is ready by default.
     pub fn mark_ready(&self) {
         *lock(&self.core.not_ready_reason) = None;
     }

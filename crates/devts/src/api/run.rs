@@ -2,6 +2,7 @@
 
 use crate::api::cluster::Cluster;
 use crate::api::handle::{NodeHandle, StopError};
+use crate::node_core::grace::Phase;
 use crate::{Error, Result};
 use futures_util::future::{Either, select, select_all};
 use std::error::Error as StdError;
@@ -110,15 +111,16 @@ async fn output_unless_stopped<F: Future>(future: F, nodes: &[&Cluster]) -> Opti
 
 /// Waits for the stop guards of all nodes, then stops the nodes in the given order.
 pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), StopError> {
+    let enter = |phase| nodes.iter().for_each(|node| node.core.enter_phase(phase));
+    enter(Phase::Requested);
     for node in nodes {
-        node.core.start_grace_period();
+        node.core.wait_for_work().await;
     }
+    enter(Phase::Standby);
     for node in nodes {
         node.core.wait_for_stop_guards().await;
     }
-    for node in nodes {
-        node.core.end_grace_period();
-    }
+    enter(Phase::Over);
     let mut result = Ok(());
     for node in nodes {
         let stopped = NodeHandle::<()>::new(node.core.clone()).stop().await;

@@ -1,13 +1,15 @@
 //! Lets application code delay a requested stop, or stop the node with an error.
 
 use crate::api::cluster::Cluster;
+use crate::node_core::grace::{Phase, Purpose};
 use crate::node_core::{Cause, Core};
 use log::Level;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Delays a requested stop of the node until this guard is dropped. Created by [`Cluster::delay_stop`].
+/// Delays a requested stop of the node until this guard is dropped. Created by [`Cluster::start_work`] or
+/// [`Cluster::delay_stop`].
 #[must_use = "the guard delays the stop only while it is alive"]
 pub struct StopGuard {
     core: Arc<Core>,
@@ -30,7 +32,8 @@ impl Cluster {
     /// Makes a requested stop wait for the returned guard, for at most `grace` after the request.
     ///
     /// In the meantime the node works normally: it handles events, responds to requests and runs its tasks.
-    /// Use this for work that should finish before a deployment replaces the process.
+    /// Use this for work that should finish before a deployment replaces the process, such as the follow-up
+    /// of a request. For work that another instance can take instead, use [`start_work`](Cluster::start_work).
     ///
     /// Guards are ignored when the node fails, and so are guards created by the task that requests the stop.
     ///
@@ -53,8 +56,60 @@ impl Cluster {
     /// # Ok(()) }) }
     /// ```
     pub fn delay_stop(&self, grace: Duration) -> Option<StopGuard> {
-        let id = self.core.add_stop_guard(grace)?;
+        self.stop_guard(Purpose::Stop, grace)
+    }
+
+    /// Like [`delay_stop`](Cluster::delay_stop), for background work that should not start after the stop
+    /// signal.
+    ///
+    /// Returns `None` once the node is [draining](Cluster::draining), and `grace` counts from that moment. The
+    /// work therefore overlaps with the last requests of the process, instead of adding to their time.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn send_next_batch() {}
+    /// async fn send_batches(node: &devts::Cluster) {
+    ///     while let Some(_guard) = node.start_work(Duration::from_secs(20)) {
+    ///         send_next_batch().await;
+    ///     }
+    /// }
+    /// ```
+    pub fn start_work(&self, grace: Duration) -> Option<StopGuard> {
+        self.stop_guard(Purpose::Work, grace)
+    }
+
+    pub(crate) fn stop_guard(&self, purpose: Purpose, grace: Duration) -> Option<StopGuard> {
+        let id = self.core.add_stop_guard(purpose, grace)?;
         Some(StopGuard { core: self.core.clone(), id })
+    }
+
+    /// Waits until the node should take no new work, because its process has received a stop signal or has
+    /// been [drained](crate::Process::drain).
+    ///
+    /// The node keeps running while the process serves its last requests. This future completes no later than
+    /// [`stop_requested`](Cluster::stop_requested), and so also for a node without a process.
+    ///
+    /// ```
+    /// # struct Mailer;
+    /// # #[devts::node("mailer")] impl devts::Node for Mailer {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::new(());
+    /// let node = process.join(Mailer).await?;
+    /// process.drain();
+    /// node.draining().await;
+    /// # process.stop().await }) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn draining(&self) {
+        self.core.wait_for_phase(Phase::Draining).await;
+    }
+
+    /// Returns whether [`draining`](Cluster::draining) would complete now.
+    pub fn is_draining(&self) -> bool {
+        self.core.has_reached(Phase::Draining)
     }
 
     /// Waits until a stop has been requested or the node has failed.
@@ -66,7 +121,7 @@ impl Cluster {
     ///
     /// This method is cancel safe.
     pub async fn stop_requested(&self) {
-        self.core.wait_for_stop_request().await;
+        self.core.wait_for_phase(Phase::Requested).await;
     }
 
     /// Returns whether the node has begun to stop, or is about to because its process is stopping.
@@ -75,7 +130,7 @@ impl Cluster {
     /// stop. It becomes `true` before any node of the process stops, so background work can check it to avoid
     /// using a node that is gone.
     pub fn is_stopping(&self) -> bool {
-        self.core.is_past_grace_period()
+        self.core.has_reached(Phase::Over)
     }
 
     /// Logs the error and stops the node once it has handled its queued messages, without waiting for stop

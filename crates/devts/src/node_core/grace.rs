@@ -1,13 +1,50 @@
-//! The grace period of a requested stop. The node keeps working normally until every `StopGuard` has been
-//! dropped or has timed out.
+//! The phases that precede a requested stop. The node keeps working normally in all of them, until every
+//! `StopGuard` has been dropped or has timed out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// How far a requested stop has got. The phase never goes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    #[default]
+    Running,
+    /// The process has received its stop signal, and still serves requests.
+    Draining,
+    /// The stop has been requested, and waits for the guards of the node's own work.
+    Requested,
+    /// The work of all nodes that stop together has finished. Only standby guards remain.
+    Standby,
+    /// The guards of all nodes that stop together are gone, so that any of them may stop now.
+    Over,
+}
+
+/// What a guard protects, which determines when its timeout starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A piece of work, of which none may start during a drain.
+    Work,
+    /// Anything that has to happen before the node stops.
+    Stop,
+    /// The work of other processes.
+    Standby,
+}
+
+impl Purpose {
+    /// Returns the phase in which the timeout starts, and from which no such guard can be added.
+    fn starts_in(self) -> Phase {
+        match self {
+            Purpose::Work => Phase::Draining,
+            Purpose::Stop | Purpose::Standby => Phase::Requested,
+        }
+    }
+}
+
 /// A live `StopGuard`.
 #[derive(Debug)]
 struct Guard {
-    /// How long the guard may delay the stop, counted from the start of the grace period.
+    purpose: Purpose,
+    /// How long the guard may delay the stop.
     grace: Duration,
     /// The task of the node that created the guard, if any.
     task: Option<u64>,
@@ -15,28 +52,31 @@ struct Guard {
 
 /// The stop guards of a node.
 ///
-/// No guard can be added once the grace period has started, so the period lasts no longer than the longest
+/// No guard can be added once its timeout would have started, so a stop is delayed no longer than the longest
 /// timeout of the existing guards.
 #[derive(Debug, Default)]
 pub(super) struct Grace {
     guards: BTreeMap<u64, Guard>,
     next_id: u64,
-    has_started: bool,
-    /// Whether the node stops as soon as its last guard is gone. `run_until` leaves this unset, because it
-    /// stops several nodes together, and each must keep working while any of the others still has a guard.
-    pub(super) stops_afterwards: bool,
-    /// Whether the guards of all nodes that stop together are gone, so that any of them may stop now.
-    pub(super) has_ended: bool,
+    phase: Phase,
+    /// Whether the node advances through the phases by itself, as its guards go. `run_until` leaves this
+    /// unset, because it stops several nodes together, and each must keep working while any of the others
+    /// still has a guard.
+    pub(super) stops_alone: bool,
 }
 
 impl Grace {
-    /// Adds a guard and returns its id, unless the grace period has started.
-    pub(super) fn add(&mut self, grace: Duration, task: Option<u64>) -> Option<u64> {
-        if self.has_started {
+    pub(super) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Adds a guard and returns its id, unless it is too late for a guard with this purpose.
+    pub(super) fn add(&mut self, purpose: Purpose, grace: Duration, task: Option<u64>) -> Option<u64> {
+        if self.phase >= purpose.starts_in() {
             return None;
         }
         self.next_id += 1;
-        self.guards.insert(self.next_id, Guard { grace, task });
+        self.guards.insert(self.next_id, Guard { purpose, grace, task });
         Some(self.next_id)
     }
 
@@ -45,25 +85,31 @@ impl Grace {
         self.guards.remove(&id).is_some()
     }
 
-    /// Returns the ids of the guards that `task` created.
-    pub(super) fn of_task(&self, task: u64) -> Vec<u64> {
-        self.guards.iter().filter(|(_, guard)| guard.task == Some(task)).map(|(id, _)| *id).collect()
+    /// Removes the guards that `task` created.
+    pub(super) fn remove_of_task(&mut self, task: u64) {
+        self.guards.retain(|_, guard| guard.task != Some(task));
     }
 
-    /// Starts the grace period. The first call returns the id and timeout of each guard, so that the caller
-    /// can start a timer for it. Later calls return nothing.
-    pub(super) fn start(&mut self) -> Vec<(u64, Duration)> {
-        if std::mem::replace(&mut self.has_started, true) {
-            return Vec::new();
-        }
-        self.guards.iter().map(|(id, guard)| (*id, guard.grace)).collect()
+    /// Advances to `phase`. Returns the id and timeout of each guard whose timer the caller must now start.
+    pub(super) fn advance(&mut self, phase: Phase) -> Vec<(u64, Duration)> {
+        let before = self.phase;
+        self.phase = before.max(phase);
+        let starts_now =
+            |guard: &Guard| before < guard.purpose.starts_in() && guard.purpose.starts_in() <= phase;
+        self.guards
+            .iter()
+            .filter(|(_, guard)| starts_now(guard))
+            .map(|(id, guard)| (*id, guard.grace))
+            .collect()
     }
 
-    pub(super) fn has_started(&self) -> bool {
-        self.has_started
+    /// Returns the longest timeout among the guards of the node's own work, or `None` if there is none.
+    pub(super) fn longest_work(&self) -> Option<Duration> {
+        let work = self.guards.values().filter(|guard| guard.purpose != Purpose::Standby);
+        work.map(|guard| guard.grace).max()
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.has_started && self.guards.is_empty()
+    pub(super) fn has_guards(&self) -> bool {
+        !self.guards.is_empty()
     }
 }

@@ -1,18 +1,15 @@
 //! The lifecycle of a node: joining, running, stopping and stopped.
 
+use super::Core;
 use super::grace::Grace;
-use super::{Core, turn};
 use crate::JoinError;
 use crate::queues::command::{Command, Commands};
 use crate::queues::outbox::Shut;
 use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
-use log::Level;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 /// Why a node stops or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,9 +50,29 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     stage: Stage,
-    grace: Grace,
+    pub(super) grace: Grace,
     /// Woken when the stage or the grace period changes.
-    waiters: Waiters,
+    pub(super) waiters: Waiters,
+}
+
+impl Lifecycle {
+    pub(super) fn is_running(&self) -> bool {
+        self.stage == Stage::Running
+    }
+}
+
+/// Why a node is not ready.
+#[derive(Clone, Debug)]
+pub(crate) struct Objection {
+    pub(crate) reason: String,
+    /// Whether the process can serve most requests anyway.
+    pub(crate) can_serve: bool,
+}
+
+impl Objection {
+    pub(crate) fn cannot_serve(reason: impl Into<String>) -> Objection {
+        Objection { reason: reason.into(), can_serve: false }
+    }
 }
 
 impl Core {
@@ -81,103 +98,22 @@ impl Core {
         lock(&self.lifecycle).stage != Stage::Running
     }
 
-    /// Stops the node once its stop guards are dropped.
-    ///
-    /// A request from a handler that runs during journal replay is ignored, because it was meant for the
-    /// earlier process that originally handled the event.
-    pub(crate) fn request_stop(self: &Arc<Core>) {
-        if self.is_replay() && self.in_turn() {
-            return;
-        }
-        self.start_grace_period();
-        self.change_grace(|grace| grace.stops_afterwards = true);
-    }
-
-    /// Notifies the tasks that wait for a stop request, and starts the timer of each stop guard.
-    pub(crate) fn start_grace_period(self: &Arc<Core>) {
-        let task = self.current_task();
-        let timers = self.change_grace(|grace| {
-            // The calling task is about to wait for the stop, so it could never drop its own guards.
-            for id in task.map(|task| grace.of_task(task)).unwrap_or_default() {
-                grace.remove(id);
-            }
-            grace.start()
-        });
-        for (id, grace) in timers {
-            let core = self.clone();
-            self.tasks.spawn(async move {
-                core.runtime.sleep(grace).await;
-                if core.remove_stop_guard(id) {
-                    let text = format!(
-                        "stopping without waiting for work that exceeded its grace period of {grace:?}"
-                    );
-                    core.log_line(Level::Warn, module_path!(), text);
-                }
-            });
-        }
-    }
-
-    /// Records that the grace period is over for all nodes that stop together with this one.
-    pub(crate) fn end_grace_period(&self) {
-        lock(&self.lifecycle).grace.has_ended = true;
-    }
-
-    /// Returns whether the node is stopping, or is only waiting for other nodes to stop before it.
-    pub(crate) fn is_past_grace_period(&self) -> bool {
-        let lifecycle = lock(&self.lifecycle);
-        lifecycle.grace.has_ended || lifecycle.stage != Stage::Running
-    }
-
     /// Returns whether the node has stopped on request, without any failure.
     pub(crate) fn has_stopped_on_request(&self) -> bool {
         lock(&self.lifecycle).stage == Stage::Stopped(Cause::Requested)
     }
 
     /// Returns the reason why the node cannot serve requests, if there is one.
-    pub(crate) fn not_ready(&self) -> Option<String> {
+    pub(crate) fn not_ready(&self) -> Option<Objection> {
         if self.is_stopping() {
-            return Some("it is stopping or has failed".into());
+            return Some(Objection::cannot_serve("it is stopping or has failed"));
         }
         // Requesting a snapshot does not make the node unready, because the request is often refused at once.
         // Handlers are paused for long only while a snapshot is actually being transferred.
         if let Some(arriving) = self.awaited.get().filter(|arriving| arriving.len > 0) {
-            return Some(format!("it is catching up, and has received {arriving}"));
+            return Some(Objection::cannot_serve(format!("it is catching up, and has received {arriving}")));
         }
         lock(&self.not_ready_reason).clone()
-    }
-
-    /// Adds a stop guard and returns its id, unless a stop has been requested.
-    pub(crate) fn add_stop_guard(&self, grace: Duration) -> Option<u64> {
-        let task = self.current_task();
-        let mut lifecycle = lock(&self.lifecycle);
-        if lifecycle.stage == Stage::Running { lifecycle.grace.add(grace, task) } else { None }
-    }
-
-    /// Removes a stop guard. Returns `false` if it was already gone.
-    pub(crate) fn remove_stop_guard(&self, id: u64) -> bool {
-        self.change_grace(|grace| grace.remove(id))
-    }
-
-    /// Returns the id of this node's task that is running on the current thread, if any.
-    fn current_task(&self) -> Option<u64> {
-        turn::on_thread(self)?.task
-    }
-
-    /// Updates the grace period, and stops the node if a requested stop has nothing left to wait for.
-    fn change_grace<T>(&self, change: impl FnOnce(&mut Grace) -> T) -> T {
-        let mut lifecycle = lock(&self.lifecycle);
-        let result = change(&mut lifecycle.grace);
-        if !lifecycle.grace.has_started() {
-            return result;
-        }
-        let stops = lifecycle.grace.stops_afterwards && lifecycle.grace.is_over();
-        let woken = lifecycle.waiters.take();
-        drop(lifecycle);
-        if stops {
-            self.stop(Cause::Requested);
-        }
-        woken.wake();
-        result
     }
 
     /// Returns whether all of the node's tasks have exited.
@@ -262,16 +198,6 @@ impl Core {
         woken.wake();
     }
 
-    /// Waits until a stop has been requested, or the node is stopping for another cause.
-    pub(crate) async fn wait_for_stop_request(&self) {
-        self.wait_for(|life| (life.grace.has_started() || life.stage != Stage::Running).then_some(())).await;
-    }
-
-    /// Waits until the grace period is over, or the node is stopping for another cause.
-    pub(crate) async fn wait_for_stop_guards(&self) {
-        self.wait_for(|life| (life.grace.is_over() || life.stage != Stage::Running).then_some(())).await;
-    }
-
     /// Waits until the node has stopped, and returns the cause.
     pub(crate) async fn wait_for_end(&self) -> Cause {
         self.wait_for(|life| match &life.stage {
@@ -281,7 +207,7 @@ impl Core {
         .await
     }
 
-    async fn wait_for<T>(&self, condition: fn(&Lifecycle) -> Option<T>) -> T {
+    pub(super) async fn wait_for<T>(&self, condition: impl Fn(&Lifecycle) -> Option<T>) -> T {
         let mut waiting = Waiting { core: self, key: None };
         poll_fn(|cx| {
             let mut lifecycle = lock(&self.lifecycle);

@@ -2,11 +2,12 @@
 //! stop, and [`outgoing`] puts its events and calls into the outbox.
 
 mod driver_waker;
-mod grace;
+pub(crate) mod grace;
 mod lifecycle;
 mod logs;
 pub(crate) mod lookups;
 pub(crate) mod outgoing;
+mod stop_guards;
 pub(crate) mod tasks;
 pub(crate) mod turn;
 
@@ -46,7 +47,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-pub(crate) use lifecycle::Cause;
+pub(crate) use lifecycle::{Cause, Objection};
 
 /// The extra outbox capacity for handlers, hooks and closures, which cannot wait for capacity and get `Full`
 /// instead.
@@ -64,8 +65,8 @@ pub(crate) struct Core {
     pub(crate) duplicate: Mutex<Option<SocketAddr>>,
     /// The local addresses of the node's port, once another node of the process shares it.
     pub(crate) shared_port: OnceLock<Vec<SocketAddr>>,
-    /// Set by `Cluster::mark_not_ready`.
-    pub(crate) not_ready_reason: Mutex<Option<String>>,
+    /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
+    pub(crate) not_ready_reason: Mutex<Option<Objection>>,
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,

@@ -9,6 +9,7 @@ mod joining;
 mod readiness;
 mod running;
 mod settings;
+mod supervisor;
 mod systemd;
 
 pub use env::{EnvError, security_from_env, variable};
@@ -18,8 +19,10 @@ pub use running::Outcome;
 use crate::api::node::Node;
 use crate::driver::port::Port;
 use crate::node_core::Core;
+use crate::runtimes::catch_lost_signal;
 use crate::start::builder::{Builder, join};
 use crate::start::seeds::ToSeeds;
+use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use env::Variables;
@@ -61,6 +64,12 @@ struct Shared {
     /// Held during each join, because a node inherits its settings from the nodes before it.
     join_order: futures_util::lock::Mutex<()>,
     state: Mutex<State>,
+    /// Set by a stop signal that arrives before [`Process::run_until`] listens, and would otherwise be lost.
+    early_signal: Latch,
+    /// Set by [`Process::drain`].
+    drain: Latch,
+    /// Completes [`Process::shutdown_signal`].
+    shutdown: Latch,
 }
 
 struct State {
@@ -74,8 +83,6 @@ struct State {
     /// Notified when another node has joined.
     on_join: Vec<Sender<()>>,
     is_stopping: bool,
-    /// The senders of [`Process::shutdown_signal`]. `None` once the signal has been given.
-    on_shutdown: Option<Vec<Sender<()>>>,
 }
 
 impl Process {
@@ -98,6 +105,10 @@ impl Process {
     /// A process created this way also integrates with its supervisor: [`Process::run_until`] handles
     /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set.
     ///
+    /// No signal is lost before `run_until`. It normally terminates the program at once. In process 1 of a
+    /// container, which the kernel protects from that, it makes the joins fail with
+    /// [`JoinError::Stopped`](crate::JoinError::Stopped), and `run_until` stop without running its server.
+    ///
     /// # Errors
     ///
     /// Returns an error that names the variable if a value is invalid, or if two variables contradict each
@@ -105,7 +116,9 @@ impl Process {
     pub fn from_env() -> Result<Process, EnvError> {
         let settings = Settings::read(&Variables::of_process())?;
         systemd::limit_startup();
-        Ok(Process::with_settings(Settings { is_supervised: true, ..settings }))
+        let process = Process::with_settings(Settings { is_supervised: true, ..settings });
+        catch_lost_signal(&process.0.early_signal);
+        Ok(process)
     }
 
     /// Creates a process from the variables of [`Process::from_env`], given as name-value pairs.
@@ -157,12 +170,14 @@ impl Process {
             joins: 0,
             on_join: Vec::new(),
             is_stopping: false,
-            on_shutdown: Some(Vec::new()),
         };
         Process(Arc::new(Shared {
             port: Arc::default(),
             join_order: futures_util::lock::Mutex::new(()),
             state: Mutex::new(state),
+            early_signal: Latch::default(),
+            drain: Latch::default(),
+            shutdown: Latch::default(),
         }))
     }
 
@@ -199,7 +214,11 @@ impl Process {
     /// Dropping the join future stops the node that was joining, and no other.
     pub fn join<N: Node>(&self, node: N) -> Builder<N> {
         let process = self.clone();
-        join((), node).started_by(Box::new(move |options, node| Box::pin(process.start_node(options, node))))
+        join((), node).started_by(Box::new(move |options, node| {
+            Box::pin(
+                async move { process.join_unless_signalled(process.clone().start_node(options, node)).await },
+            )
+        }))
     }
 
     /// Returns whether all nodes have stopped, so that the port is free.

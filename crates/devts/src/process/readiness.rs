@@ -1,10 +1,11 @@
 //! Whether a process can serve requests, for load balancers and rolling deployments.
 
 use super::Process;
+use crate::node_core::Objection;
 use crate::sync::lock;
 use std::fmt;
 
-/// Why a process cannot serve requests. Returned by [`Process::ready`].
+/// Why a process cannot serve requests. Returned by [`Process::can_serve`] and [`Process::ready`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotReady(Reason);
 
@@ -17,8 +18,6 @@ enum Reason {
 
 impl NotReady {
     /// Returns the kind of the node that is not ready, if everything else in the process is.
-    ///
-    /// A `/ready` route can use this to tolerate one node, without hiding the problems of the others.
     pub fn kind(&self) -> Option<&str> {
         match &self.0 {
             Reason::Nodes(nodes) if nodes.len() == 1 => Some(&nodes[0].0),
@@ -43,17 +42,18 @@ impl fmt::Display for NotReady {
 impl std::error::Error for NotReady {}
 
 impl Process {
-    /// Checks whether this instance can serve requests. Use it for a `/ready` route.
+    /// Checks whether a load balancer should send requests to this instance. Use it for a `/ready` route.
     ///
-    /// The check is local and does not block. A process is ready when all its nodes have joined and none of
-    /// them objects with [`Cluster::mark_not_ready`](crate::Cluster::mark_not_ready), as a store without a
-    /// quorum does. It is no longer ready once it has been asked to stop.
+    /// The check is local and does not block. It succeeds once all nodes have joined and caught up. It fails
+    /// while a node objects with [`Cluster::mark_not_ready`](crate::Cluster::mark_not_ready), as a node with
+    /// a full disk does, and once the process has been asked to stop.
     ///
-    /// Do not use it for a liveness probe: restarting an instance does not restore a quorum.
+    /// Unlike [`Process::ready`], it tolerates [degraded](crate::Cluster::mark_degraded) nodes, such as a
+    /// store without a quorum. That affects all instances, and most requests do not need the store.
     ///
     /// ```
     /// fn ready(process: &devts::Process) -> (u16, String) {
-    ///     match process.ready() {
+    ///     match process.can_serve() {
     ///         Ok(()) => (200, "ready".into()),
     ///         Err(reason) => (503, reason.to_string()),
     ///     }
@@ -63,8 +63,34 @@ impl Process {
     ///
     /// # Errors
     ///
+    /// Returns the reasons why the process cannot serve.
+    pub fn can_serve(&self) -> Result<(), NotReady> {
+        self.check(|objection| !objection.can_serve)
+    }
+
+    /// Checks whether all nodes of this instance work, including a store that needs a quorum.
+    ///
+    /// Use it in a deployment script or a test that has to wait for the store. For the probe of a load
+    /// balancer use [`Process::can_serve`], because a lost quorum fails this check on all instances at once.
+    /// Use neither for a liveness probe: restarting an instance does not restore a quorum.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// async fn wait_for_store(process: &devts::Process, node: &devts::Cluster) {
+    ///     while process.ready().is_err() {
+    ///         node.sleep(Duration::from_millis(100)).await;
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
     /// Returns the reasons why the process is not ready.
     pub fn ready(&self) -> Result<(), NotReady> {
+        self.check(|_| true)
+    }
+
+    fn check(&self, counts: fn(&Objection) -> bool) -> Result<(), NotReady> {
         let whole_process = |reason| Err(NotReady(Reason::Process(reason)));
         let state = lock(&self.0.state);
         if state.is_stopping {
@@ -78,8 +104,10 @@ impl Process {
         if nodes.is_empty() {
             return whole_process("the process has no running node");
         }
-        let not_ready: Vec<_> =
-            nodes.iter().filter_map(|node| Some((node.kind.clone(), node.not_ready()?))).collect();
+        let not_ready: Vec<_> = nodes
+            .iter()
+            .filter_map(|node| Some((node.kind.clone(), node.not_ready().filter(counts)?.reason)))
+            .collect();
         if not_ready.is_empty() { Ok(()) } else { Err(NotReady(Reason::Nodes(not_ready))) }
     }
 }

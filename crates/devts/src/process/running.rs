@@ -4,7 +4,7 @@ use super::{Process, systemd};
 use crate::api::cluster::Cluster;
 use crate::api::run::stop_all;
 use crate::node_core::Core;
-use crate::runtimes::ctrl_c;
+use crate::node_core::grace::Phase;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use crate::{Error, Result, StopError};
@@ -15,9 +15,6 @@ use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How often a starting process checks whether it can report readiness to systemd.
-const READY_POLL: Duration = Duration::from_millis(50);
 
 /// How long a server gets to finish its requests after [`Process::shutdown_signal`].
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
@@ -48,16 +45,16 @@ impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Resul
 impl Process {
     /// Runs `server` until it completes or a node stops, then [stops](Process::stop) all nodes.
     ///
-    /// In a process created by [`Process::from_env`], ctrl-c and `SIGTERM` also end the call. After a signal,
-    /// [`Process::ready`] fails, but the nodes and `server` keep running until `server` completes or the
-    /// [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move traffic away. A
-    /// second signal exits immediately.
+    /// In a process created by [`Process::from_env`], ctrl-c and `SIGTERM` [drain](Process::drain) the process:
+    /// it takes no new background work, but the nodes and `server` keep running until `server` completes or
+    /// the [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move traffic away.
+    /// A second signal exits immediately.
     ///
     /// To finish the requests that are in flight by then, give the server [`Process::shutdown_signal`].
     ///
-    /// Under systemd, this sends `READY=1` as soon as the process is ready. If that takes longer than 40 s,
-    /// or the program never calls this method, `READY=1` is sent anyway, so that a missing quorum
-    /// does not block the machine's startup.
+    /// Under systemd, this sends `READY=1` as soon as the process [can serve](Process::can_serve). If that
+    /// takes longer than 40 s, or the program never calls this method, `READY=1` is sent anyway, so that the
+    /// process does not block the machine's startup.
     ///
     /// ```
     /// # struct Shop;
@@ -85,15 +82,41 @@ impl Process {
         let Some(first) = nodes.first() else {
             return Err(Error::msg("the process has no running node: await `process.join(..)` first"));
         };
+        if self.0.early_signal.is_set() {
+            first.log_line(Level::Info, "devts", "received a stop signal while starting");
+            return self.stop().await;
+        }
         let served = {
             let node_stops = pin!(self.any_node_stops());
-            let supervisor = pin!(self.until_stopped_by_supervisor(first));
-            match select(select(node_stops, supervisor), pin!(server.into_future())).await {
+            let drained = pin!(self.until_drained(first));
+            match select(select(node_stops, drained), pin!(server.into_future())).await {
                 Either::Left(_) => Ok(()),
                 Either::Right((output, _)) => output.into_result(),
             }
         };
         served.and(self.stop().await)
+    }
+
+    /// Starts a graceful stop, as ctrl-c or `SIGTERM` does. Use it in tests, or if you handle signals yourself.
+    ///
+    /// From now on [`Process::can_serve`] fails, and all nodes are [draining](Cluster::draining): they start
+    /// no further jobs, and a store hands its vote to another instance. [`Process::run_until`] stops the nodes
+    /// after the drain timeout. Without `run_until`, they run until you call [`Process::stop`].
+    ///
+    /// ```
+    /// # struct Shop;
+    /// # #[devts::node("shop")] impl devts::Node for Shop {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::new(()).with_drain_timeout(std::time::Duration::ZERO);
+    /// process.join(Shop).await?;
+    /// process.drain();
+    /// assert!(process.can_serve().is_err());
+    /// process.run_until(process.shutdown_signal()).await
+    /// # }) }
+    /// ```
+    pub fn drain(&self) {
+        self.begin_stopping();
+        self.0.drain.set();
     }
 
     /// Returns a future that completes when a server should stop accepting connections.
@@ -107,25 +130,7 @@ impl Process {
     /// process.run_until(server).await
     /// ```
     pub fn shutdown_signal(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let (sender, signal) = oneshot();
-        // If the signal has already been given, the sender is dropped here, which completes the future.
-        if let Some(senders) = &mut lock(&self.0.state).on_shutdown {
-            senders.retain(|sender| !sender.is_closed());
-            senders.push(sender);
-        }
-        let process = self.clone();
-        async move {
-            signal.await;
-            drop(process); // dropping the last clone earlier would drop the sender too
-        }
-    }
-
-    /// Completes the futures of [`Process::shutdown_signal`]. Returns whether any were pending.
-    fn signal_shutdown(&self) -> bool {
-        let senders = lock(&self.0.state).on_shutdown.take().unwrap_or_default();
-        let is_awaited = senders.iter().any(|sender| !sender.is_closed());
-        senders.into_iter().for_each(|sender| sender.send(()));
-        is_awaited
+        self.0.shutdown.wait()
     }
 
     /// Stops all nodes and waits until they have left the cluster.
@@ -147,7 +152,7 @@ impl Process {
 
     pub(crate) async fn stop_nodes(&self) -> std::result::Result<(), StopError> {
         self.begin_stopping();
-        self.signal_shutdown();
+        self.0.shutdown.set();
         let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
         stop_all(&nodes.iter().collect::<Vec<_>>()).await
     }
@@ -159,6 +164,7 @@ impl Process {
         if notify {
             systemd::notify_stopping();
         }
+        self.nodes().iter().for_each(|node| node.enter_phase(Phase::Draining));
     }
 
     /// Completes when a node has stopped, including one that joins after this call.
@@ -183,29 +189,19 @@ impl Process {
         }
     }
 
-    /// Reports readiness to systemd, waits for a signal, and then for the drain timeout.
-    async fn until_stopped_by_supervisor(&self, first: &Core) {
-        let settings = lock(&self.0.state).settings.clone();
-        if !settings.is_supervised {
-            return pending().await;
-        }
-        let signal = pin!(ctrl_c());
-        let report_ready = pin!(async {
-            if systemd::is_listening() {
-                while self.ready().is_err() {
-                    first.runtime.sleep(READY_POLL).await;
-                }
-                systemd::notify_ready();
-            }
+    /// Reports readiness, waits for a signal or a call to [`Process::drain`], and then for the last requests.
+    async fn until_drained(&self, first: &Core) {
+        let report_readiness = pin!(async {
+            self.report_readiness(first).await;
             pending::<()>().await;
         });
-        select(signal, report_ready).await;
-        self.begin_stopping();
-        let timeout = settings.drain_timeout;
+        select(select(pin!(self.stop_signal()), pin!(self.0.drain.wait())), report_readiness).await;
+        self.drain();
+        let timeout = lock(&self.0.state).settings.drain_timeout;
         let text = format!("received a stop signal: serving for up to {timeout:?} more before shutting down");
         first.log_line(Level::Info, "devts", text);
         first.runtime.sleep(timeout).await;
-        if self.signal_shutdown() {
+        if self.0.shutdown.set() {
             first.runtime.sleep(LAST_REQUESTS).await;
             let text = format!(
                 "stopping although the server has not finished its requests within {LAST_REQUESTS:?}"

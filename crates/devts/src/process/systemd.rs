@@ -10,7 +10,7 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 /// Longer than the default join timeout, so that a failed join fails the start of the unit.
 const MAX_STARTUP: Duration = Duration::from_secs(40);
 
-pub(super) fn is_listening() -> bool {
+fn is_listening() -> bool {
     std::env::var_os(SOCKET).is_some()
 }
 

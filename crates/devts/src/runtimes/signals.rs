@@ -1,19 +1,25 @@
-//! Makes a second ctrl-c or `SIGTERM` terminate the process immediately.
+//! Handles the ctrl-c and `SIGTERM` that no runtime waits for: a second signal, and one that comes too early.
 //!
-//! The signal handler itself exits, so this works even while all threads of the runtime are blocked.
+//! A second signal terminates the process. The signal handler itself exits, so this works even while all
+//! threads of the runtime are blocked.
 
+use crate::sync::latch::Latch;
+use crate::sync::lock;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// Signals within this time count as one: `timeout` sends `SIGTERM` to the process and then to its group.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 static SIGNALS: OnceLock<Signals> = OnceLock::new();
+
+/// The latches to set on a signal. `None` once the program listens for signals through [`super::ctrl_c`].
+static EARLY: Mutex<Option<Vec<Latch>>> = Mutex::new(Some(Vec::new()));
 
 #[derive(Clone, Default)]
 struct Signals {
@@ -26,15 +32,42 @@ struct Signals {
 /// Sets whether the next signal terminates the process. The flag is also set automatically shortly after each
 /// signal.
 pub(super) fn exit_on_next_signal(exit: bool) {
-    let signals = SIGNALS.get_or_init(|| {
+    let signals = installed();
+    if signals.received.swap(false, Ordering::SeqCst) {
+        set_early_latches(); // the thread may not have seen that signal yet
+    }
+    signals.exit_on_next.store(exit, Ordering::SeqCst);
+}
+
+/// Installs the handlers, and sets `latch` on a signal that arrives before [`note_listener`] is called.
+pub(super) fn catch_early(latch: &Latch) {
+    if let Some(latches) = &mut *lock(&EARLY) {
+        latches.push(latch.clone());
+    }
+    installed();
+}
+
+/// Records that a runtime now listens for signals, so that later ones are not early.
+pub(super) fn note_listener() {
+    if is_stopping() {
+        set_early_latches(); // the signal may have arrived before the runtime's handlers were installed
+    }
+    lock(&EARLY).take();
+}
+
+fn set_early_latches() {
+    let latches = lock(&EARLY).clone();
+    latches.iter().flatten().for_each(|latch| _ = latch.set());
+}
+
+fn installed() -> &'static Signals {
+    SIGNALS.get_or_init(|| {
         let signals = Signals::default();
         if let Err(error) = signals.listen() {
             log::warn!(target: "devts", "a second ctrl-c will not terminate the process: {error}");
         }
         signals
-    });
-    signals.received.store(false, Ordering::SeqCst);
-    signals.exit_on_next.store(exit, Ordering::SeqCst);
+    })
 }
 
 /// Returns whether a signal has already requested a graceful stop.
@@ -49,6 +82,7 @@ impl Signals {
         let Signals { received, exit_on_next } = self.clone();
         std::thread::Builder::new().name("devts-signals".into()).spawn(move || {
             while signals.read_exact(&mut [0]).is_ok() {
+                set_early_latches();
                 std::thread::sleep(DEBOUNCE);
                 exit_on_next.fetch_or(received.load(Ordering::SeqCst), Ordering::SeqCst);
             }

@@ -63,8 +63,6 @@ pub struct SimCluster<N>(Arc<Inner<N>>);
 
 struct Inner<N> {
     world: World,
-    /// The address of each machine's port.
-    addresses: Arc<[String]>,
     recorder: Arc<Recorder>,
     make: Mutex<Make<N>>,
     after_turn: Mutex<Vec<AfterTurn<N>>>,
@@ -99,6 +97,22 @@ enum State<N> {
 }
 
 impl<N> Slot<N> {
+    fn new(machine: Machine, start: u16) -> Slot<N> {
+        Slot {
+            machine,
+            start,
+            state: State::Down,
+            observer: None,
+            skewed: false,
+            full: false,
+            jumps: Vec::new(),
+        }
+    }
+
+    fn address(&self) -> String {
+        format!("{}:{PORT}", self.machine.ip())
+    }
+
     /// Returns the current state, treating a stopped node as down.
     ///
     /// A stopping node wakes its waiters in arbitrary order, so another task can get here before `supervise`
@@ -161,18 +175,9 @@ impl<N: Node> SimCluster<N> {
     }
 
     fn with_programs(world: &World, nodes: usize, make: Make<N>) -> SimCluster<N> {
-        let slot = |index| Slot {
-            machine: world.machine(&MachineId(index).to_string()),
-            start: 0,
-            state: State::Down,
-            observer: None,
-            skewed: false,
-            full: false,
-            jumps: Vec::new(),
-        };
+        let slot = |index| Slot::new(world.machine(&MachineId(index).to_string()), 0);
         let slots: Vec<Slot<N>> = (0..nodes).map(slot).collect();
         SimCluster(Arc::new(Inner {
-            addresses: slots.iter().map(|slot| format!("{}:{PORT}", slot.machine.ip())).collect(),
             world: world.clone(),
             recorder: Recorder::new(world.tracer()),
             make: Mutex::new(make),
@@ -312,6 +317,44 @@ impl<N: Node> SimCluster<N> {
         self.apply(&Fault::start(machine))
     }
 
+    /// Kills `node`, and starts it on a new machine with a new address and an empty disk, as a platform that
+    /// replaces instances does. To model a deployment, stop the node gracefully first.
+    ///
+    /// The other nodes get the new address as a seed address at their next start. Faults refer to the new
+    /// machine by its own id, which [`SimCluster::machine`] provides.
+    ///
+    /// ```
+    /// # use devts::sim::{SimCluster, World};
+    /// # use std::time::Duration;
+    /// # struct Quiet;
+    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
+    /// let world = World::new(7);
+    /// let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Quiet));
+    /// world.block_on(async {
+    ///     cluster.form(Duration::from_secs(10)).await.expect("the cluster forms");
+    ///     let before = cluster.node(0).expect("it is running").address();
+    ///     cluster.replace(0).expect("there are three nodes");
+    ///     world.sleep(Duration::from_secs(10)).await;
+    ///     assert_ne!(cluster.node(0).expect("it has joined").address(), before);
+    /// })?;
+    /// # Ok::<(), devts::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node's machine does not exist.
+    pub fn replace(&self, node: usize) -> Result<(), FaultError> {
+        let world = &self.0.world;
+        let machines = (0..).take_while(|index| world.at(*index).is_some()).count();
+        let old = self.machine(node).map_or(MachineId(node.max(machines)), |machine| machine.id());
+        self.apply(&Fault::kill(old))?;
+        let machine = world.machine(&MachineId(machines).to_string());
+        let mut slots = lock(&self.0.slots);
+        slots[node] = Slot::new(machine, slots[node].start);
+        drop(slots);
+        self.start(node)
+    }
+
     /// Applies a fault to the world, and stops or starts the affected node if the fault calls for it.
     ///
     /// Faults refer to machines of the world, not to node indexes. The two differ if the world already had
@@ -403,6 +446,7 @@ impl<N: Node> SimCluster<N> {
         let (place, observer) = {
             let mut slots = lock(&self.0.slots);
             let seeds = seeds_of(&slots, node);
+            let instances = slots.iter().map(Slot::address).collect();
             let slot = &mut slots[node];
             slot.machine = slot.machine.start();
             slot.start += 1;
@@ -411,7 +455,7 @@ impl<N: Node> SimCluster<N> {
             let start = slot.start;
             let observer = ProcessObserver::new(self.0.recorder.clone(), node as u16, start);
             slot.observer = Some(observer.clone());
-            (Place { node, start, machine, seeds, instances: self.0.addresses.clone() }, observer)
+            (Place { node, start, machine, seeds, instances }, observer)
         };
         self.0.recorder.count(|counts| counts.starts += 1);
         let machine = place.machine.clone();
@@ -424,8 +468,7 @@ impl<N: Node> SimCluster<N> {
 /// On its first start, node 0 gets none and bootstraps the cluster, and every other node gets node 0. After a
 /// restart, a node gets the addresses of all other nodes.
 fn seeds_of<N>(slots: &[Slot<N>], node: usize) -> Vec<String> {
-    let address = |slot: &Slot<N>| format!("{}:{PORT}", slot.machine.ip());
     let first = slots[node].start == 0;
     let wanted = |other: usize| if first { node != 0 && other == 0 } else { other != node };
-    slots.iter().enumerate().filter(|(other, _)| wanted(*other)).map(|(_, slot)| address(slot)).collect()
+    slots.iter().enumerate().filter(|(other, _)| wanted(*other)).map(|(_, slot)| slot.address()).collect()
 }

@@ -256,7 +256,7 @@ impl<N: Node> Run<N> {
     ///
     /// Panics if there is no such node.
     pub fn kill(&self, node: usize) {
-        self.apply_or_panic(Fault::kill(MachineId(node)));
+        self.apply_or_panic(Fault::kill(self.machine_of(node)));
     }
 
     /// Powers off the node's machine. See [`Fault::PowerOff`].
@@ -265,7 +265,7 @@ impl<N: Node> Run<N> {
     ///
     /// Panics if there is no such node.
     pub fn power_off(&self, node: usize) {
-        self.apply_or_panic(Fault::power_off(MachineId(node)));
+        self.apply_or_panic(Fault::power_off(self.machine_of(node)));
     }
 
     /// Restarts a node that is down, with the same id and disk.
@@ -274,7 +274,12 @@ impl<N: Node> Run<N> {
     ///
     /// Panics if there is no such node.
     pub fn start(&self, node: usize) {
-        self.apply_or_panic(Fault::start(MachineId(node)));
+        self.apply_or_panic(Fault::start(self.machine_of(node)));
+    }
+
+    /// Returns the node's current machine, which changes with [`SimCluster::replace`].
+    fn machine_of(&self, node: usize) -> MachineId {
+        self.cluster.machine(node).map_or(MachineId(node), |machine| machine.id())
     }
 
     fn apply_or_panic(&self, fault: Fault) {

@@ -1,6 +1,7 @@
 //! Runtime-independent helpers for locking, timeouts, blocking work and waking tasks.
 
 pub(crate) mod feed;
+pub(crate) mod latch;
 pub(crate) mod oneshot;
 pub(crate) mod ring;
 pub(crate) mod scope;

@@ -14,6 +14,7 @@
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
+//! | stay up until other stopping processes have finished their work | [`stand_by`], [`work_finished`], [`longest_grace`] |
 //! | validate configuration before joining | [`validate_seeds`] |
 //!
 //! Functions that act for a node take its [`Cluster`](crate::Cluster). A [`Context`](crate::Context) and a
@@ -29,6 +30,7 @@ mod logging;
 mod schema;
 mod seeds;
 mod shared_state;
+mod standby;
 
 pub use crate::date::format_utc;
 pub use crate::sync::feed::FeedQueue;
@@ -43,3 +45,4 @@ pub use logging::{format_size, log_line, warn_throttled};
 pub use schema::schema_of;
 pub use seeds::{InvalidSeed, validate_seeds};
 pub use shared_state::{SharedState, StateReader, share_state};
+pub use standby::{longest_grace, stand_by, work_finished};

@@ -1,0 +1,112 @@
+//! Takes a node through the phases of a requested stop, and times out its guards. See [`super::grace`].
+
+use super::grace::{Grace, Phase, Purpose};
+use super::{Cause, Core, turn};
+use crate::sync::lock;
+use log::Level;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Core {
+    /// Stops the node once its stop guards are dropped.
+    ///
+    /// A request from a handler that runs during journal replay is ignored, because it was meant for the
+    /// earlier process that originally handled the event.
+    pub(crate) fn request_stop(self: &Arc<Core>) {
+        if self.is_replay() && self.in_turn() {
+            return;
+        }
+        self.enter_phase(Phase::Requested);
+        self.change_grace(|grace| grace.stops_alone = true);
+    }
+
+    /// Notifies the tasks that wait for `phase`, and starts the timers of the guards that count from it.
+    pub(crate) fn enter_phase(self: &Arc<Core>, phase: Phase) {
+        // A task that requests the stop is about to wait for it, so it could never drop its own guards.
+        let waiting_task = self.current_task().filter(|_| phase == Phase::Requested);
+        let timers = self.change_grace(|grace| {
+            waiting_task.into_iter().for_each(|task| grace.remove_of_task(task));
+            grace.advance(phase)
+        });
+        for (id, grace) in timers {
+            let core = self.clone();
+            self.tasks.spawn(async move {
+                core.runtime.sleep(grace).await;
+                if core.remove_stop_guard(id) {
+                    let text = format!(
+                        "stopping without waiting for work that exceeded its grace period of {grace:?}"
+                    );
+                    core.log_line(Level::Warn, module_path!(), text);
+                }
+            });
+        }
+    }
+
+    /// Returns whether the node has reached `phase`, or is stopping for another cause.
+    pub(crate) fn has_reached(&self, phase: Phase) -> bool {
+        let lifecycle = lock(&self.lifecycle);
+        lifecycle.grace.phase() >= phase || !lifecycle.is_running()
+    }
+
+    /// Waits until the node has reached `phase`, or is stopping for another cause.
+    pub(crate) async fn wait_for_phase(&self, phase: Phase) {
+        self.wait_for_grace(|grace| grace.phase() >= phase).await;
+    }
+
+    /// Waits until only standby guards remain, or the node is stopping for another cause.
+    pub(crate) async fn wait_for_work(&self) {
+        self.wait_for_grace(|grace| grace.longest_work().is_none()).await;
+    }
+
+    /// Waits until no guard remains, or the node is stopping for another cause.
+    pub(crate) async fn wait_for_stop_guards(&self) {
+        self.wait_for_grace(|grace| !grace.has_guards()).await;
+    }
+
+    async fn wait_for_grace(&self, holds: impl Fn(&Grace) -> bool) {
+        self.wait_for(|lifecycle| (holds(&lifecycle.grace) || !lifecycle.is_running()).then_some(())).await;
+    }
+
+    /// Adds a stop guard and returns its id, unless it is too late for that.
+    pub(crate) fn add_stop_guard(&self, purpose: Purpose, grace: Duration) -> Option<u64> {
+        let task = self.current_task();
+        let mut lifecycle = lock(&self.lifecycle);
+        if lifecycle.is_running() { lifecycle.grace.add(purpose, grace, task) } else { None }
+    }
+
+    /// Removes a stop guard. Returns `false` if it was already gone.
+    pub(crate) fn remove_stop_guard(&self, id: u64) -> bool {
+        self.change_grace(|grace| grace.remove(id))
+    }
+
+    /// Returns the longest timeout among the guards of the node's own work, or `None` if there is none.
+    pub(crate) fn longest_work(&self) -> Option<Duration> {
+        lock(&self.lifecycle).grace.longest_work()
+    }
+
+    /// Returns the id of this node's task that is running on the current thread, if any.
+    fn current_task(&self) -> Option<u64> {
+        turn::on_thread(self)?.task
+    }
+
+    /// Updates the guards or the phase. A node that stops alone then advances as far as its guards allow.
+    fn change_grace<T>(&self, change: impl FnOnce(&mut Grace) -> T) -> T {
+        let mut lifecycle = lock(&self.lifecycle);
+        let grace = &mut lifecycle.grace;
+        let result = change(grace);
+        if grace.phase() == Phase::Running {
+            return result;
+        }
+        if grace.stops_alone && grace.longest_work().is_none() {
+            grace.advance(Phase::Standby); // no timer starts in this phase
+        }
+        let stops = grace.stops_alone && !grace.has_guards();
+        let woken = lifecycle.waiters.take();
+        drop(lifecycle);
+        if stops {
+            self.stop(Cause::Requested);
+        }
+        woken.wake();
+        result
+    }
+}

@@ -1,0 +1,69 @@
+//! Connects a process to its supervisor: reports readiness, and turns a stop signal into a drain.
+
+use super::{Process, systemd};
+use crate::joining::error::JoinError;
+use crate::node_core::Core;
+use crate::runtimes::ctrl_c;
+use crate::sync::lock;
+use futures_util::future::{Either, select};
+use log::Level;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a starting process checks whether it has become ready.
+const READY_POLL: Duration = Duration::from_millis(50);
+
+impl Process {
+    /// Logs when the process has become ready, and notifies systemd as soon as it can serve.
+    pub(super) async fn report_readiness(&self, first: &Core) {
+        while self.can_serve().is_err() {
+            first.runtime.sleep(READY_POLL).await;
+        }
+        if self.is_supervised() {
+            systemd::notify_ready();
+        }
+        while self.ready().is_err() {
+            first.runtime.sleep(READY_POLL).await;
+        }
+        first.log_line(Level::Info, "devts", "this instance is ready");
+    }
+
+    /// Waits for ctrl-c or `SIGTERM`. Never completes for a process that does not handle signals.
+    pub(super) async fn stop_signal(&self) {
+        if !self.is_supervised() {
+            return pending().await;
+        }
+        // A signal that arrived just before `ctrl_c` has listened is reported as an early one.
+        select(pin!(ctrl_c()), pin!(self.0.early_signal.wait())).await;
+    }
+
+    /// Runs the join of a node, unless a stop signal arrives first. A later signal drains the process.
+    pub(super) async fn join_unless_signalled(
+        &self,
+        join: impl Future<Output = Result<Arc<Core>, JoinError>>,
+    ) -> Result<Arc<Core>, JoinError> {
+        let core = match select(pin!(self.0.early_signal.wait()), pin!(join)).await {
+            Either::Left(_) => {
+                self.drain();
+                log::warn!(target: "devts", "received a stop signal while starting");
+                return Err(JoinError::Stopped);
+            }
+            Either::Right((joined, _)) => joined?,
+        };
+        if self.is_supervised() {
+            let process = Arc::downgrade(&self.0);
+            let signal = self.0.early_signal.wait();
+            core.tasks.spawn(async move {
+                signal.await;
+                process.upgrade().into_iter().for_each(|shared| Process(shared).drain());
+            });
+        }
+        Ok(core)
+    }
+
+    fn is_supervised(&self) -> bool {
+        lock(&self.0.state).settings.is_supervised
+    }
+}
