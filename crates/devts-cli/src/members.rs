@@ -5,14 +5,17 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::instances::{Health, Instance};
 use crate::nodes::Nodes;
-use crate::output::{BAD, GOOD, Lines, WARNING, json, line};
+use crate::output::{BAD, GOOD, Lines, WARNING, json, line, note};
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
+use devts_nodes::store::status;
+use std::collections::BTreeMap;
 
 /// List the members and the nodes that are down
 ///
-/// Nodes that share an address are listed as one instance, with the worst of their states.
+/// Nodes that share an address are listed as one instance, with the worst of their states. A store that
+/// survives fewer failures than intended is reported on stderr.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
@@ -46,6 +49,7 @@ impl Members {
             let rows = instances.iter().map(|instance| instance_row(&known, instance));
             line(table(["instance", "kinds", "state"], rows))?;
         }
+        warn_of_fragile_stores(guest).await;
         if !self.watch {
             return Ok(());
         }
@@ -66,6 +70,27 @@ impl Members {
             !instance.nodes.is_empty()
         });
         instances
+    }
+}
+
+/// Reports each store with a problem, as described by the node of that store that sees the worst.
+async fn warn_of_fragile_stores(guest: &Guest) {
+    let view = guest.view();
+    let mut problems = BTreeMap::<&str, (u64, String)>::new();
+    for (id, status) in status(guest).await {
+        let Some((member, availability)) =
+            view.member(id).zip(status.ok().and_then(|status| status.availability))
+        else {
+            continue;
+        };
+        let Some(problem) = availability.problem else { continue };
+        let tolerated = availability.failures_tolerated;
+        if problems.get(member.kind.as_str()).is_none_or(|(worst, _)| tolerated < *worst) {
+            problems.insert(&member.kind, (tolerated, problem));
+        }
+    }
+    for (kind, (_, problem)) in problems {
+        note(format_args!("the store `{kind}` is less available than intended: {problem}"));
     }
 }
 

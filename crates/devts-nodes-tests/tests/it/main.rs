@@ -5,6 +5,7 @@
 mod cluster;
 mod convergence;
 mod countdowns;
+mod deployment;
 mod digests;
 mod everywhere;
 mod expiry;

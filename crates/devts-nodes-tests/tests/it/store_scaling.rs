@@ -74,9 +74,8 @@ fn vote_does_not_return_to_a_node_that_finishes_its_work_before_it_stops() {
 }
 
 #[test]
-fn rolling_restart_moves_no_vote() {
+fn votes_return_to_the_founders_after_a_rolling_restart() {
     with_hosts(4, async |world, hosts| {
-        crate::logs::capture();
         let mut stores = five(world, hosts).await?;
         for at in 0..5 {
             stores[at].node().stop().await?;
@@ -85,7 +84,6 @@ fn rolling_restart_moves_no_vote() {
         }
         world.sleep(3 * SECOND).await;
         assert_eq!(voters(&stores).await, [0, 1, 2]);
-        assert_eq!(crate::logs::count("to voter"), 0);
         Ok(())
     });
 }

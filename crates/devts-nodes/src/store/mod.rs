@@ -32,7 +32,7 @@
 //!
 //! # Availability
 //!
-//! Pass the number of voters to [`expect`](devts::Builder::expect). The first start needs exactly that many
+//! Pass the number of voters to [`expect`](devts::Builder::expect). The first start needs at least that many
 //! nodes. After that, the store makes progress as long as a quorum (more than half) of the voters can reach
 //! each other. Calls retry through leader elections, and fail after 10 s. [`StoreError`] says whether a
 //! failed write may have been applied.
@@ -78,6 +78,6 @@ pub use remote::RemoteStore;
 pub use status::leases_of;
 #[cfg(feature = "page")]
 pub(crate) use status::status_within;
-pub use status::{LeaseInfo, Leases, Status, leases, status};
+pub use status::{Availability, LeaseInfo, Leases, Status, leases, status};
 pub use storage::map::Versioned;
 pub use waiters::watchers::Change;

@@ -35,6 +35,20 @@ pub struct Status {
     pub holds: u64,
     /// All leases in this node's replica.
     pub leases: Vec<LeaseInfo>,
+    /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store,
+    /// or runs a release that does not report it.
+    pub availability: Option<Availability>,
+}
+
+/// How many failures a store survives. See [`Status::availability`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Availability {
+    /// How many more voters can fail before the store loses its quorum.
+    pub failures_tolerated: u64,
+    /// If that is less than `expect` and the number of instances suggest: the cause, and what to do about it.
+    pub problem: Option<String>,
 }
 
 /// The replicated state of a lease. Times are from the holder's wall clock.

@@ -44,11 +44,6 @@ impl Queues {
         self.queues.get(queue).map(|queue| queue.holders.clone()).unwrap_or_default()
     }
 
-    /// Returns the workers that hold jobs, in all queues.
-    pub(crate) fn all_holders(&self) -> Vec<Holder> {
-        self.queues.values().flat_map(|queue| queue.holders.values().copied()).collect()
-    }
-
     /// Returns how far a queue's time is ahead of the store's, or `None` if no job depends on that time.
     pub(crate) fn offset_in_use(&self, queue: &str) -> Option<u64> {
         let queue = self.queues.get(queue)?;

@@ -67,7 +67,7 @@ async fn race(context: &Context, job: &Claimed, run: Run) -> Outcome {
         policy.failed(job, format!("it exceeded its timeout of {limit:?}"))
     };
     let grace = async {
-        context.stop_requested().await;
+        context.draining().await;
         context.node().sleep(policy.grace).await;
         Outcome::Released
     };

@@ -25,22 +25,29 @@ impl Context {
         self.store.node()
     }
 
-    /// Waits until this worker or its node is asked to stop.
+    /// Waits until this worker should take no more jobs. The grace period of the running ones starts then.
+    pub(super) async fn draining(&self) {
+        first(self.stopped_by_handle(), self.node().draining()).await;
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.draining().now_or_never().is_some()
+    }
+
+    /// Waits until a stop of this worker or its node is waiting for the worker. While the process still serves
+    /// its last requests, the worker can keep trying to report its outcomes.
     pub(super) async fn stop_requested(&self) {
-        let by_handle = async {
-            if self.stop.clone().await.is_err() {
-                pending::<()>().await;
-            }
-        };
-        first(by_handle, self.node().stop_requested()).await;
+        first(self.stopped_by_handle(), self.node().stop_requested()).await;
     }
 
     pub(super) fn is_stop_requested(&self) -> bool {
         self.stop_requested().now_or_never().is_some()
     }
 
-    pub(super) fn is_node_stopping(&self) -> bool {
-        self.node().stop_requested().now_or_never().is_some()
+    async fn stopped_by_handle(&self) {
+        if self.stop.clone().await.is_err() {
+            pending::<()>().await;
+        }
     }
 
     /// Logs a warning about this queue, throttled separately for each `topic`.

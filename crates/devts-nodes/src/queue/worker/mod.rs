@@ -7,7 +7,6 @@ mod pacing;
 pub(super) mod policy;
 mod reaper;
 mod runner;
-mod standby;
 
 use super::limits::CONCURRENCY;
 use super::machine::Queues;
@@ -17,7 +16,7 @@ use context::{Context, first};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use policy::Policy;
-use runner::{REPORTING, Runner};
+use runner::Runner;
 use std::sync::Arc;
 
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
@@ -34,7 +33,7 @@ impl Workers {
     /// Stops these workers while their node keeps running, and waits until they have stopped.
     ///
     /// They take no further jobs, and running jobs get the [grace period](super::Queue::grace_period) to
-    /// finish. Stopping the node or its process does the same, without this call.
+    /// finish. A stop signal or a stop of the node does the same, without this call.
     ///
     /// ```no_run
     /// # async fn example(mails: devts_nodes::queue::Queue<String>) {
@@ -77,13 +76,8 @@ impl Workers {
 }
 
 async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
-    // Even an idle worker delays a stop, because other nodes may need its node for their quorum.
-    let _guard = context.node().delay_stop(context.policy.grace + REPORTING);
     // A random id, so that a restarted process does not inherit claims whose loss must be counted.
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
     let runner = Runner::new(context.clone(), id, concurrency, handler);
     first(runner.run(), first(reaper::run(&context, id), clock::run(&context))).await;
-    if context.is_node_stopping() {
-        standby::run(&context).await;
-    }
 }

@@ -40,8 +40,8 @@ impl Default for Policy {
             max_attempts: 20,
             backoff: Backoff { first: Duration::from_secs(1), max: Duration::from_secs(3600) },
             timeout: None,
-            // Together with reporting the outcomes and stopping the nodes, this fits into Kubernetes' default
-            // grace period of 30 s.
+            // It counts from the stop signal. Together with reporting the outcomes and stopping the nodes, it
+            // fits into Kubernetes' default grace period of 30 s.
             grace: Duration::from_secs(20),
         }
     }

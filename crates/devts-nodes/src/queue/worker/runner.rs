@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which a worker that holds jobs renews its claims.
-pub(super) const RENEWAL: Duration = Duration::from_secs(1);
+const RENEWAL: Duration = Duration::from_secs(1);
 /// The longest sleep until a due time. The time of the store can jump meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The delay after a call to the store has failed.
 const RETRY: Duration = Duration::from_millis(250);
 /// How long a stopping worker tries to report its outcomes after its last job has ended.
-pub(super) const REPORTING: Duration = Duration::from_secs(2);
+const REPORTING: Duration = Duration::from_secs(2);
 
 pub(super) struct Runner {
     context: Arc<Context>,
@@ -86,7 +86,7 @@ impl Runner {
             while let Some(Some((job, outcome))) = self.endings.next().now_or_never() {
                 self.ended(job, outcome);
             }
-            if self.context.is_stop_requested() && self.running.is_empty() && self.has_finished_stopping() {
+            if self.context.is_draining() && self.running.is_empty() && self.has_finished_stopping() {
                 return;
             }
             match self.step(&mut changes).await {
@@ -103,6 +103,9 @@ impl Runner {
     fn has_finished_stopping(&mut self) -> bool {
         if self.is_idle() {
             return true;
+        }
+        if !self.context.is_stop_requested() {
+            return false;
         }
         let now = self.context.node().now();
         let is_late = now >= *self.deadline.get_or_insert(now + REPORTING);
@@ -136,7 +139,7 @@ impl Runner {
             None => changes.insert(context.store.observe(self.projection()).await?),
         };
         while let Some(Some(_)) = feed.next().now_or_never() {}
-        let was_stopping = context.is_stop_requested();
+        let was_stopping = context.is_draining();
         let outlook = context.store.read_local(self.projection()).await?;
         let delay = self.time_until_exchange(outlook).await?;
         if delay.is_some_and(|delay| delay.is_zero()) {
@@ -167,7 +170,7 @@ impl Runner {
         let now = self.context.node().now();
         // The replica can know of claims that this worker does not, if a command was applied very late.
         let renewal = outlook.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
-        let has_capacity = self.running.len() < self.concurrency && !self.context.is_stop_requested();
+        let has_capacity = self.running.len() < self.concurrency && !self.context.is_draining();
         let claim = match (outlook.first_due.filter(|_| has_capacity), self.not_before) {
             (None, _) => None,
             (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
@@ -203,7 +206,7 @@ impl Runner {
             // With running jobs, a stop that was already known would end every wait at once.
             match was_stopping && !self.running.is_empty() {
                 true => pending().await,
-                false => context.stop_requested().await,
+                false => context.draining().await,
             }
         };
         let woken = first(timer, stop).map(|()| Ok(None));
@@ -223,9 +226,9 @@ impl Runner {
     /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
     fn limit(&mut self) -> usize {
         if self.guard.is_none() {
-            self.guard = self.context.node().delay_stop(self.context.policy.grace + REPORTING);
+            self.guard = self.context.node().start_work(self.context.policy.grace + REPORTING);
         }
-        match self.guard.is_none() || self.context.is_stop_requested() {
+        match self.guard.is_none() || self.context.is_draining() {
             true => 0,
             false => self.concurrency - self.running.values().filter(|claim| claim.is_none()).count(),
         }
@@ -240,7 +243,7 @@ impl Runner {
             node: node.id().get(),
             reports: self.reports.clone(),
             limit,
-            is_stopping: context.is_node_stopping(),
+            is_stopping: node.is_draining(),
         };
         let command = Command(Operation::Exchange { queue: context.queue.clone(), exchange });
         let sent = node.now();
@@ -279,7 +282,7 @@ impl Runner {
                 self.context.warn("lost", format_args!("job {id} has lost its claim, and may run twice"));
             }
         }
-        let may_start = self.guard.is_some() && !self.context.is_stop_requested();
+        let may_start = self.guard.is_some() && !self.context.is_draining();
         let mut started = BTreeSet::new();
         for job in jobs {
             if self.running.contains_key(&job.id) {

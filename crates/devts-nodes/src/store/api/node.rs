@@ -9,7 +9,6 @@ use crate::store::remote::backup::AskBackup;
 use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor};
 use crate::store::remote::machine::AskMachine;
 use crate::store::schedule::reaper::Reaper;
-use crate::store::schedule::standby::{Activity, AskActivity};
 use crate::store::server::Server;
 use crate::store::server::consistency::{AskDigest, COMPARE_INTERVAL};
 use crate::store::server::context::Cx;
@@ -17,6 +16,7 @@ use crate::store::server::election::CONFIRMED;
 use crate::store::server::machine::commands::{Commands, Taken};
 use crate::store::server::machine::polling::{AskProgram, Knows, Program};
 use crate::store::server::shutdown::handover::{Release, Stopping};
+use crate::store::server::shutdown::standby::{Activity, AskActivity};
 use crate::store::server::snapshot::Offer;
 use crate::store::status::{AskRuns, AskStatus, Status};
 use crate::store::storage::backup::Piece;
@@ -141,7 +141,7 @@ fn start_timers(cx: &Cx) {
     cx.every(GAUGES, Box::new(move |server, cx| reaper.run(server, cx)));
     cx.every(COMPARE_INTERVAL, Box::new(Server::compare_maps));
     cx.every(COMPARE_INTERVAL, Box::new(Server::poll_peers));
-    Server::prepare_handover(cx);
+    Server::prepare_shutdown(cx);
 }
 
 #[devts::node("raft-store", kind = Self::KIND)]
@@ -224,7 +224,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn status(&mut self, _: AskStatus, cx: &mut Context<Self>) -> Status {
-        self.server().status(cx.now())
+        self.server().status(cx)
     }
 
     #[on]

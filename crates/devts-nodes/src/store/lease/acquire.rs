@@ -70,8 +70,8 @@ impl LeaseClient {
         devts::untraced(|| node.spawn(task))
     }
 
-    /// Runs the work whenever this node holds the lease, until the work returns `Ok` or the node is asked to
-    /// stop.
+    /// Runs the work whenever this node holds the lease, until the work returns `Ok` or the node stops. A
+    /// draining node keeps a lease that it holds, but acquires none.
     pub(crate) async fn compete(&self, mut work: LeaseWork) {
         let node = self.store.node();
         let name = self.name();

@@ -67,9 +67,9 @@ impl LeaseClient {
         warn_throttled(self.store.node(), module_path!(), &kind, text);
     }
 
-    /// Awaits the future, or returns `None` as soon as the node is asked to stop.
+    /// Awaits the future, or returns `None` as soon as the node is draining.
     pub(crate) async fn unless_stopping<T>(&self, future: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(self.store.node().stop_requested()), pin!(future)).await {
+        match select(pin!(self.store.node().draining()), pin!(future)).await {
             Either::Left(_) => None,
             Either::Right((output, _)) => Some(output),
         }

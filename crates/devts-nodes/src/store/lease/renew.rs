@@ -85,7 +85,7 @@ impl HeldLease {
             "it gave up the lease"
         } else if self.node().now() >= self.expires_at() {
             "its node lost the lease"
-        } else if self.node().stop_requested().now_or_never().is_some() {
+        } else if self.node().is_draining() {
             "its node stopped"
         } else {
             "its task was cancelled, or its node lost the lease"

@@ -23,12 +23,14 @@ pub(crate) struct Members {
     last: BTreeMap<DiskId, Member>,
     /// The peers that have the same command schema as this node.
     verified: BTreeSet<NodeId>,
-    /// The disks whose nodes have left gracefully.
+    /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
     left: BTreeSet<DiskId>,
     /// The nodes that have announced their stop, with their disks and the time of the first announcement.
     stopping: BTreeMap<NodeId, (DiskId, Duration)>,
     /// Whether a node has joined the store or restarted since the last tick.
     has_newcomer: bool,
+    /// The blank disks at the last review, and since when they have been the same.
+    last_blank: (BTreeSet<DiskId>, Duration),
     /// When the next review of the membership is due.
     next: Duration,
     /// When quorum was lost, or when we last logged that.
@@ -64,6 +66,19 @@ impl Members {
     pub(crate) fn blank(&self, me: DiskId) -> BTreeSet<DiskId> {
         let others = self.known.values().filter(|hello| hello.founders.is_empty());
         others.map(|hello| hello.disk).chain([me]).collect()
+    }
+
+    /// Records the current blank disks, and returns since when they have been the same.
+    pub(crate) fn blank_since(&mut self, blank: &BTreeSet<DiskId>, now: Duration) -> Duration {
+        if self.last_blank.0 != *blank {
+            self.last_blank = (blank.clone(), now);
+        }
+        self.last_blank.1
+    }
+
+    /// Returns whether a peer belongs to a store.
+    pub(crate) fn knows_store(&self) -> bool {
+        self.known.values().any(|hello| !hello.founders.is_empty())
     }
 
     /// Returns whether every peer has reported exactly these blank disks.
@@ -125,7 +140,7 @@ impl Members {
         self.left.retain(is_of_store);
     }
 
-    pub(super) fn has_left(&self, disk: DiskId) -> bool {
+    pub(crate) fn has_left(&self, disk: DiskId) -> bool {
         self.left.contains(&disk)
     }
 
@@ -197,7 +212,7 @@ impl Members {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.known.remove(&node);
         self.verified.remove(&node);
-        self.stopping.remove(&node);
+        self.left.extend(self.stopping.remove(&node).map(|(disk, _)| disk));
         self.next = Duration::ZERO;
     }
 }

@@ -243,6 +243,12 @@ impl Replica {
         from_config(self.raft.config())
     }
 
+    /// Returns whether a disk votes in the latest configuration, or in either half of a joint one.
+    pub(crate) fn is_voter(&self, disk: DiskId) -> bool {
+        let config = self.raft.config();
+        [&config.voters, &config.new_voters].iter().any(|voters| voters.contains(&noraft::NodeId::new(disk)))
+    }
+
     /// Returns whether the disks that satisfy `has` form a quorum. During joint consensus, that takes a
     /// majority of both the old and the new voters.
     pub(crate) fn is_quorum(&self, has: impl Fn(DiskId) -> bool) -> bool {

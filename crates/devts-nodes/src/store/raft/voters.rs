@@ -1,6 +1,6 @@
 //! Membership changes: the leader decides which disks vote and which only replicate.
 
-use super::members::{Members, short};
+use super::members::Members;
 use super::replica::Replica;
 use crate::store::storage::record::{DiskId, Voters};
 use devts::Cluster;
@@ -9,14 +9,20 @@ use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A voter that has been absent for this long is replaced, if a spare is available.
+/// A voter that has been absent for this long is replaced by any spare.
 const LOST: Duration = Duration::from_secs(10);
+
+/// The fewest voters that survive a failure. A store grows to this many as soon as it has the nodes, whatever
+/// `expect` says, because a service that is scaled from one instance rarely gets new settings.
+pub(crate) const MIN_RESILIENT: usize = 3;
 
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
     /// When each absent disk was first seen to be absent.
     absent_since: BTreeMap<DiskId, Duration>,
+    /// When each present disk was first seen to be present.
+    present_since: BTreeMap<DiskId, Duration>,
     /// The voters at the previous review.
     voters: Option<BTreeSet<DiskId>>,
     /// The commit index at the previous review. A spare that has reached it counts as caught up, because
@@ -24,21 +30,27 @@ pub(crate) struct Votes {
     committed: Option<u64>,
 }
 
-/// What the quorum needs in order to survive the stops that have been announced.
+/// A vote that has to move because nodes are stopping.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
-    /// The voter to replace next.
+    /// The voter to demote next.
     pub(crate) voter: DiskId,
+    /// Whether a spare stays that can take the vote. Otherwise the store shrinks towards `expect` voters.
+    pub(crate) has_spare: bool,
     /// Whether the need has lasted long enough to act on it.
     pub(crate) is_settled: bool,
+}
+
+/// One step of a configuration change.
+#[derive(Default)]
+struct Step {
+    demote: Option<DiskId>,
+    promote: Option<DiskId>,
 }
 
 impl Votes {
     /// Proposes the next configuration change, if one is needed: adds new disks as learners, and moves one
     /// vote at a time.
-    ///
-    /// An even number of voters tolerates no more failures than one voter fewer. So in that case a caught-up
-    /// learner is promoted, even if that exceeds `expect`.
     pub(crate) fn rebalance(
         &mut self,
         replica: &mut Replica,
@@ -47,55 +59,99 @@ impl Votes {
         shortage: Option<Shortage>,
         node: &Cluster,
     ) {
-        let now = node.now();
-        let me = replica.me();
         let Voters { voters, others, .. } = replica.voters();
         let committed = self.committed.replace(replica.committed());
-        self.absent_since.retain(|disk, _| !present.contains(disk));
-        for disk in voters.union(&others).filter(|disk| !present.contains(disk)) {
-            self.absent_since.entry(*disk).or_insert(now);
-        }
+        self.track_presence(voters.union(&others), present, node.now());
         let before = self.voters.get_or_insert_with(|| voters.clone());
         if !replica.is_ready() || !replica.is_steady() {
             return;
         }
-        let before = std::mem::replace(before, voters.clone());
-        for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
-            let text = format!("promoted node {} to voter", short(peer));
-            log_line(node, Level::Info, module_path!(), text);
+        for disk in voters.difference(&std::mem::replace(before, voters.clone())) {
+            log_line(node, Level::Info, module_path!(), format!("promoted {} to voter", members.name(*disk)));
         }
-        let is_lost = |disk: &DiskId| self.absent_since.get(disk).is_some_and(|since| now >= *since + LOST);
-        // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
-        // added last are removed first.
-        let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
-        let last = voters.iter().copied().filter(|disk| *disk != me).max_by_key(rank);
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
-        let ready = others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).min_by_key(rank);
-        let is_large = voters.len() > node.expected();
-        let is_even = voters.len().is_multiple_of(2);
-        let leaving = last.filter(|disk| is_large && members.has_left(*disk));
-        // Choose the voter to demote and the learner to promote. In order of priority: keep the quorum
-        // through announced stops, drop a surplus voter that is gone, replace a lost voter, fill a vacancy,
-        // and move a vote back to a preferred disk.
-        let (from, to) = match (leaving.or(voters.iter().copied().find(is_lost)), ready) {
-            (_, Some(ready)) if shortage.is_some() => (shortage.map(|shortage| shortage.voter), Some(ready)),
-            (Some(lost), _) if is_large => (Some(lost), None),
-            (Some(lost), Some(ready)) => (Some(lost), Some(ready)),
-            (None, Some(ready)) if voters.len() < node.expected() || is_even => (None, Some(ready)),
-            (None, Some(ready)) if last.is_some_and(|last| rank(&ready) < rank(&last)) => (last, Some(ready)),
-            _ => (None, None),
-        };
+        let spares = others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
+        let step = self.next_step(replica, members, spares, shortage, node);
+
         let mut change = Voters { voters: voters.clone(), next: BTreeSet::new(), others: others.clone() };
-        if from.or(to).is_some() {
-            change.next = voters.iter().copied().filter(|disk| Some(*disk) != from).chain(to).collect();
-            change.others.retain(|disk| Some(*disk) != to);
-        } else {
-            change.others.retain(|disk| !is_lost(disk));
-            change.others.extend(present.difference(&voters));
+        change.others.retain(|disk| !self.is_lost(*disk, node.now()));
+        change.others.extend(present.difference(&voters));
+        if step.demote.or(step.promote).is_some() {
+            let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
+            change.next = kept.chain(step.promote).collect();
+            change.others.retain(|disk| Some(*disk) != step.promote);
         }
         if change.others != others || !change.next.is_empty() {
             replica.change(&change);
+        }
+    }
+
+    fn track_presence<'a>(
+        &mut self,
+        configured: impl Iterator<Item = &'a DiskId>,
+        present: &BTreeSet<DiskId>,
+        now: Duration,
+    ) {
+        let absent = configured.filter(|disk| !present.contains(disk));
+        let since = |times: &BTreeMap<_, _>, disk: &DiskId| (*disk, times.get(disk).copied().unwrap_or(now));
+        self.absent_since = absent.map(|disk| since(&self.absent_since, disk)).collect();
+        self.present_since = present.iter().map(|disk| since(&self.present_since, disk)).collect();
+    }
+
+    fn is_lost(&self, disk: DiskId, now: Duration) -> bool {
+        self.absent_since.get(&disk).is_some_and(|since| now >= *since + LOST)
+    }
+
+    /// Returns whether `spare` has arrived while `voter` was absent, so that it is probably its replacement.
+    fn is_successor(&self, spare: DiskId, voter: DiskId) -> bool {
+        self.absent_since
+            .get(&voter)
+            .zip(self.present_since.get(&spare))
+            .is_some_and(|(gone, came)| came > gone)
+    }
+
+    /// Chooses the voter to demote, and the one of the caught-up `spares` to promote.
+    fn next_step(
+        &self,
+        replica: &Replica,
+        members: &Members,
+        mut spares: Vec<DiskId>,
+        shortage: Option<Shortage>,
+        node: &Cluster,
+    ) -> Step {
+        let voters = replica.voters().voters;
+        // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
+        // added last are removed first.
+        let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
+        spares.sort_by_key(rank);
+        let spare = spares.first().copied();
+        let last = voters.iter().copied().filter(|disk| *disk != replica.me()).max_by_key(rank);
+        let lost = voters.iter().copied().find(|disk| self.is_lost(*disk, node.now()));
+
+        if let Some(shortage) = shortage.filter(|shortage| spare.is_some() || !shortage.has_spare) {
+            return Step { demote: Some(shortage.voter), promote: spare };
+        }
+        // With more voters than expected, one that is gone needs no replacement.
+        let gone = last.filter(|disk| members.has_left(*disk)).or(lost);
+        if gone.is_some() && voters.len() > node.expected() {
+            return Step { demote: gone, promote: None };
+        }
+        let Some(spare) = spare else { return Step::default() };
+        let has_successor = |voter: &DiskId| spares.iter().any(|spare| self.is_successor(*spare, *voter));
+        if let Some(gone) = lost.or(voters.iter().copied().find(has_successor)) {
+            return Step { demote: Some(gone), promote: Some(spare) };
+        }
+        // An even number of voters tolerates no more failures than one voter fewer.
+        let is_even = voters.len().is_multiple_of(2);
+        let can_become_resilient =
+            voters.len() < MIN_RESILIENT && voters.len() + spares.len() >= MIN_RESILIENT;
+        if voters.len() < node.expected() || is_even || can_become_resilient {
+            return Step { demote: None, promote: Some(spare) };
+        }
+        match last.filter(|last| rank(&spare) < rank(last)) {
+            Some(last) => Step { demote: Some(last), promote: Some(spare) },
+            None => Step::default(),
         }
     }
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a stopping node waits, beyond the grace period, for an outcome to be committed.
-pub(super) const RECORDING: Duration = Duration::from_secs(2);
+const RECORDING: Duration = Duration::from_secs(2);
 
 /// What an attempt holds until its outcome is recorded.
 struct Permit {
@@ -38,7 +38,7 @@ pub(crate) struct Attempt {
 impl Attempt {
     /// Commits the start of an attempt, so that other nodes notice if it never ends.
     ///
-    /// Fails with `Stopped` if the node has been asked to stop.
+    /// Fails with `Stopped` if the node is draining.
     pub(crate) async fn start(
         lease: &HeldLease,
         group: &Group,
@@ -46,7 +46,7 @@ impl Attempt {
         mut ledger: Ledger,
         run: CurrentRun,
     ) -> Result<Attempt, StoreError> {
-        let guard = lease.node().delay_stop(job.options.grace + RECORDING);
+        let guard = lease.node().start_work(job.options.grace + RECORDING);
         let permit = Permit {
             _delays_stop: guard.ok_or(StoreError::Stopped)?,
             _keeps_lease: lease.retain()?,
@@ -92,7 +92,7 @@ impl Attempt {
         };
         let grace = async {
             let grace = job.options.grace;
-            node.stop_requested().await;
+            node.draining().await;
             node.sleep(grace).await;
             (RunOutcome::Interrupted, format!("its node stopped, and the grace period of {grace:?} expired"))
         };

@@ -18,6 +18,8 @@ pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
+/// How long a leader normally takes to commit its own demotion.
+const STEP_DOWN: Duration = Duration::from_millis(50);
 
 impl Server {
     pub(super) fn restart_timer(&mut self, cx: &mut Cx) {
@@ -30,10 +32,25 @@ impl Server {
     /// Handles a member that has left or failed. If it was the leader, brings the next election forward.
     pub(super) fn on_member_gone(&mut self, node: NodeId, cx: &Cx) {
         if self.leader(cx.id()) == Some(node) {
-            let delay = CAMPAIGN_STAGGER * self.voters_before_me(node);
-            self.timer.set(self.timer.deadline().min(cx.now() + delay));
+            self.campaign_without(node, Duration::ZERO, cx);
         }
         self.members.forget(node);
+    }
+
+    /// Brings the next election forward if the leader has handed its vote over. It steps down as soon as that
+    /// change is committed, but remains a member, so nothing else would reveal it before the election timeout.
+    pub(super) fn campaign_if_leader_is_demoted(&mut self, cx: &Cx) {
+        let Some(replica) = self.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
+        let demoted = replica.leader().filter(|leader| !replica.is_voter(*leader));
+        if let Some(node) = demoted.and_then(|leader| self.members.node(leader)) {
+            self.campaign_without(node, STEP_DOWN, cx);
+        }
+    }
+
+    /// Schedules an election no later than `delay` from now, plus this node's share of the stagger.
+    fn campaign_without(&mut self, leader: NodeId, delay: Duration, cx: &Cx) {
+        let delay = delay + CAMPAIGN_STAGGER * self.voters_before_me(leader);
+        self.timer.set(self.timer.deadline().min(cx.now() + delay));
     }
 
     /// Returns the number of present voters with a lower disk id than ours, not counting `except`.

@@ -49,5 +49,6 @@ impl Server {
             Err(conflict) => return self.halt_on_conflict(conflict, cx),
         }
         self.advance(cx);
+        self.campaign_if_leader_is_demoted(cx);
     }
 }

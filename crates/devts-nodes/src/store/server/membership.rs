@@ -12,6 +12,10 @@ use devts::toolkit::log_line;
 use devts::{Member, NodeId, PeerEvent};
 use log::Level;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// With more blank nodes than expected, how long they must stay the same before a store is bootstrapped.
+const STABLE: Duration = Duration::from_secs(2);
 
 impl Server {
     pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &Cx) {
@@ -192,7 +196,7 @@ impl Server {
 
     fn change_voters(&mut self, cx: &Cx) {
         let present = self.present();
-        let shortage = self.shortage(cx.now()).filter(|shortage| shortage.is_settled);
+        let shortage = self.shortage(cx).filter(|shortage| shortage.is_settled);
         match self.replica.as_mut().filter(|replica| replica.is_leader()) {
             Some(replica) => self.votes.rebalance(replica, &self.members, &present, shortage, cx),
             None => self.votes = Votes::default(),
@@ -202,33 +206,56 @@ impl Server {
     /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
     /// waiting for.
     ///
-    /// Exactly the expected number of nodes must be present, all with blank disks, and all must report the
-    /// same set of disks. The disk with the lowest id is the founder. Two stores can therefore only arise if
-    /// more nodes than expected start with blank disks.
+    /// At least the expected number of nodes must be present, all with blank disks, and all must report the
+    /// same set of disks. The lowest disk ids become the voters, and the very lowest is the founder. Two stores
+    /// can therefore only arise from two groups of that size that do not see each other. A surplus shows that
+    /// there may be enough nodes for that, so the founder then gives further ones time to appear.
     fn try_bootstrap(&mut self, members: usize, cx: &mut Cx) -> Option<String> {
         let blank = self.members.blank(self.me);
         let expected = cx.expected();
-        let all_see_the_same = self.members.all_report(&blank);
-        if members == expected
-            && blank.len() == expected
+        let is_stable = cx.now() >= self.members.blank_since(&blank, cx.now()) + STABLE;
+        if (members == expected || (members > expected && is_stable))
+            && blank.len() == members
             && blank.first() == Some(&self.me)
-            && all_see_the_same
+            && self.members.all_report(&blank)
+            && !self.is_bootstrap_forbidden(cx)
         {
+            let founders = blank.into_iter().take(expected).collect();
             let text = format!("bootstrapping a new store with {expected} nodes");
             log_line(cx, Level::Info, module_path!(), text);
             match self.backup.take() {
-                Some((backup, loaded)) => self.start_replica(blank, backup, Some(loaded), cx),
-                None if self.machine_type.is_none() => self.start_replica(blank, Saved::default(), None, cx),
+                Some((backup, loaded)) => self.start_replica(founders, backup, Some(loaded), cx),
+                None if self.machine_type.is_none() => {
+                    self.start_replica(founders, Saved::default(), None, cx)
+                }
                 // The log starts after an entry that never existed, so all other nodes get the founder's
                 // initial state in a snapshot, instead of each using the `Default` of its own binary.
-                None => self.start_replica(blank, Saved::starting_after(1), None, cx),
+                None => self.start_replica(founders, Saved::starting_after(1), None, cx),
             }
             return None;
         }
-        let new = blank.len();
-        Some(format!(
-            "the first start of a store waits for exactly {expected} nodes with empty directories: \
-             {members} are there, {new} of them with an empty directory"
-        ))
+        Some(self.why_without_store(cx))
+    }
+
+    /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
+    pub(super) fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
+        !cx.may_bootstrap() && self.replica.is_none() && self.backup.is_none() && !self.members.knows_store()
+    }
+
+    /// Describes what a node without a replica is waiting for.
+    pub(super) fn why_without_store(&self, cx: &Cx) -> String {
+        if self.members.knows_store() {
+            return "the existing store has no quorum, so this node cannot join it yet".into();
+        }
+        if self.is_bootstrap_forbidden(cx) {
+            return "no instance has the store's data, and DEVTS_BOOTSTRAP=never forbids an empty store. Start \
+                    the instances that have the data, restore a backup, or unset the variable to start empty"
+                .into();
+        }
+        format!(
+            "the first start of a store waits for {} nodes with empty directories, and has found {}",
+            cx.expected(),
+            self.members.blank(self.me).len()
+        )
     }
 }

@@ -4,6 +4,7 @@
 //! and own their state. The files here coordinate the parts, one activity per file.
 
 mod apply;
+mod availability;
 pub(crate) mod consistency;
 pub(crate) mod context;
 mod disk;
@@ -11,6 +12,7 @@ pub(crate) mod election;
 mod input;
 pub(crate) mod machine;
 mod membership;
+mod readiness;
 mod requests;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
@@ -35,8 +37,10 @@ use crate::store::storage::record::{DiskId, Saved};
 use crate::store::waiters::readers::Readers;
 use crate::store::waiters::watchers::{Change, Watchers};
 use crate::store::waiters::writers::Writers;
+use availability::Shortfall;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
+use readiness::Readiness;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,8 +67,8 @@ pub(crate) struct Server {
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
     has_joined_store: bool,
-    /// Whether this node has applied a leader's commits since it started or last had no quorum.
-    has_caught_up: bool,
+    readiness: Readiness,
+    shortfall: Option<Shortfall>,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
@@ -96,7 +100,8 @@ impl Server {
             backup: None,
             open_backup: None,
             has_joined_store: false,
-            has_caught_up: false,
+            readiness: Readiness::default(),
+            shortfall: None,
             writes_checkpoint: false,
             members: Members::default(),
             votes: Votes::default(),

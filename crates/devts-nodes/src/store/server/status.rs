@@ -38,7 +38,7 @@ const GAUGES: [Gauge<Status>; 6] = [
 ];
 
 impl Server {
-    pub(crate) fn status(&self, now: Duration) -> Status {
+    pub(crate) fn status(&self, cx: &Cx) -> Status {
         let found = self.map_at(0).into_iter().flat_map(|map| map.scan(LEASES));
         let stamp = |millis| Stamp::at(Duration::from_millis(millis));
         let run = |secs| (secs > 0).then(|| Stamp::at(Duration::from_secs(secs)));
@@ -57,7 +57,8 @@ impl Server {
                 runs: None,
             })
         });
-        Status { leases: leases.collect(), ..self.status_without_leases(now) }
+        let availability = self.availability(cx.expected());
+        Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
     }
 
     fn status_without_leases(&self, now: Duration) -> Status {
@@ -73,6 +74,7 @@ impl Server {
             waiting: self.writers.len() as u64,
             holds: self.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
             leases: Vec::new(),
+            availability: None,
         }
     }
 
@@ -82,31 +84,10 @@ impl Server {
         ledgers.map(|(name, ledger)| (name.to_owned(), ledger.runs)).collect()
     }
 
-    /// Reports to the process whether calls to the store can succeed.
-    ///
-    /// An election does not make a node unready. Calls wait for it, and all instances would otherwise leave
-    /// the load balancer at the same time.
-    pub(crate) fn publish_readiness(&mut self, cx: &Cx) {
-        let has_quorum = self.has_joined_store && self.is_serving();
-        self.has_caught_up =
-            has_quorum && (self.has_caught_up || self.replica.as_ref().is_some_and(Replica::is_current));
-        if self.has_caught_up {
-            cx.mark_ready();
-        } else if has_quorum {
-            cx.mark_not_ready("the store is electing a leader or catching up with it");
-        } else if self.replica.is_some() {
-            cx.mark_not_ready("the store has no quorum");
-        } else {
-            cx.mark_not_ready(format_args!(
-                "a new store needs all {} instances for its first start, and an existing one a quorum",
-                cx.expected()
-            ));
-        }
-    }
-
     pub(crate) fn publish_gauges(&mut self, cx: &mut Cx) {
         let status = self.status_without_leases(cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
+        self.publish_availability(cx);
         let runs = self.runs();
         for (name, text, value) in RUN_GAUGES {
             cx.set_gauge(name, text, runs.values().map(value).sum());

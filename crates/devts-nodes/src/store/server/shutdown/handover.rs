@@ -1,30 +1,29 @@
-//! A node that is asked to stop first makes sure that the store keeps its quorum without it.
+//! A stopping voter hands its vote to a spare, so that the store keeps a full set of voters without it.
 //!
-//! The stopping node announces its stop to all peers, and waits for the leader's permission to leave. If the
-//! remaining voters would not form a quorum but spare nodes could, the leader first moves votes to the
-//! spares. Because the leader decides for all nodes, any number of them can stop at once. A rolling restart
-//! always leaves a quorum, and so moves no vote.
+//! At the stop signal, the node starts to announce its stop to all peers. The leader moves one vote at a time
+//! to the spares that stay, while the node keeps serving. The node leaves only with the leader's permission.
+//! Because the leader decides for all nodes, any number of them can stop at once.
 
 use crate::store::raft::voters::Shortage;
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Handle};
-use crate::store::storage::record::{DiskId, Voters};
+use crate::store::storage::record::DiskId;
 use devts::toolkit::log_line;
-use devts::{Event, NodeId, RequestError, StopGuard};
+use devts::{Event, NodeId, RequestError};
 use futures_util::future::join_all;
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a stop waits for the leader's permission.
+/// How long after the stop request a node waits for the leader's permission.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long each announcement waits for responses.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// The interval between announcements.
+/// The interval between two requests for permission.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long the leader waits before it moves a vote. In a fast rolling restart, the node that was restarted
-/// last may be up without having introduced itself yet.
+/// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
+/// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
 
 /// Announces that the sender is stopping. Older releases have no handler for it.
@@ -40,14 +39,6 @@ pub(crate) struct Release {
 }
 
 impl Server {
-    /// Starts the task that runs the handover once a stop is requested.
-    pub(crate) fn prepare_handover(cx: &Cx) {
-        // The guard outlasts the task's own timeout, so that the task gets to log the reason.
-        if let Some(guard) = cx.delay_stop(TIMEOUT + 2 * REQUEST_TIMEOUT) {
-            cx.spawn(hand_over(cx.handle(), guard));
-        }
-    }
-
     pub(crate) fn on_stopping(&mut self, cx: &Cx) -> Release {
         let disk = if cx.from() == cx.id() { Some(self.me) } else { self.members.disk(cx.from()) };
         let Some(disk) = disk else { return Release::default() };
@@ -55,7 +46,7 @@ impl Server {
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
             self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_steady());
-        Release { may_leave: is_stable && self.shortage(cx.now()).is_none() }
+        Release { may_leave: is_stable && self.shortage(cx).is_none() }
     }
 
     /// Returns the disks of this store whose nodes are running, including this one.
@@ -64,62 +55,68 @@ impl Server {
         others.unwrap_or_default().into_iter().chain([self.me]).collect()
     }
 
-    /// Returns the vote that has to move. Returns `None` if the remaining voters form a quorum, or if moving
-    /// votes could not create one.
-    pub(crate) fn shortage(&self, now: Duration) -> Option<Shortage> {
+    /// Returns the vote that has to move. Returns `None` if no voter is leaving, or if the nodes that stay
+    /// could not make up for it.
+    pub(crate) fn shortage(&self, cx: &Cx) -> Option<Shortage> {
         let voters = self.replica.as_ref()?.voters().voters;
         let present = self.present();
         let staying: BTreeSet<DiskId> =
             present.iter().copied().filter(|disk| self.members.stopping_since(*disk).is_none()).collect();
-        let quorum = voters.len() / 2 + 1;
-        if voters.intersection(&staying).count() >= quorum || staying.len() < quorum {
+        let quorum_of = |voters: usize| voters / 2 + 1;
+        if staying.len() < quorum_of(voters.len().min(cx.expected())) {
             return None;
         }
-        let since = voters.iter().filter_map(|disk| self.members.stopping_since(*disk)).max()?;
+        let has_spare = !staying.is_subset(&voters);
+        // Without a spare, all that stay are voters. If they are too few for the current quorum although they
+        // are enough for the expected one, the store has more voters than expected, and can shrink.
+        if !has_spare && staying.len() >= quorum_of(voters.len()) {
+            return None;
+        }
+        let left_at = |disk: &DiskId| self.members.has_left(*disk).then_some(Duration::ZERO);
+        let since =
+            voters.iter().filter_map(|disk| self.members.stopping_since(*disk).or(left_at(disk))).max()?;
         // Voters that are already gone come first. The leader comes last, since replacing it costs an
         // election.
         let voter =
             voters.difference(&staying).min_by_key(|disk| (present.contains(disk), **disk == self.me))?;
-        Some(Shortage { voter: *voter, is_settled: now >= since + SETTLE })
+        Some(Shortage { voter: *voter, has_spare, is_settled: cx.now() >= since + SETTLE })
     }
 
-    /// Returns the nodes to which a stop is announced, including this one. Empty if no vote could move.
-    fn handover_audience(&self, me: NodeId) -> Vec<NodeId> {
-        let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return Vec::new() };
-        let Voters { voters, .. } = replica.voters();
-        let present = self.present();
-        if present.is_subset(&voters) && replica.is_steady() {
-            return Vec::new();
-        }
-        present.into_iter().filter_map(|disk| self.members.node(disk)).chain([me]).collect()
+    /// Returns whether a vote could have to move before this node leaves.
+    fn needs_release(&self, cx: &Cx) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
+        let voters = replica.voters().voters;
+        !self.present().is_subset(&voters) || voters.len() > cx.expected() || !replica.is_steady()
     }
 }
 
-async fn hand_over(node: Handle, guard: StopGuard) {
-    node.stop_requested().await;
-    let deadline = node.now() + TIMEOUT;
-    while !announce(&node).await {
-        if node.now() >= deadline {
+/// Announces the stop until the node has stopped, so that new peers and new leaders learn of it too.
+pub(super) async fn keep_announcing(node: &Handle) {
+    loop {
+        announce(node).await;
+        node.sleep(SETTLE).await;
+    }
+}
+
+/// Waits for the leader's permission to leave, if the node needs it.
+pub(super) async fn wait_for_release(node: &Handle, requested_at: Duration) {
+    while node.with(|server, cx| server.needs_release(cx)).await.unwrap_or(false) && !announce(node).await {
+        if node.now() >= requested_at + TIMEOUT {
             let text = format!(
                 "stopping, although no leader confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
                  calls fail with `NoMajority`, restart this node with its directory"
             );
-            log_line(&node, Level::Warn, module_path!(), text);
-            break;
+            return log_line(node, Level::Warn, module_path!(), text);
         }
         node.sleep(RETRY).await;
     }
-    drop(guard);
-    // Other stop guards can keep the node running for a while, and it must not be given a vote meanwhile.
-    loop {
-        node.sleep(SETTLE).await;
-        announce(&node).await;
-    }
 }
 
-/// Announces the stop. Returns whether the node may leave.
+/// Announces the stop to all nodes of the store, including this one. Returns whether the node may leave.
 async fn announce(node: &Handle) -> bool {
-    let find = |server: &mut Server, cx: &mut Cx| (server.handover_audience(cx.id()), server.leader(cx.id()));
+    let find = |server: &mut Server, cx: &mut Cx| {
+        (server.members.nodes().chain([cx.id()]).collect::<Vec<_>>(), server.leader(cx.id()))
+    };
     let Ok((audience, leader)) = node.with(find).await else { return true };
     let ask = async |to: &NodeId| match node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await {
         Ok(release) => release.may_leave,
@@ -127,5 +124,5 @@ async fn announce(node: &Handle) -> bool {
         Err(RequestError::NoHandler { .. }) => leader == Some(*to),
         Err(_) => false,
     };
-    audience.is_empty() || join_all(audience.iter().map(ask)).await.contains(&true)
+    join_all(audience.iter().map(ask)).await.contains(&true)
 }

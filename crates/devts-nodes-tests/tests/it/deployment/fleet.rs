@@ -1,0 +1,183 @@
+//! A simulated platform. Each instance gets a new machine with an empty disk, and one seed name follows all
+//! instances with a delay.
+
+use devts::rt::BoxFuture;
+use devts::sim::{Fault, Machine, Shared, World};
+use devts::{Process, Result, Runtime};
+use devts_nodes::queue::Queues;
+use devts_nodes::store::{Store, status};
+use devts_nodes::{Hub, Kv, Services};
+use futures_util::future::{Either, join_all, select};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(20);
+const NAME: &str = "shop.internal";
+const DNS_DELAY: Duration = Duration::from_millis(300);
+
+/// Runs a test in virtual time, on a platform without instances.
+pub(super) fn with_fleet(seed: u64, test: impl AsyncFnOnce(&Fleet) -> Result) {
+    crate::logs::capture();
+    let world = World::new(seed);
+    let fleet = Fleet { world: world.clone(), machines: Shared::default(), listed: Shared::default() };
+    let limited = async {
+        match select(pin!(test(&fleet)), world.sleep(3600 * SECOND)).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => panic!("the test did not finish in a virtual hour"),
+        }
+    };
+    world.block_on(limited).unwrap().unwrap();
+}
+
+/// The variables of an instance.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    pub(super) expect: usize,
+    pub(super) may_bootstrap: bool,
+}
+
+impl Settings {
+    pub(super) const THREE: Settings = Settings { expect: 3, may_bootstrap: true };
+}
+
+#[derive(Clone)]
+pub(super) struct Fleet {
+    pub(super) world: World,
+    machines: Shared<usize>,
+    /// The addresses to which the seed name resolves.
+    listed: Shared<Vec<IpAddr>>,
+}
+
+impl Fleet {
+    /// Starts instances together, and waits until they are ready.
+    pub(super) async fn deploy(&self, count: usize, settings: Settings) -> Vec<Instance> {
+        let instances = join_all((0..count).map(|_| self.start(settings))).await;
+        let are_ready = || instances.iter().all(|instance| instance.process.ready().is_ok());
+        assert!(self.within(20 * SECOND, are_ready).await, "{:?}", instances[0].process.ready());
+        instances
+    }
+
+    /// Starts an instance on a new machine, and waits until its nodes have joined.
+    pub(super) async fn start(&self, settings: Settings) -> Instance {
+        self.start_on(self.new_machine(), settings).await
+    }
+
+    pub(super) fn new_machine(&self) -> Machine {
+        let number = self.machines.with(|machines| std::mem::replace(machines, *machines + 1));
+        self.world.machine(&format!("n{}", number + 1))
+    }
+
+    /// Starts an instance on a machine whose previous instance, if any, has exited.
+    pub(super) fn start_on(&self, machine: Machine, settings: Settings) -> BoxFuture<Instance> {
+        let fleet = self.clone();
+        Box::pin(async move {
+            let machine = machine.start();
+            fleet.set_listed(machine.ip(), true);
+            let process = Process::new(format!("{NAME}:4000").as_str()).with_data("data");
+            let services = join_services(&process, &machine, settings).await.unwrap();
+            let instance = Instance {
+                machine,
+                process,
+                services,
+                has_open_request: Shared::default(),
+                exited_at: Shared::default(),
+            };
+            instance.machine.spawn(Box::pin(instance.clone().serve(fleet.world.clone())));
+            instance
+        })
+    }
+
+    fn set_listed(&self, address: IpAddr, is_listed: bool) {
+        let fleet = self.clone();
+        self.world.spawn(async move {
+            fleet.world.sleep(DNS_DELAY).await;
+            fleet.listed.with(|listed| {
+                listed.retain(|other| *other != address);
+                listed.extend(is_listed.then_some(address));
+            });
+            fleet.world.set_name(NAME, fleet.listed.get());
+        });
+    }
+
+    /// Sends `SIGTERM`, and `SIGKILL` after `timeout`. Returns how long the instance took to exit by itself.
+    pub(super) async fn terminate(&self, instance: &Instance, timeout: Duration) -> Option<Duration> {
+        let signalled_at = self.world.now();
+        instance.process.drain();
+        self.within(timeout, || instance.exited_at.get().is_some()).await;
+        self.kill(instance);
+        instance.exited_at.get().map(|exited_at| exited_at - signalled_at)
+    }
+
+    /// Terminates the instances together.
+    pub(super) async fn terminate_all(
+        &self,
+        instances: &[Instance],
+        timeout: Duration,
+    ) -> Vec<Option<Duration>> {
+        join_all(instances.iter().map(|instance| self.terminate(instance, timeout))).await
+    }
+
+    pub(super) fn kill(&self, instance: &Instance) {
+        self.world.apply(&Fault::kill(instance.machine.id())).unwrap();
+        self.set_listed(instance.machine.ip(), false);
+    }
+
+    /// Returns whether the condition becomes true within `limit`.
+    pub(super) async fn within(&self, limit: Duration, holds: impl Fn() -> bool) -> bool {
+        let deadline = self.world.now() + limit;
+        while !holds() && self.world.now() < deadline {
+            self.world.sleep(POLL).await;
+        }
+        holds()
+    }
+
+    /// Returns whether the condition stays true for `duration`.
+    pub(super) async fn throughout(&self, duration: Duration, holds: impl Fn() -> bool) -> bool {
+        !self.within(duration, || !holds()).await
+    }
+}
+
+/// Joins the nodes of `Services::start` by hand, which is the only way to choose their machine.
+async fn join_services(process: &Process, machine: &Machine, settings: Settings) -> Result<Services> {
+    let kv = process.join(Kv::default()).runtime(machine.clone()).bind(4000).data(process.path("kv")?);
+    let kv = kv.expect(settings.expect).bootstrap(settings.may_bootstrap).await?;
+    let hub = process.join(Hub::default()).await?;
+    let store = process.join(Store::on(process.disk("queues")?).machine::<Queues>()).await?;
+    Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
+}
+
+#[derive(Clone)]
+pub(super) struct Instance {
+    pub(super) machine: Machine,
+    pub(super) process: Process,
+    pub(super) services: Services,
+    /// Keeps the server running after its shutdown signal, as a page with server-sent events does.
+    pub(super) has_open_request: Shared<bool>,
+    exited_at: Shared<Option<Duration>>,
+}
+
+impl Instance {
+    async fn serve(self, world: World) {
+        let server = async {
+            self.process.shutdown_signal().await;
+            if self.has_open_request.get() {
+                std::future::pending::<()>().await;
+            }
+        };
+        self.process.run_until(server).await.unwrap();
+        self.exited_at.set(Some(world.now()));
+    }
+
+    pub(super) async fn votes(&self) -> bool {
+        let node = self.services.store().node();
+        let statuses = status(node).await;
+        statuses.into_iter().any(|(id, status)| id == node.id() && status.unwrap().votes)
+    }
+}
+
+/// Returns the number of voters among the instances.
+pub(super) async fn voters(instances: &[Instance]) -> usize {
+    join_all(instances.iter().map(Instance::votes)).await.into_iter().filter(|votes| *votes).count()
+}

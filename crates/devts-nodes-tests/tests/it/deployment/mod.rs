@@ -1,0 +1,9 @@
+//! The life of a deployment of `Services`, in virtual time: its first start, its stops, and a platform that
+//! replaces its instances.
+
+mod availability;
+mod bootstrap;
+mod fleet;
+mod probes;
+mod replacement;
+mod stopping;

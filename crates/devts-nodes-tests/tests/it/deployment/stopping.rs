@@ -1,0 +1,160 @@
+//! What an instance does between the stop signal and its exit.
+
+use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
+use devts::Runtime;
+use devts::sim::{Fault, Shared};
+use futures_util::future::{join, join_all};
+use std::future::pending;
+use std::time::Duration;
+
+const KUBERNETES: Duration = Duration::from_secs(30);
+
+/// Starts four workers whose jobs take `duration`, and then push another job. Returns the number of starts.
+fn charge_cards(instance: &Instance, duration: Duration) -> Shared<u32> {
+    let starts = Shared::<u32>::default();
+    let counter = starts.clone();
+    let machine = instance.machine.clone();
+    let receipts = instance.services.queue::<u32>("receipts");
+    instance.services.queue::<u32>("payments").workers(4, async move |order| {
+        counter.with(|starts| *starts += 1);
+        machine.sleep(duration).await;
+        receipts.push(order).await
+    });
+    starts
+}
+
+async fn order(fleet: &Fleet, instance: &Instance, count: u32) {
+    for order in 0..count {
+        instance.services.queue("payments").push(order).await.unwrap();
+    }
+    fleet.world.sleep(SECOND).await;
+}
+
+/// Starts the instances again on their disks, and returns the number of completed payments and of receipts.
+async fn restart(fleet: &Fleet, old: &[Instance]) -> (u64, u64) {
+    let new = join_all(old.iter().map(|old| fleet.start_on(old.machine.clone(), Settings::THREE))).await;
+    let stats = async |name| new[0].services.queue::<u32>(name).stats().await.unwrap();
+    (stats("payments").await.completed, stats("receipts").await.ready)
+}
+
+#[test]
+fn no_job_starts_after_the_signal() {
+    with_fleet(1, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        instances[0].has_open_request.set(true);
+        let starts = charge_cards(&instances[0], 3 * SECOND);
+        order(fleet, &instances[1], 20).await;
+        let took = fleet.terminate(&instances[0], KUBERNETES).await.unwrap();
+        assert_eq!(starts.get(), 4);
+        assert!(took < 11 * SECOND, "{took:?}");
+        assert_eq!(instances[1].services.queue::<u32>("receipts").stats().await?.ready, 4);
+        Ok(())
+    });
+}
+
+#[test]
+fn schedule_moves_to_another_instance_at_the_signal() {
+    with_fleet(2, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        let runs = Shared::<Vec<usize>>::default();
+        for (index, instance) in instances.iter().enumerate() {
+            let runs = runs.clone();
+            instance.services.lease("tick").schedule("* * * * * *", "UTC")?.spawn(async move |_, _| {
+                runs.with(|runs| runs.push(index));
+                Ok(())
+            });
+        }
+        fleet.world.sleep(3 * SECOND + SECOND / 2).await;
+        let holder = runs.with(std::mem::take)[0];
+        fleet.terminate(&instances[holder], 5 * SECOND).await;
+        assert!(runs.get().len() >= 4 && !runs.get().contains(&holder), "{:?}", runs.get());
+        Ok(())
+    });
+}
+
+#[test]
+fn idle_instances_stay_until_the_only_worker_has_recorded_its_jobs() {
+    for (seed, count) in [(1, 3), (2, 5)] {
+        with_fleet(seed, async |fleet| {
+            let mut instances = fleet.deploy(3, Settings::THREE).await;
+            instances.extend(fleet.deploy(count - 3, Settings::THREE).await);
+            charge_cards(&instances[count - 1], 15 * SECOND);
+            order(fleet, &instances[0], 4).await;
+            let exits = fleet.terminate_all(&instances, KUBERNETES).await;
+            assert!(exits.iter().all(|took| took.is_some_and(|took| took < 17 * SECOND)), "{exits:?}");
+            assert_eq!(restart(fleet, &instances).await, (4, 4));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn idle_instances_stay_for_the_last_requests_of_another() {
+    with_fleet(3, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        instances[1].has_open_request.set(true);
+        let request = async {
+            fleet.world.sleep(9 * SECOND).await;
+            instances[1].services.queue("receipts").push(1_u32).await
+        };
+        join(fleet.terminate_all(&instances, KUBERNETES), request).await.1?;
+        Ok(())
+    });
+}
+
+#[test]
+fn idle_instances_stay_for_guarded_work_on_another_kind_of_node() {
+    with_fleet(4, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        let guard = instances[2].services.hub().node().delay_stop(15 * SECOND);
+        let work = async {
+            fleet.world.sleep(18 * SECOND).await;
+            let written = instances[2].services.store().put("work", "done").await;
+            drop(guard);
+            written
+        };
+        join(fleet.terminate_all(&instances, KUBERNETES), work).await.1?;
+        Ok(())
+    });
+}
+
+#[test]
+fn instance_does_not_wait_for_the_jobs_of_others_that_keep_their_quorum() {
+    with_fleet(5, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        charge_cards(&instances[1], 15 * SECOND);
+        order(fleet, &instances[0], 4).await;
+        let took = fleet.terminate(&instances[0], KUBERNETES).await.unwrap();
+        assert!(took < 6 * SECOND, "{took:?}");
+        Ok(())
+    });
+}
+
+/// Every instance has a request that stays open and a job that never ends, and so has the schedule. Then, at
+/// the worst moment, the other two freeze.
+#[test]
+fn stop_fits_into_30_seconds_whatever_hangs() {
+    for freeze_after in [None, Some(0), Some(9), Some(19), Some(21)] {
+        with_fleet(6, async |fleet| {
+            let instances = fleet.deploy(3, Settings::THREE).await;
+            let schedule = instances[0].services.lease("report").schedule("* * * * * *", "UTC")?;
+            schedule.spawn(async |_, _| pending().await);
+            for instance in &instances {
+                instance.has_open_request.set(true);
+                charge_cards(instance, 3600 * SECOND);
+            }
+            order(fleet, &instances[0], 12).await;
+            fleet.world.sleep(2 * SECOND).await;
+            let freeze = async {
+                let Some(seconds) = freeze_after else { return };
+                fleet.world.sleep(seconds * SECOND).await;
+                for other in &instances[1..] {
+                    fleet.world.apply(&Fault::pause(other.machine.id(), 60 * SECOND)).unwrap();
+                }
+            };
+            let (exits, ()) = join(fleet.terminate_all(&instances, 60 * SECOND), freeze).await;
+            assert!(exits[0].is_some_and(|took| took < 29 * SECOND), "{exits:?} with {freeze_after:?}");
+            Ok(())
+        });
+    }
+}

@@ -1,0 +1,73 @@
+//! Reports to the process whether the store works, and whether the instance should get requests anyway.
+//!
+//! A problem that all instances share, such as a lost quorum, only degrades the node. Otherwise they would all
+//! leave the load balancer, although most requests need no store. A problem of this node alone makes the
+//! instance unable to serve, so that requests go to the others.
+
+use super::Server;
+use super::context::Cx;
+use crate::store::raft::replica::Replica;
+use std::time::Duration;
+
+/// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
+/// exchange of `Hello` messages and an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    /// Whether this node has applied a leader's commits since it started or last had no quorum.
+    has_caught_up: bool,
+    /// Whether the node has caught up once, or has stopped waiting for that. A rolling deployment continues
+    /// when the new instance can serve, so until then it waits for the store. This is never reset: when a
+    /// quorum returns, all nodes catch up at the same time.
+    has_started: bool,
+    /// When the starting node last knew of a leader, or else when it started.
+    waits_since: Option<Duration>,
+}
+
+impl Server {
+    /// An election does not affect readiness, because calls wait for it.
+    pub(crate) fn publish_readiness(&mut self, cx: &Cx) {
+        self.track_readiness(cx);
+        if self.journal.is_full() {
+            return cx.mark_not_ready("the store's disk is full");
+        }
+        if self.journal.get().is_none() {
+            return cx.mark_not_ready("the store's disk has failed");
+        }
+        match self.unavailability(cx) {
+            None => cx.mark_ready(),
+            Some(reason) if self.readiness.has_started => cx.mark_degraded(reason),
+            Some(reason) => cx.mark_not_ready(reason),
+        }
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.has_joined_store && self.is_serving()
+    }
+
+    fn track_readiness(&mut self, cx: &Cx) {
+        let has_quorum = self.has_quorum();
+        let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
+        // A store that the guard refuses to create is lost, and a deployment must not continue without it.
+        let keeps_waiting = (has_quorum && self.leader(cx.id()).is_some()) || self.is_bootstrap_forbidden(cx);
+        let readiness = &mut self.readiness;
+        readiness.has_caught_up = has_quorum && (readiness.has_caught_up || is_current);
+        let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
+        readiness.waits_since = Some(since);
+        readiness.has_started |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;
+    }
+
+    /// Returns why calls to the store cannot succeed at the moment.
+    fn unavailability(&self, cx: &Cx) -> Option<String> {
+        Some(if self.readiness.has_caught_up {
+            return None;
+        } else if self.has_quorum() {
+            "the store is electing a leader or catching up with it".into()
+        } else if self.replica.is_some() {
+            "the store has no quorum".into()
+        } else {
+            self.why_without_store(cx)
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! Keeps a stopping voter up while other nodes need its vote to finish their work.
+//!
+//! When all instances stop at once, the idle ones would otherwise leave first. The others could then neither
+//! serve their last requests nor record the outcomes of their jobs, which would run again as if after a crash.
+//!
+//! A node reports that it has finished before it queries its peers. So two nodes cannot both leave on the
+//! assumption that the other one stays, and two finished nodes never wait for each other.
+
+use crate::store::server::Server;
+use crate::store::server::context::Handle;
+use devts::toolkit::{longest_grace, work_finished};
+use devts::{Cluster, Event, NodeId};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long after its own signal a node waits for a peer, unless the peer's work has a longer grace period.
+/// It covers the default grace period of a job, and recording the outcome.
+const DEFAULT_GRACE: Duration = Duration::from_secs(22);
+/// How long after its own stop request a node waits for a stopping peer at least. It covers the peer's last
+/// requests after a drain timeout of any length.
+const LAST_REQUESTS: Duration = Duration::from_secs(6);
+/// How long after its own stop request a node waits for a peer that may be about to get its signal too.
+const NOTICE: Duration = Duration::from_secs(2);
+
+/// Queries what a node is working on, and whether it is about to stop.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.activity", codec = "cbor", reply = Activity)]
+pub(crate) struct AskActivity {}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Activity {
+    /// Whether a scheduled job is running.
+    is_running: bool,
+    is_stopping: bool,
+    /// Whether the node's process has finished its requests and its work. The previous release does not
+    /// report this, and so counts as working until it has left.
+    has_finished: bool,
+    /// The longest grace period of the work in progress, if there is any.
+    grace: Option<Duration>,
+}
+
+impl Activity {
+    pub(crate) fn of(server: &mut Server, node: &Cluster) -> Activity {
+        Activity {
+            is_running: server.jobs().is_running(),
+            is_stopping: node.is_draining(),
+            has_finished: work_finished(node).now_or_never().is_some(),
+            grace: longest_grace(node),
+        }
+    }
+
+    /// Returns until when a node waits for this peer, given the times of its own signal and stop request.
+    fn deadline(&self, signalled_at: Duration, requested_at: Duration) -> Duration {
+        if self.has_finished {
+            Duration::ZERO
+        } else if self.is_stopping || self.is_running {
+            let grace = self.grace.unwrap_or_default().max(DEFAULT_GRACE);
+            signalled_at.saturating_add(grace).max(requested_at + LAST_REQUESTS)
+        } else if self.grace.is_some() {
+            // A peer that is not stopping keeps taking new jobs, so waiting for their end is futile.
+            requested_at + NOTICE
+        } else {
+            Duration::ZERO
+        }
+    }
+}
+
+/// Returns once no peer has work for which it needs this node's vote, or the deadline of that work has passed.
+pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, requested_at: Duration) {
+    // A peer that is too busy to respond in time is judged by its last response.
+    let mut activities = BTreeMap::<NodeId, Activity>::new();
+    while let Some(peers) = dependent_peers(node).await {
+        let ask = async |peer: &NodeId| {
+            Some((*peer, node.request(*peer, AskActivity {}).timeout(REQUEST_TIMEOUT).await.ok()?))
+        };
+        activities.extend(join_all(peers.iter().map(ask)).await.into_iter().flatten());
+        let deadline = |peer| match activities.get(peer) {
+            Some(activity) => activity.deadline(signalled_at, requested_at),
+            None => requested_at + NOTICE,
+        };
+        if peers.iter().all(|peer| node.now() >= deadline(peer)) {
+            return;
+        }
+        let stays = |peer: &NodeId| activities.get(peer).is_some_and(|activity| !activity.has_finished);
+        let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
+        if !node.with(move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
+            return;
+        }
+        node.sleep(POLL).await;
+    }
+}
+
+/// Returns the peers, unless this node has no vote or the store has no quorum even with it.
+async fn dependent_peers(node: &Handle) -> Option<Vec<NodeId>> {
+    let find = |server: &mut Server, _: &mut _| {
+        let matters = server.sees_quorum() && server.is_vote_needed(&BTreeSet::new());
+        matters.then(|| server.members().nodes().collect())
+    };
+    node.with(find).await.ok()?
+}
