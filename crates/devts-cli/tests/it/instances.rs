@@ -242,3 +242,21 @@ fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
     assert!(list.contains("kv, quiet"), "{list}");
     std::fs::remove_dir_all(&directory).unwrap();
 }
+
+#[test]
+fn members_reports_a_store_that_survives_no_failure() {
+    let processes = [(); 2].map(|()| Process::temporary().unwrap());
+    let store = |process: &Process| Store::open(process.path("store").unwrap()).unwrap();
+    let first = Member::of(processes[0].join(store(&processes[0])));
+    let warnings =
+        || String::from_utf8(command(&["members", &first.port()]).output().unwrap().stderr).unwrap();
+    assert_eq!(warnings(), "", "a single instance is what the operator asked for");
+
+    let _second = Member::of(devts::join(first.address(), store(&processes[1])).expect(1));
+    let end = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    let expected = "the store `raft-store` is less available than intended: 1 of 1 voters work, so the next \
+                    failure will stop it. Run at least 3 instances";
+    while !warnings().contains(expected) {
+        assert!(std::time::Instant::now() < end, "{}", warnings());
+    }
+}

@@ -92,11 +92,11 @@ impl<T> Queue<T> {
         self
     }
 
-    /// Sets how long a graceful stop waits for running jobs. Default: 20 s.
+    /// Sets how long running jobs may take after the stop signal. Default: 20 s.
     ///
     /// After that a job is dropped at its next `.await` and returns to the queue, without using up an
-    /// attempt. A stopping node also stays up for this long while other stopping nodes run jobs, so that they
-    /// keep their quorum.
+    /// attempt. Other instances that stop at the same time stay up meanwhile, so that the store keeps its
+    /// quorum.
     #[must_use]
     pub fn grace_period(mut self, grace: Duration) -> Queue<T> {
         self.policy.grace = grace.min(MAX_DURATION);

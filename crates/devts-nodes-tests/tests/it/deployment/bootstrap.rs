@@ -53,6 +53,18 @@ fn guarded_instances_join_an_existing_store() {
     });
 }
 
+/// A platform would go on to terminate the instance that has the last replica.
+#[test]
+fn guarded_instance_does_not_serve_beside_a_store_without_a_quorum() {
+    with_fleet(4, async |fleet| {
+        let old = fleet.deploy(3, Settings::THREE).await;
+        old[1..].iter().for_each(|instance| fleet.kill(instance));
+        let new = fleet.start(GUARDED).await;
+        assert!(fleet.throughout(10 * SECOND, || new.process.can_serve().is_err()).await);
+        Ok(old[0].process.can_serve()?)
+    });
+}
+
 #[test]
 fn new_instances_do_not_replace_a_store_that_has_lost_its_quorum() {
     with_fleet(3, async |fleet| {

@@ -62,7 +62,7 @@ pub(crate) struct Exchange {
     pub(crate) reports: Vec<Report>,
     /// The worker claims due jobs until it holds this many.
     pub(crate) limit: u64,
-    /// Whether the worker's node has been asked to stop.
+    /// Whether the worker's node is draining. See `Holder::is_stopping`.
     pub(crate) is_stopping: bool,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Holder {
     pub(crate) node: u64,
     /// The log index of its last command. Other workers watch it change, so no wall clock is involved.
     pub(crate) renewed: u64,
-    /// Whether its node is stopping, and needs a quorum until the jobs have ended.
+    /// Whether its node is stopping. Only nodes of the previous release read it, to stay up for the quorum.
     pub(crate) is_stopping: bool,
 }
 

@@ -72,7 +72,7 @@ impl<M: Machine> Schedule<M> {
         self
     }
 
-    /// Sets how long a graceful stop of the node waits for a run in progress. Default: 20 s.
+    /// Sets how long a run in progress may take after the stop signal. Default: 20 s.
     ///
     /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted).
     /// The supervisor of the process must allow this much time before SIGKILL, plus the time that the node

@@ -238,7 +238,7 @@ impl Server {
     }
 
     /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
-    pub(super) fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
+    fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
         !cx.may_bootstrap() && self.replica.is_none() && self.backup.is_none() && !self.members.knows_store()
     }
 

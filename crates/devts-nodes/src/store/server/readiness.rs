@@ -49,8 +49,10 @@ impl Server {
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum();
         let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
-        // A store that the guard refuses to create is lost, and a deployment must not continue without it.
-        let keeps_waiting = (has_quorum && self.leader(cx.id()).is_some()) || self.is_bootstrap_forbidden(cx);
+        // With the guard, a store is known to exist. A deployment that continued without its data could destroy
+        // the last replica.
+        let is_missing_data = !cx.may_bootstrap() && self.replica.is_none();
+        let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
         let readiness = &mut self.readiness;
         readiness.has_caught_up = has_quorum && (readiness.has_caught_up || is_current);
         let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
