@@ -16,7 +16,7 @@ x-store: &store
     - cluster.keys
   user: "${STORE_USER:-1000}" # must be the owner of cluster.keys, which no other user can read: see `id -u`
   restart: unless-stopped # also restarts the container after a reboot
-  stop_grace_period: 60s # 5 s to drain requests, 24 s if you add a scheduled job, and 10 s for each node to leave
+  stop_grace_period: 30s # enough for jobs with the default grace period of 20 s
   healthcheck: # requests `/ready` with bash, because the image has no curl
     test:
       - CMD

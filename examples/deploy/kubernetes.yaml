@@ -1,4 +1,5 @@
 # Three replicas, each with a stable DNS name and a volume: store-0.store, store-1.store and store-2.store.
+# For pods without volumes, use kubernetes-ephemeral.yaml instead.
 #
 #   devts keygen cluster.keys
 #   kubectl create secret generic store-keys --from-file=cluster.keys
@@ -47,8 +48,7 @@ spec:
       labels:
         app: store
     spec:
-      # STOP_DELAY, plus 5 s to drain requests, 24 s if you add a scheduled job, and 10 s for each node to leave.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 30 # enough for jobs with the default grace period of 20 s
       enableServiceLinks: false # service links would set variables such as HTTP_PORT
       securityContext:
         fsGroup: 65532 # lets the image's user write to the volume
@@ -94,8 +94,7 @@ spec:
               containerPort: 2233
             - name: http
               containerPort: 8080
-          # `/ready` fails while the store has no quorum. Do not use it for a liveness or startup probe: a
-          # restart does not restore a quorum.
+          # Do not use `/ready` for a liveness or startup probe: a restart cures nothing that it reports.
           readinessProbe:
             httpGet:
               path: /ready

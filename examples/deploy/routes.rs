@@ -1,28 +1,31 @@
 //! The HTTP routes of `service`.
 
-use crate::readiness::Readiness;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Router, routing::get};
+use devts::Process;
+use devts::process::NotReady;
 use devts_nodes::store::{StoreError, StoreHandle};
 use devts_nodes::{KvError, KvHandle, WriteError};
 
 type HttpError = (StatusCode, String);
 
-pub(crate) fn routes(kv: KvHandle, store: Option<StoreHandle>, readiness: Readiness) -> Router {
+pub(crate) fn routes(kv: KvHandle, store: Option<StoreHandle>, process: Process) -> Router {
     let unique = match store {
         Some(store) => get(read_claim).put(claim).with_state(store),
         None => get(no_store).put(no_store),
     };
     Router::new()
-        .route("/ready", get(ready).with_state(readiness))
+        .route("/ready", get(async |State(process): State<Process>| probe(process.can_serve())))
+        .route("/ready/store", get(async |State(process): State<Process>| probe(process.ready())))
+        .with_state(process)
         .route("/store/{name}", get(read).put(write).with_state(kv))
         .route("/unique/{name}", unique)
 }
 
-async fn ready(State(readiness): State<Readiness>) -> Result<String, HttpError> {
-    readiness.check().map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
+fn probe(result: Result<(), NotReady>) -> Result<&'static str, HttpError> {
+    result.map(|()| "ready\n").map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
 }
 
 async fn read(State(kv): State<KvHandle>, Path(name): Path<String>) -> Result<Bytes, HttpError> {

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `GET`, `PUT /store/{name}` | reads or writes the `Kv`. Needs no quorum, and the last writer wins |
 //! | `GET`, `PUT /unique/{name}` | reads or claims a name in the `Store`. Needs a quorum, and the first writer wins |
-//! | `GET /ready` | 200 if this instance can serve, otherwise 503 with the reason |
+//! | `GET /ready` | 200 if this instance can serve, otherwise 503 with the reason. Needs no quorum |
+//! | `GET /ready/store` | the same, but also 503 while the `Store` cannot be used |
 //!
 //! The routes have no authentication, so expose them only to trusted clients.
 //!
@@ -26,7 +27,6 @@
 //! curl -X PUT --data tea http://localhost:8080/store/drink && curl http://localhost:8080/store/drink
 //! ```
 
-mod readiness;
 mod routes;
 
 use axum::Router;
@@ -35,7 +35,6 @@ use devts::toolkit::log_line;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_nodes::Kv;
 use devts_nodes::store::Store;
-use readiness::Readiness;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -48,7 +47,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 fn main() -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     devts::block_on(async {
-        // Installed first, because process 1 of a container ignores a signal for which it has no handler.
+        // Installed first, so that a signal during the joins also ends in a graceful stop.
         let mut signal = Box::pin(devts::ctrl_c());
         let stop_delay = stop_delay()?;
         let process = Process::from_env()?.with_drain_timeout(stop_delay + DRAIN_TIMEOUT);
@@ -78,8 +77,7 @@ async fn start_nodes(process: &Process) -> Result<Router> {
             None
         }
     };
-    let readiness = Readiness::watch(process.clone(), kv.clone());
-    Ok(routes::routes(kv.into(), store, readiness))
+    Ok(routes::routes(kv.into(), store, process.clone()))
 }
 
 /// Joins the cluster, retrying until the other instances are up. Logs the reason for each failed attempt.

@@ -6,12 +6,17 @@ use std::os::unix::ffi::OsStrExt;
 use yaml_rust2::{Yaml, YamlLoader};
 
 const KUBERNETES: &str = include_str!("../../deploy/kubernetes.yaml");
+const EPHEMERAL: &str = include_str!("../../deploy/kubernetes-ephemeral.yaml");
 pub(crate) const COMPOSE: &str = include_str!("../../deploy/compose.yaml");
 const DOCKERFILE: &str = include_str!("../../deploy/Dockerfile");
 pub(crate) const SYSTEMD: &str = include_str!("../../deploy/store.service");
 
 fn of_kind(kind: &str) -> Vec<Yaml> {
-    let manifests = YamlLoader::load_from_str(KUBERNETES).unwrap();
+    of_kind_in(KUBERNETES, kind)
+}
+
+fn of_kind_in(file: &str, kind: &str) -> Vec<Yaml> {
+    let manifests = YamlLoader::load_from_str(file).unwrap();
     manifests.into_iter().filter(|manifest| manifest["kind"].as_str() == Some(kind)).collect()
 }
 
@@ -22,7 +27,16 @@ pub(crate) fn text(yaml: &Yaml) -> String {
 /// Returns the environment of a pod, including the `HTTP_PORT` that Kubernetes adds if a service is named
 /// `http`.
 pub(crate) fn environment_of_pods() -> Vec<(String, String)> {
-    let container = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"]["containers"][0];
+    environment_of(&of_kind("StatefulSet")[0])
+}
+
+/// Like [`environment_of_pods`], for the pods without volumes.
+pub(crate) fn environment_of_ephemeral_pods() -> Vec<(String, String)> {
+    environment_of(&of_kind_in(EPHEMERAL, "Deployment")[0])
+}
+
+fn environment_of(workload: &Yaml) -> Vec<(String, String)> {
+    let container = &workload["spec"]["template"]["spec"]["containers"][0];
     let variables = container["env"].as_vec().unwrap().iter();
     let variables = variables.map(|variable| (text(&variable["name"]), text(&variable["value"])));
     variables.chain([("HTTP_PORT".into(), "tcp://10.96.0.7:80".into())]).collect()
@@ -70,15 +84,34 @@ fn the_kubernetes_manifests_are_consistent() {
     assert!(KUBERNETES.contains(&secret), "the header comment must create the mounted secret");
 }
 
-/// Shutdown needs 5 s to drain requests, 24 s for a schedule's default grace period and margin, and 10 s for
-/// each of the two nodes to leave the cluster.
+/// The two files differ only in what makes the pods replaceable.
+#[test]
+fn the_ephemeral_pods_match_the_persistent_ones() {
+    for kind in ["Service", "PodDisruptionBudget"] {
+        assert_eq!(of_kind_in(EPHEMERAL, kind), of_kind(kind));
+    }
+    let set = &of_kind("StatefulSet")[0]["spec"];
+    let deployment = &of_kind_in(EPHEMERAL, "Deployment")[0]["spec"];
+    assert_eq!([&deployment["replicas"], &deployment["selector"]], [&set["replicas"], &set["selector"]]);
+    assert_eq!(deployment["template"]["metadata"], set["template"]["metadata"]);
+    let [pod, persistent] = [deployment, set].map(|workload| &workload["template"]["spec"]);
+    for setting in ["terminationGracePeriodSeconds", "securityContext"] {
+        assert_eq!(pod[setting], persistent[setting]);
+    }
+    for setting in ["securityContext", "resources", "ports", "readinessProbe", "volumeMounts"] {
+        assert_eq!(pod["containers"][0][setting], persistent["containers"][0][setting]);
+    }
+    assert_eq!(pod["volumes"][1]["name"], pod["containers"][0]["volumeMounts"][1]["name"]);
+    assert_eq!(deployment["strategy"]["rollingUpdate"]["maxUnavailable"].as_i64(), Some(0));
+}
+
+/// With the default grace period of a job, a stop takes up to 30 s.
 #[test]
 fn stop_timeouts_allow_for_a_scheduled_run() {
-    let needed = 5 + 24 + 2 * 10;
+    let needed = 30;
     let pod = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"];
-    let (_, delay) = environment_of_pods().into_iter().find(|(name, _)| name == "STOP_DELAY").unwrap();
     let seconds = |text: &str| text.trim_end_matches('s').parse::<i64>().unwrap();
-    assert!(pod["terminationGracePeriodSeconds"].as_i64().unwrap() >= needed + seconds(&delay));
+    assert!(pod["terminationGracePeriodSeconds"].as_i64().unwrap() >= needed);
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
     assert!(seconds(&text(&compose["x-store"]["stop_grace_period"])) >= needed);
     assert!(
@@ -128,7 +161,7 @@ fn each_compose_service_has_its_own_volume() {
 
 #[test]
 fn the_service_reads_every_setting() {
-    for file in [KUBERNETES, COMPOSE, SYSTEMD] {
+    for file in [KUBERNETES, EPHEMERAL, COMPOSE, SYSTEMD] {
         let words = file.split(|c: char| !c.is_ascii_uppercase() && c != '_');
         let settings: Vec<&str> = words.filter(|word| word.starts_with("DEVTS_")).collect();
         assert!(settings.len() >= 4, "{settings:?}");

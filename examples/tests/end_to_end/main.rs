@@ -27,6 +27,7 @@ mod partition;
 mod pods;
 mod process;
 mod register;
+mod replacement;
 #[cfg(target_os = "linux")]
 mod secured;
 #[cfg(target_os = "linux")]

@@ -1,7 +1,7 @@
 //! Runs the `service` example as PID 1 on three emulated hosts, with exactly the environment that the files
 //! in `examples/deploy` define. The tests need root and are skipped without it.
 
-use crate::deploy::{COMPOSE, environment_of_pods, text};
+use crate::deploy::{COMPOSE, environment_of_ephemeral_pods, environment_of_pods, text};
 use crate::machines::Machines;
 use crate::page::Visitor;
 use crate::partition::skipped;
@@ -102,7 +102,7 @@ impl Pods {
     /// Starts all pods, and waits until they share a value.
     fn form(&self) -> Vec<Process> {
         let running = [0, 1, 2].map(|pod| self.start(pod)).into();
-        (0..3).for_each(|pod| self.wait_for_response(pod, "/ready", "ready\n"));
+        (0..3).for_each(|pod| self.wait_for_response(pod, "/ready/store", "ready\n"));
         let response = self.request(0, "PUT", "/store/drink", "tea").unwrap();
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         (1..3).for_each(|pod| self.wait_for_response(pod, "/store/drink", "tea"));
@@ -214,6 +214,32 @@ fn kubernetes_pods_form_a_cluster() {
 }
 
 #[test]
+fn ephemeral_pods_are_replaced_without_losing_data() {
+    let mut pods = match Pods::new("ephemeral-pods", "10.78.0.", environment_of_ephemeral_pods()) {
+        Ok(pods) => pods,
+        Err(error) => return skipped("the service in pods without volumes", &error),
+    };
+    let mut running = pods.form();
+    pods.environment.extend(
+        [("DEVTS_BOOTSTRAP", "never"), ("STOP_DELAY", "0")].map(|(name, value)| (name.into(), value.into())),
+    );
+    for pod in 0..3 {
+        stop(&mut running[pod..=pod]);
+        std::fs::remove_dir_all(pods.file(pod, "volume")).unwrap();
+        running[pod] = pods.start(pod);
+        pods.wait_for_response(pod, "/ready/store", "ready\n");
+    }
+    pods.wait_for_response(0, "/store/drink", "tea");
+    pods.wait_for_response(0, "/unique/ada", "Lovelace");
+
+    running.clear();
+    (0..3).for_each(|pod| std::fs::remove_dir_all(pods.file(pod, "volume")).unwrap());
+    let running = [0, 1, 2].map(|pod| pods.start(pod));
+    running[0].wait_log("DEVTS_BOOTSTRAP=never forbids an empty store");
+    assert!(pods.request(0, "GET", "/ready", "").unwrap().starts_with("HTTP/1.1 503"));
+}
+
+#[test]
 fn pods_without_ipv4_form_a_cluster() {
     match Pods::new("pods-6", "fd78::", environment_of_pods()) {
         Ok(pods) => stop(&mut pods.form()),
@@ -237,14 +263,14 @@ fn compose_containers_form_a_cluster() {
     pods.assert_directly_linked();
     pods.machines.run(0, &health_check).unwrap();
 
-    // Dropping a process kills it. The remaining container has no quorum.
+    // Dropping a process kills it. The remaining container has no quorum, and still serves the map.
     running.truncate(1);
     let start = Instant::now();
-    while !pods.request(0, "GET", "/ready", "").unwrap().starts_with("HTTP/1.1 503") {
+    while !pods.request(0, "GET", "/ready/store", "").unwrap().starts_with("HTTP/1.1 503") {
         assert!(start.elapsed() < TIMEOUT, "the container is still ready");
         std::thread::sleep(Duration::from_millis(50));
     }
-    assert!(pods.machines.run(0, &health_check).is_err());
+    pods.machines.run(0, &health_check).unwrap();
     stop(&mut running);
 }
 

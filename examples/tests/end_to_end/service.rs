@@ -9,7 +9,6 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 /// Builds the command for a single-node cluster at `address`. It has no data directory, and so no store.
 pub(crate) fn alone(address: &str, http_port: u16) -> Command {
@@ -92,19 +91,15 @@ fn wait_for(site: &Site, path: &str, status: u16, text: &str) {
     );
 }
 
-/// The time after which a process sends `READY=1` even if it is not ready.
-const MAX_STARTUP: Duration = Duration::from_secs(40);
-
 const READY: &str = "ready\n";
-const UPGRADING: &str = "ready for an upgrade";
-const NEW_STORE: &str = "node `raft-store` is not ready: a new store needs all 3 instances";
+const NEW_STORE: &str = "node `raft-store` is not ready: the first start of a store waits for 3 nodes";
 const NO_QUORUM: &str = "node `raft-store` is not ready: the store has no quorum";
 
 #[test]
 fn three_services_run_on_one_machine() {
     let deployment = Deployment::new("services");
     let sites = [0, 1, 2].map(|instance| deployment.start(instance));
-    sites.iter().for_each(|site| wait_for(site, "/ready", 200, READY));
+    sites.iter().for_each(|site| wait_for(site, "/ready/store", 200, READY));
     assert_eq!(put(&sites[0], "/store/drink", "tea"), 200);
     sites.iter().for_each(|site| wait_for(site, "/store/drink", 200, "tea"));
     assert_eq!(put(&sites[0], &format!("/store/{}", "k".repeat(2000)), "tea"), 400);
@@ -118,35 +113,33 @@ fn three_services_run_on_one_machine() {
 }
 
 #[test]
-fn service_is_ready_only_while_its_store_has_a_quorum() {
+fn service_stays_in_the_load_balancer_while_its_store_has_no_quorum() {
     let deployment = Deployment::new("quorum");
     let systemd = UnixDatagram::bind(deployment.directory.path().join("notify")).unwrap();
-    let started = Instant::now();
     let first = deployment.start_with(0, &[("NOTIFY_SOCKET", "notify")]);
     let mut second = deployment.start(1);
 
     // Two instances found a cluster and can use the map, but a new store needs the third.
-    wait_for(&first, "/ready", 503, NEW_STORE);
-    wait_for(&second, "/ready", 503, NEW_STORE);
+    for site in [&first, &second] {
+        wait_for(site, "/ready", 200, READY);
+        wait_for(site, "/ready/store", 503, NEW_STORE);
+    }
+    assert_eq!(next_notification(&systemd), "READY=1");
     assert_eq!(put(&second, "/store/drink", "tea"), 200);
     wait_for(&first, "/store/drink", 200, "tea");
-    assert_eq!([get(&first, "/ready").0, get(&second, "/ready").0], [503; 2]);
-    systemd.set_nonblocking(true).unwrap();
-    let has_notified = systemd.recv(&mut [0; 16]).is_ok();
-    assert!(!has_notified || started.elapsed() >= MAX_STARTUP, "the service reported readiness too early");
-    systemd.set_nonblocking(false).unwrap();
 
     let mut third = deployment.start(2);
-    assert_eq!(next_notification(&systemd), "READY=1");
-    [&first, &second, &third].into_iter().for_each(|site| wait_for(site, "/ready", 200, READY));
+    [&first, &second, &third].into_iter().for_each(|site| wait_for(site, "/ready/store", 200, READY));
+    first.process.wait_log("this instance is ready");
 
     second.process.kill();
     third.process.kill();
-    wait_for(&first, "/ready", 503, NO_QUORUM);
+    wait_for(&first, "/ready/store", 503, NO_QUORUM);
+    assert_eq!(get(&first, "/ready").0, 200);
     assert_eq!(get(&first, "/store/drink"), (200, "tea".into()), "the map needs no quorum");
 
     let _second = deployment.start(1);
-    wait_for(&first, "/ready", 200, READY);
+    wait_for(&first, "/ready/store", 200, READY);
 }
 
 /// Like a supervisor, the test replaces an instance only when the previous one is ready.
@@ -165,16 +158,11 @@ fn rolling_upgrade_that_adds_the_store_keeps_the_service_ready() {
             assert_eq!(get(upgraded, "/ready").0, 200, "while instance {instance} is down");
         }
         sites[instance] = deployment.start(instance);
-        wait_for(&sites[instance], "/ready", 200, if instance < 2 { UPGRADING } else { READY });
+        wait_for(&sites[instance], "/ready", 200, READY);
     }
+    wait_for(&sites[2], "/ready/store", 200, READY);
     assert_eq!(put(&sites[2], "/unique/ada", "Lovelace"), 200);
     assert_eq!(get(&sites[2], "/store/drink"), (200, "tea".into()));
-
-    // The exception ends with the upgrade.
-    let [first, others @ ..] = &mut sites;
-    wait_for(first, "/ready", 200, READY);
-    others.iter_mut().for_each(|site| site.process.kill());
-    wait_for(first, "/ready", 503, NO_QUORUM);
 }
 
 /// Earlier versions of the service pass `DEVTS_DATA` itself to a `Kv`. The test does the same before and

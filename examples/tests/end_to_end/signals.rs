@@ -3,6 +3,8 @@
 
 use crate::member::Member;
 use crate::process::{Directory, Process, Runtime};
+#[cfg(target_os = "linux")]
+use crate::process::{free_port, program};
 use std::net::{Ipv4Addr, TcpListener};
 
 /// Starts a process whose join hangs, because its seed never responds.
@@ -23,6 +25,31 @@ fn a_signal_during_a_join_stops_the_node() {
         drop(mute); // the join completes once the seed's port is closed
         assert!(process.wait_exit().success());
     }
+}
+
+/// The kernel drops the signals for which process 1 has no handler.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_signal_during_the_start_of_process_1_ends_it() {
+    let namespace = || {
+        let mut command = std::process::Command::new("unshare");
+        command.args(["--map-root-user", "--pid", "--fork", "--kill-child"]);
+        command
+    };
+    if !namespace().arg("true").status().is_ok_and(|status| status.success()) {
+        return crate::partition::skipped("a signal to process 1", "cannot create a PID namespace");
+    }
+    let directory = Directory::new("process-1");
+    let [own, absent, http] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut command = namespace();
+    command.arg(program("three")).arg("serve").env("DEVTS_DATA", directory.path()).env("HTTP_ADDRESS", http);
+    command.env("DEVTS_SEEDS", format!("{own},{absent}")).env("DEVTS_BIND", own).env("DEVTS_EXPECT", "3");
+    let mut process = Process::run(Runtime::Tokio, command, "three as process 1");
+    process.wait_log("cluster port");
+    process.signal_child("TERM");
+    process.wait_exit();
+    process.wait_log("received a stop signal while starting");
+    process.wait_log("the node was stopped before it had joined");
 }
 
 #[test]

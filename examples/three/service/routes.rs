@@ -12,6 +12,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::middleware::from_fn_with_state;
 use axum::response::{Html, IntoResponse};
 use axum::routing::{get, post};
+use devts::process::NotReady;
 use devts_nodes::page::Page;
 use devts_nodes::rate_limit::Decision;
 use futures_util::future::try_join_all;
@@ -49,14 +50,15 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .route("/", get((policy, Html(include_str!("assets/app.html")))))
         .route("/app.css", get(([(CONTENT_TYPE, "text/css")], include_str!("assets/app.css"))))
         .route("/app.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("assets/app.js"))))
-        .route("/ready", get(ready))
+        .route("/ready", get(async |State(app): State<App>| probe(app.process.can_serve())))
+        .route("/ready/store", get(async |State(app): State<App>| probe(app.process.ready())))
         .nest_service("/cluster", page.router())
         .with_state(app))
 }
 
-async fn ready(State(app): State<App>) -> Result<&'static str, (StatusCode, String)> {
-    app.process.ready().map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))?;
-    Ok("ready")
+/// `/ready` is for the load balancer, and needs no quorum. `/ready/store` is for a script that deploys.
+fn probe(result: Result<(), NotReady>) -> Result<&'static str, (StatusCode, String)> {
+    result.map(|()| "ready").map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))
 }
 
 /// Returns the user's name, or nothing if the user is logged out.
