@@ -19,8 +19,6 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
       - run: bash .ci/run
-        env:
-          CI_TIME_LIMIT: 0
   msrv:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -1,7 +1,4 @@
 //! An instance whose `Store`, `Kv` and chat node each have a port, and the workload of all instances.
-//!
-//! `.ci/upgrade` also compiles this file on its own against the last release, so it may use only the API that
-//! both versions have.
 
 use devts::{Keyring, Node, NodeHandle, Result};
 use devts_examples::say;
