@@ -12,8 +12,6 @@ use std::time::{Duration, Instant};
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The variable with the path of `three` as the last release builds it.
 const RELEASED: &str = "THREE_RELEASED";
-/// Three generations of three instances.
-const INSTANCES: usize = 9;
 
 /// Returns the response if it has the status 200.
 fn request(port: u16, line: &str, headers: &str, body: &str) -> Option<String> {
@@ -36,12 +34,12 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
 
 struct Platform {
     directory: Directory,
-    cluster_ports: [u16; INSTANCES],
-    http_ports: [u16; INSTANCES],
+    /// The cluster addresses of all instances that have been started.
+    seeds: Mutex<Vec<String>>,
     /// All processes that have been started, including the dead ones.
     processes: Mutex<Vec<Process>>,
-    /// The instances in the load balancer.
-    serving: Mutex<Vec<usize>>,
+    /// The instances in the load balancer, with their HTTP ports.
+    serving: Mutex<Vec<(usize, u16)>>,
 }
 
 impl Platform {
@@ -49,11 +47,13 @@ impl Platform {
     fn add(&self, count: usize, binary: &Path) {
         let mut processes = self.processes.lock().unwrap();
         let new = processes.len()..processes.len() + count;
-        let address = |port: &u16| format!("127.0.0.1:{port}");
-        let seeds: Vec<String> = self.cluster_ports[..new.end].iter().map(address).collect();
-        for instance in new.clone() {
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let mut seeds = self.seeds.lock().unwrap();
+        seeds.extend(new.clone().map(|_| address(free_port())));
+        let ports: Vec<(usize, u16)> = new.clone().map(|instance| (instance, free_port())).collect();
+        for &(instance, port) in &ports {
             let mut command = Command::new(binary);
-            command.arg("serve").env("HTTP_ADDRESS", address(&self.http_ports[instance])).env("PROXIES", "1");
+            command.arg("serve").env("HTTP_ADDRESS", address(port)).env("PROXIES", "1");
             command.env("DEVTS_SEEDS", seeds.join(",")).env("DEVTS_BIND", &seeds[instance]);
             command
                 .env("DEVTS_EXPECT", "3")
@@ -61,15 +61,15 @@ impl Platform {
             command.env("DEVTS_DATA", self.directory.path().join(instance.to_string()));
             processes.push(Process::run(Runtime::Tokio, command, &format!("instance {instance}")));
         }
-        for port in &self.http_ports[new.clone()] {
+        for (_, port) in &ports {
             wait_until("an instance is ready", || request(*port, "GET /ready", "", "").is_some());
         }
-        self.serving.lock().unwrap().extend(new);
+        self.serving.lock().unwrap().extend(ports);
     }
 
     /// Sends `SIGTERM`, and `SIGKILL` after the timeout if there is one.
     fn terminate(&self, instances: &[usize], kill_timeout: Option<Duration>) {
-        self.serving.lock().unwrap().retain(|instance| !instances.contains(instance));
+        self.serving.lock().unwrap().retain(|(instance, _)| !instances.contains(instance));
         let mut processes = self.processes.lock().unwrap();
         instances.iter().for_each(|instance| processes[*instance].signal("TERM"));
         sleep(kill_timeout.unwrap_or_default());
@@ -85,7 +85,7 @@ impl Platform {
     /// Returns the HTTP port of an instance in the load balancer.
     fn port(&self, turn: usize) -> u16 {
         let serving = self.serving.lock().unwrap();
-        self.http_ports[serving[turn % serving.len()]]
+        serving[turn % serving.len()].1
     }
 }
 
@@ -111,8 +111,7 @@ fn visit(platform: &Platform, number: usize) -> Option<User> {
 fn under_load(test: &str, binary: &Path, deploy: impl FnOnce(&Platform) + Send) {
     let platform = Platform {
         directory: Directory::new(test),
-        cluster_ports: [(); INSTANCES].map(|()| free_port()),
-        http_ports: [(); INSTANCES].map(|()| free_port()),
+        seeds: Mutex::default(),
         processes: Mutex::default(),
         serving: Mutex::default(),
     };
