@@ -9,7 +9,7 @@ use crate::output::{BAD, GOOD, Lines, WARNING, json, line, note};
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
-use devts_nodes::store::status;
+use devts_nodes::store::{Status, status};
 use std::collections::BTreeMap;
 
 /// List the members and the nodes that are down
@@ -73,24 +73,25 @@ impl Members {
     }
 }
 
-/// Reports each store with a problem, as described by the node of that store that sees the worst.
+/// Reports each store that has a problem.
 async fn warn_of_fragile_stores(guest: &Guest) {
     let view = guest.view();
-    let mut problems = BTreeMap::<&str, (u64, String)>::new();
+    let mut stores = BTreeMap::<&str, Vec<Status>>::new();
     for (id, status) in status(guest).await {
-        let Some((member, availability)) =
-            view.member(id).zip(status.ok().and_then(|status| status.availability))
-        else {
-            continue;
-        };
-        let Some(problem) = availability.problem else { continue };
-        let tolerated = availability.failures_tolerated;
-        if problems.get(member.kind.as_str()).is_none_or(|(worst, _)| tolerated < *worst) {
-            problems.insert(&member.kind, (tolerated, problem));
+        if let Some((member, status)) = view.member(id).zip(status.ok()) {
+            stores.entry(&member.kind).or_default().push(status);
         }
     }
-    for (kind, (_, problem)) in problems {
-        note(format_args!("the store `{kind}` is less available than intended: {problem}"));
+    for (kind, statuses) in stores {
+        if statuses.iter().all(|status| status.voters == 0) {
+            note(format_args!("the store `{kind}` has not been created yet; the logs of its nodes say why"));
+        }
+        // The nodes can differ in what they see, for example if only one knows that its disk is full.
+        let reports = statuses.into_iter().filter_map(|status| status.availability);
+        let worst = reports.filter_map(|report| Some((report.failures_tolerated, report.problem?))).min();
+        if let Some((_, problem)) = worst {
+            note(format_args!("the store `{kind}` is less available than intended: {problem}"));
+        }
     }
 }
 

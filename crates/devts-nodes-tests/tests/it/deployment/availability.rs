@@ -20,7 +20,7 @@ fn growing_from_one_instance_to_three_ends_with_three_voters() {
             let mut instances = fleet.deploy(1, ONE).await;
             instances[0].services.store().put("key", "value").await?;
             instances.extend(fleet.deploy(2, later).await);
-            fleet.world.sleep(3 * SECOND).await;
+            fleet.world.sleep(12 * SECOND).await;
             assert_eq!(voters(&instances).await, 3);
             assert_eq!(gauges(&instances[0]).await, [Some(1), Some(0)]);
             fleet.kill(&instances[0]);
@@ -36,7 +36,8 @@ fn service_that_expects_one_instance_can_shrink_back_to_one() {
         with_fleet(2, async |fleet| {
             let mut instances = fleet.deploy(1, ONE).await;
             instances.extend(fleet.deploy(2, ONE).await);
-            fleet.world.sleep(3 * SECOND).await;
+            fleet.world.sleep(12 * SECOND).await;
+            assert_eq!(voters(&instances).await, 3);
             let survivor = instances.remove(survivor);
             for group in instances.chunks(if is_at_once { 2 } else { 1 }) {
                 fleet.terminate_all(group, 5 * SECOND).await;
@@ -45,6 +46,18 @@ fn service_that_expects_one_instance_can_shrink_back_to_one() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn short_lived_instances_get_no_vote_beyond_the_expected_number() {
+    with_fleet(5, async |fleet| {
+        let service = fleet.deploy(1, ONE).await;
+        let scripts = fleet.deploy(2, ONE).await;
+        fleet.world.sleep(5 * SECOND).await;
+        scripts.iter().for_each(|script| fleet.kill(script));
+        service[0].services.store().put("key", "value").await?;
+        Ok(())
+    });
 }
 
 #[test]

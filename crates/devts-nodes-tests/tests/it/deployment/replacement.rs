@@ -177,7 +177,13 @@ fn scale_up_and_down(replacements: usize) {
         }
         fleet.world.sleep(15 * SECOND).await;
         assert_eq!(voters(&running).await, 3);
-        assert_eq!(running[0].services.store().node().view().len(), 3 * running.len());
+        let node = running[0].services.store().node();
+        assert_eq!(node.view().len(), 3 * running.len());
+        // At most 64 failed nodes are remembered, and each is dialled at least 2.5 s apart by now.
+        let before = node.stats().await?.counted.dials;
+        fleet.world.sleep(10 * SECOND).await;
+        let dials = node.stats().await?.counted.dials - before;
+        assert!(dials <= 64 * 4, "{dials} dials in 10 s");
         Ok(())
     });
 }

@@ -12,9 +12,12 @@ use std::time::Duration;
 /// A voter that has been absent for this long is replaced by any spare.
 const LOST: Duration = Duration::from_secs(10);
 
-/// The fewest voters that survive a failure. A store grows to this many as soon as it has the nodes, whatever
+/// The fewest voters that survive a failure. A store grows to this many if it has the nodes, whatever
 /// `expect` says, because a service that is scaled from one instance rarely gets new settings.
 pub(crate) const MIN_RESILIENT: usize = 3;
+/// How long a spare must have been present to get a vote beyond `expect`. Short-lived nodes, such as those of
+/// scripts, could otherwise take the quorum with them.
+const ESTABLISHED: Duration = Duration::from_secs(10);
 
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
@@ -103,6 +106,10 @@ impl Votes {
         self.absent_since.get(&disk).is_some_and(|since| now >= *since + LOST)
     }
 
+    fn is_established(&self, disk: DiskId, now: Duration) -> bool {
+        self.present_since.get(&disk).is_some_and(|since| now >= *since + ESTABLISHED)
+    }
+
     /// Returns whether `spare` has arrived while `voter` was absent, so that it is probably its replacement.
     fn is_successor(&self, spare: DiskId, voter: DiskId) -> bool {
         self.absent_since
@@ -144,8 +151,9 @@ impl Votes {
         }
         // An even number of voters tolerates no more failures than one voter fewer.
         let is_even = voters.len().is_multiple_of(2);
+        let established = spares.iter().filter(|spare| self.is_established(**spare, node.now())).count();
         let can_become_resilient =
-            voters.len() < MIN_RESILIENT && voters.len() + spares.len() >= MIN_RESILIENT;
+            voters.len() < MIN_RESILIENT && voters.len() + established >= MIN_RESILIENT;
         if voters.len() < node.expected() || is_even || can_become_resilient {
             return Step { demote: None, promote: Some(spare) };
         }
