@@ -7,7 +7,7 @@
 #   kubectl rollout status deployment/store
 #
 # Once the store exists, set DEVTS_BOOTSTRAP to `never` below and apply the file again. An empty store can then
-# never take its place unnoticed.
+# never take its place unnoticed, and a rollout halts before it destroys the last replica of a damaged one.
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,7 +41,7 @@ metadata:
 spec:
   replicas: 3 # an autoscaler can add more, but must not go below DEVTS_EXPECT
   strategy:
-    rollingUpdate: # an old pod stops only when a new one has received the data
+    rollingUpdate: # an old pod stops only when a new one can serve
       maxSurge: 1
       maxUnavailable: 0
   selector:

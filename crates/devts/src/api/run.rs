@@ -114,7 +114,7 @@ pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), Stop
     let enter = |phase| nodes.iter().for_each(|node| node.core.enter_phase(phase));
     enter(Phase::Requested);
     for node in nodes {
-        node.core.wait_for_work().await;
+        node.core.wait_for_own_guards().await;
     }
     enter(Phase::Standby);
     for node in nodes {

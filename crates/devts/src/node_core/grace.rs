@@ -63,6 +63,9 @@ pub(super) struct Grace {
     /// unset, because it stops several nodes together, and each must keep working while any of the others
     /// still has a guard.
     pub(super) stops_alone: bool,
+    /// How long after the signal the node's process may need for its requests and the work of all its nodes.
+    /// `None` until the process drains.
+    pub(super) process_time_to_finish: Option<Duration>,
 }
 
 impl Grace {
@@ -103,10 +106,19 @@ impl Grace {
             .collect()
     }
 
-    /// Returns the longest timeout among the guards of the node's own work, or `None` if there is none.
-    pub(super) fn longest_work(&self) -> Option<Duration> {
-        let work = self.guards.values().filter(|guard| guard.purpose != Purpose::Standby);
-        work.map(|guard| guard.grace).max()
+    /// Returns how long after the signal the guards may delay the stop, apart from those of a standby, if the
+    /// stop is requested after `drain`. Returns `None` if there is no such guard.
+    pub(super) fn time_to_finish(&self, drain: Duration) -> Option<Duration> {
+        let end = |guard: &Guard| match guard.purpose {
+            Purpose::Work => Some(guard.grace),
+            Purpose::Stop => Some(drain.saturating_add(guard.grace)),
+            Purpose::Standby => None,
+        };
+        self.guards.values().filter_map(end).max()
+    }
+
+    pub(super) fn has_only_standby_guards(&self) -> bool {
+        self.guards.values().all(|guard| guard.purpose == Purpose::Standby)
     }
 
     pub(super) fn has_guards(&self) -> bool {

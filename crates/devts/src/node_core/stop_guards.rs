@@ -54,8 +54,8 @@ impl Core {
     }
 
     /// Waits until only standby guards remain, or the node is stopping for another cause.
-    pub(crate) async fn wait_for_work(&self) {
-        self.wait_for_grace(|grace| grace.longest_work().is_none()).await;
+    pub(crate) async fn wait_for_own_guards(&self) {
+        self.wait_for_grace(Grace::has_only_standby_guards).await;
     }
 
     /// Waits until no guard remains, or the node is stopping for another cause.
@@ -79,9 +79,15 @@ impl Core {
         self.change_grace(|grace| grace.remove(id))
     }
 
-    /// Returns the longest timeout among the guards of the node's own work, or `None` if there is none.
-    pub(crate) fn longest_work(&self) -> Option<Duration> {
-        lock(&self.lifecycle).grace.longest_work()
+    /// Returns how long after the signal this node and its draining process may need, if the stop is requested
+    /// after `drain`. Returns `None` if they have nothing to finish.
+    pub(crate) fn time_to_finish(&self, drain: Duration) -> Option<Duration> {
+        let grace = &lock(&self.lifecycle).grace;
+        grace.time_to_finish(drain).max(grace.process_time_to_finish)
+    }
+
+    pub(crate) fn set_process_time_to_finish(&self, time: Duration) {
+        lock(&self.lifecycle).grace.process_time_to_finish = Some(time);
     }
 
     /// Returns the id of this node's task that is running on the current thread, if any.
@@ -97,7 +103,7 @@ impl Core {
         if grace.phase() == Phase::Running {
             return result;
         }
-        if grace.stops_alone && grace.longest_work().is_none() {
+        if grace.stops_alone && grace.has_only_standby_guards() {
             grace.advance(Phase::Standby); // no timer starts in this phase
         }
         let stops = grace.stops_alone && !grace.has_guards();

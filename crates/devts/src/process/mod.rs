@@ -108,6 +108,7 @@ impl Process {
     /// No signal is lost before `run_until`. It normally terminates the program at once. In process 1 of a
     /// container, which the kernel protects from that, it makes the joins fail with
     /// [`JoinError::Stopped`](crate::JoinError::Stopped), and `run_until` stop without running its server.
+    /// A program that has already called [`ctrl_c`](crate::ctrl_c) receives the signal there instead.
     ///
     /// # Errors
     ///

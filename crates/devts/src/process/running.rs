@@ -160,11 +160,18 @@ impl Process {
     fn begin_stopping(&self) {
         let mut state = lock(&self.0.state);
         let notify = !std::mem::replace(&mut state.is_stopping, true) && state.settings.is_supervised;
+        let serving = state.settings.drain_timeout.saturating_add(LAST_REQUESTS);
         drop(state);
         if notify {
             systemd::notify_stopping();
         }
-        self.nodes().iter().for_each(|node| node.enter_phase(Phase::Draining));
+        let nodes = self.nodes();
+        let time_to_finish =
+            nodes.iter().filter_map(|node| node.time_to_finish(serving)).fold(serving, Duration::max);
+        for node in nodes {
+            node.set_process_time_to_finish(time_to_finish);
+            node.enter_phase(Phase::Draining);
+        }
     }
 
     /// Completes when a node has stopped, including one that joins after this call.

@@ -14,7 +14,7 @@
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
-//! | stay up until other stopping processes have finished their work | [`stand_by`], [`work_finished`], [`longest_grace`] |
+//! | stay up until other stopping processes have finished their work | [`stand_by`], [`work_finished`], [`time_to_finish`] |
 //! | validate configuration before joining | [`validate_seeds`] |
 //!
 //! Functions that act for a node take its [`Cluster`](crate::Cluster). A [`Context`](crate::Context) and a
@@ -45,4 +45,4 @@ pub use logging::{format_size, log_line, warn_throttled};
 pub use schema::schema_of;
 pub use seeds::{InvalidSeed, validate_seeds};
 pub use shared_state::{SharedState, StateReader, share_state};
-pub use standby::{longest_grace, stand_by, work_finished};
+pub use standby::{stand_by, time_to_finish, work_finished};

@@ -43,8 +43,19 @@ pub async fn work_finished(cluster: &Cluster) {
     cluster.core.wait_for_phase(Phase::Standby).await;
 }
 
-/// Returns the longest grace period among the node's guards from [`Cluster::start_work`] and
-/// [`Cluster::delay_stop`], or `None` if it has none.
-pub fn longest_grace(cluster: &Cluster) -> Option<Duration> {
-    cluster.core.longest_work()
+/// Returns how long after its stop signal the node may need before [`work_finished`] completes, or `None` if it
+/// has no work. Peers can use it to limit their wait.
+///
+/// This covers the node's guards from [`Cluster::start_work`] and [`Cluster::delay_stop`]. Once its process
+/// drains, it also covers the last requests and the guards of the other nodes.
+///
+/// # Examples
+///
+/// ```
+/// fn is_busy(node: &devts::Cluster) -> bool {
+///     devts::toolkit::time_to_finish(node).is_some()
+/// }
+/// ```
+pub fn time_to_finish(cluster: &Cluster) -> Option<Duration> {
+    cluster.core.time_to_finish(Duration::ZERO)
 }

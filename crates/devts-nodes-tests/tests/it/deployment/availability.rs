@@ -48,6 +48,22 @@ fn service_that_expects_one_instance_can_shrink_back_to_one() {
     }
 }
 
+/// Two voters would both be needed, which is worse than the single one that was asked for.
+#[test]
+fn service_that_expects_one_instance_has_one_voter_on_two() {
+    for stopped in 0..3 {
+        with_fleet(6, async |fleet| {
+            let mut instances = fleet.deploy(1, ONE).await;
+            instances.extend(fleet.deploy(2, ONE).await);
+            fleet.world.sleep(12 * SECOND).await;
+            fleet.terminate(&instances.remove(stopped), 30 * SECOND).await;
+            fleet.world.sleep(12 * SECOND).await;
+            assert_eq!(voters(&instances).await, 1);
+            Ok(())
+        });
+    }
+}
+
 #[test]
 fn short_lived_instances_get_no_vote_beyond_the_expected_number() {
     with_fleet(5, async |fleet| {

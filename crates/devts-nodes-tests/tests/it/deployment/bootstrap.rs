@@ -2,6 +2,7 @@
 
 use super::fleet::{SECOND, Settings, voters, with_fleet};
 use crate::logs;
+use devts::sim::Fault;
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -62,6 +63,21 @@ fn guarded_instance_does_not_serve_beside_a_store_without_a_quorum() {
         let new = fleet.start(GUARDED).await;
         assert!(fleet.throughout(10 * SECOND, || new.process.can_serve().is_err()).await);
         Ok(old[0].process.can_serve()?)
+    });
+}
+
+/// The voters are present, so the new node joins their store. But no leader sends it the data.
+#[test]
+fn guarded_instance_does_not_serve_with_an_empty_replica() {
+    with_fleet(5, async |fleet| {
+        let old = fleet.deploy(3, Settings::THREE).await;
+        for instance in &old {
+            fleet.world.apply(&Fault::DiskFull { node: instance.machine.id(), full: true })?;
+        }
+        _ = old[0].services.store().put("key", vec![0; 100_000]).await;
+        let new = fleet.start(GUARDED).await;
+        assert!(fleet.throughout(10 * SECOND, || new.process.can_serve().is_err()).await);
+        Ok(())
     });
 }
 

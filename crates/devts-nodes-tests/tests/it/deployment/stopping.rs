@@ -106,14 +106,14 @@ fn idle_instances_stay_for_the_last_requests_of_another() {
 fn idle_instances_stay_for_guarded_work_on_another_kind_of_node() {
     with_fleet(4, async |fleet| {
         let instances = fleet.deploy(3, Settings::THREE).await;
-        let guard = instances[2].services.hub().node().delay_stop(15 * SECOND);
+        let guard = instances[2].services.hub().node().delay_stop(60 * SECOND);
         let work = async {
-            fleet.world.sleep(18 * SECOND).await;
+            fleet.world.sleep(62 * SECOND).await;
             let written = instances[2].services.store().put("work", "done").await;
             drop(guard);
             written
         };
-        join(fleet.terminate_all(&instances, KUBERNETES), work).await.1?;
+        join(fleet.terminate_all(&instances, 90 * SECOND), work).await.1?;
         Ok(())
     });
 }

@@ -139,13 +139,13 @@ impl Runner {
             None => changes.insert(context.store.observe(self.projection()).await?),
         };
         while let Some(Some(_)) = feed.next().now_or_never() {}
-        let was_stopping = context.is_draining();
+        let was_draining = context.is_draining();
         let outlook = context.store.read_local(self.projection()).await?;
         let delay = self.time_until_exchange(outlook).await?;
         if delay.is_some_and(|delay| delay.is_zero()) {
             return self.exchange().await;
         }
-        self.wait(feed, delay, was_stopping).await
+        self.wait(feed, delay, was_draining).await
     }
 
     /// Collects the outcomes of the jobs that have just started, if they end quickly.
@@ -187,7 +187,7 @@ impl Runner {
         &mut self,
         changes: &mut Feed<Outlook>,
         delay: Option<Duration>,
-        was_stopping: bool,
+        was_draining: bool,
     ) -> Result<(), StoreError> {
         let context = &*self.context;
         let endings = &mut self.endings;
@@ -204,7 +204,7 @@ impl Runner {
         };
         let stop = async {
             // With running jobs, a stop that was already known would end every wait at once.
-            match was_stopping && !self.running.is_empty() {
+            match was_draining && !self.running.is_empty() {
                 true => pending().await,
                 false => context.draining().await,
             }

@@ -76,7 +76,7 @@ impl LeaseClient {
         let node = self.store.node();
         let name = self.name();
         let mut backoff = INITIAL_BACKOFF;
-        while let Some(claim) = self.unless_stopping(self.acquire()).await {
+        while let Some(claim) = self.unless_draining(self.acquire()).await {
             let started = node.now();
             match claim {
                 Err(StoreError::Stopped) => return,
@@ -102,7 +102,7 @@ impl LeaseClient {
             if node.now() - started > backoff {
                 backoff = INITIAL_BACKOFF;
             }
-            self.unless_stopping(node.sleep(backoff)).await;
+            self.unless_draining(node.sleep(backoff)).await;
             backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }

@@ -68,7 +68,7 @@ impl LeaseClient {
     }
 
     /// Awaits the future, or returns `None` as soon as the node is draining.
-    pub(crate) async fn unless_stopping<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_draining<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         match select(pin!(self.store.node().draining()), pin!(future)).await {
             Either::Left(_) => None,
             Either::Right((output, _)) => Some(output),

@@ -127,7 +127,7 @@ impl Votes {
         shortage: Option<Shortage>,
         node: &Cluster,
     ) -> Step {
-        let voters = replica.voters().voters;
+        let Voters { voters, others, .. } = replica.voters();
         // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
         // added last are removed first.
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
@@ -140,9 +140,13 @@ impl Votes {
             return Step { demote: Some(shortage.voter), promote: spare };
         }
         // With more voters than expected, one that is gone needs no replacement.
-        let gone = last.filter(|disk| members.has_left(*disk)).or(lost);
+        let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(lost);
         if gone.is_some() && voters.len() > node.expected() {
             return Step { demote: gone, promote: None };
+        }
+        // Two voters are both needed. Without a third node, the single one that is expected is more available.
+        if voters.len() == 2 && node.expected() == 1 && others.is_empty() {
+            return Step { demote: last, promote: None };
         }
         let Some(spare) = spare else { return Step::default() };
         let has_successor = |voter: &DiskId| spares.iter().any(|spare| self.is_successor(*spare, *voter));

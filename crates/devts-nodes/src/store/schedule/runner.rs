@@ -55,7 +55,7 @@ impl Runner {
     /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
     async fn run(&mut self) -> Result<(), StoreError> {
         let client = self.lease.client().clone();
-        client.unless_stopping(self.take_over()).await.ok_or(StoreError::Stopped)??;
+        client.unless_draining(self.take_over()).await.ok_or(StoreError::Stopped)??;
         loop {
             let next = async {
                 match self.next_retry().await? {
@@ -63,7 +63,7 @@ impl Runner {
                     None => self.next_due().await,
                 }
             };
-            let (job, due, attempt) = client.unless_stopping(next).await.ok_or(StoreError::Stopped)??;
+            let (job, due, attempt) = client.unless_draining(next).await.ok_or(StoreError::Stopped)??;
             let run = CurrentRun {
                 due: stamp(due),
                 attempt,

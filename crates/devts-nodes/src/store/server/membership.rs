@@ -207,9 +207,9 @@ impl Server {
     /// waiting for.
     ///
     /// At least the expected number of nodes must be present, all with blank disks, and all must report the
-    /// same set of disks. The lowest disk ids become the voters, and the very lowest is the founder. Two stores
-    /// can therefore only arise from two groups of that size that do not see each other. A surplus shows that
-    /// there may be enough nodes for that, so the founder then gives further ones time to appear.
+    /// same set of disks. The lowest disk ids become the voters, and the very lowest is the founder. A second
+    /// store can arise only if that many blank nodes do not see the founder of the first. With a surplus, the
+    /// service may be large enough for two such groups, so the founder gives further nodes time to appear.
     fn try_bootstrap(&mut self, members: usize, cx: &mut Cx) -> Option<String> {
         let blank = self.members.blank(self.me);
         let expected = cx.expected();
@@ -252,10 +252,13 @@ impl Server {
                     the instances that have the data, restore a backup, or unset the variable to start empty"
                 .into();
         }
+        let found = self.members.blank(self.me).len();
+        if found >= cx.expected() {
+            return format!("the first start of a store waits until its {found} nodes all see each other");
+        }
         format!(
-            "the first start of a store waits for {} nodes with empty directories, and has found {}",
-            cx.expected(),
-            self.members.blank(self.me).len()
+            "the first start of a store waits for {} nodes with empty directories, and has found {found}",
+            cx.expected()
         )
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Readiness {
     /// Whether the node has caught up once, or has stopped waiting for that. A rolling deployment continues
     /// when the new instance can serve, so until then it waits for the store. This is never reset: when a
     /// quorum returns, all nodes catch up at the same time.
-    has_started: bool,
+    is_startup_over: bool,
     /// When the starting node last knew of a leader, or else when it started.
     waits_since: Option<Duration>,
 }
@@ -37,7 +37,7 @@ impl Server {
         }
         match self.unavailability(cx) {
             None => cx.mark_ready(),
-            Some(reason) if self.readiness.has_started => cx.mark_degraded(reason),
+            Some(reason) if self.readiness.is_startup_over => cx.mark_degraded(reason),
             Some(reason) => cx.mark_not_ready(reason),
         }
     }
@@ -49,15 +49,15 @@ impl Server {
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum();
         let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
-        // With the guard, a store is known to exist. A deployment that continued without its data could destroy
-        // the last replica.
-        let is_missing_data = !cx.may_bootstrap() && self.replica.is_none();
+        // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its data
+        // could destroy the last replica.
+        let is_missing_data = !cx.may_bootstrap() && self.applied() == 0;
         let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
         let readiness = &mut self.readiness;
         readiness.has_caught_up = has_quorum && (readiness.has_caught_up || is_current);
         let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
         readiness.waits_since = Some(since);
-        readiness.has_started |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;
+        readiness.is_startup_over |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;
     }
 
     /// Returns why calls to the store cannot succeed at the moment.

@@ -22,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between two requests for permission.
 const RETRY: Duration = Duration::from_millis(100);
+/// The interval between two announcements.
+const REPEAT: Duration = Duration::from_millis(500);
 /// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
@@ -94,7 +96,7 @@ impl Server {
 pub(super) async fn keep_announcing(node: &Handle) {
     loop {
         announce(node).await;
-        node.sleep(SETTLE).await;
+        node.sleep(REPEAT).await;
     }
 }
 

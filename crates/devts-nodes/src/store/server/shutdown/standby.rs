@@ -8,7 +8,7 @@
 
 use crate::store::server::Server;
 use crate::store::server::context::Handle;
-use devts::toolkit::{longest_grace, work_finished};
+use devts::toolkit::{time_to_finish, work_finished};
 use devts::{Cluster, Event, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -18,14 +18,13 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long after its own signal a node waits for a peer, unless the peer's work has a longer grace period.
+/// How long after its own signal a node waits for a stopping peer, unless the peer reports that it needs more.
 /// It covers the default grace period of a job, and recording the outcome.
 const DEFAULT_GRACE: Duration = Duration::from_secs(22);
-/// How long after its own stop request a node waits for a stopping peer at least. It covers the peer's last
-/// requests after a drain timeout of any length.
-const LAST_REQUESTS: Duration = Duration::from_secs(6);
-/// How long after its own stop request a node waits for a peer that may be about to get its signal too.
+/// How long after its own stop request a node waits for a working peer that may be about to get its signal.
 const NOTICE: Duration = Duration::from_secs(2);
+/// The same for a peer of the previous release, which reports a stop only after its last requests.
+const LATE_NOTICE: Duration = Duration::from_secs(6);
 
 /// Queries what a node is working on, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -37,36 +36,34 @@ pub(crate) struct AskActivity {}
 pub(crate) struct Activity {
     /// Whether a scheduled job is running.
     is_running: bool,
-    is_stopping: bool,
-    /// Whether the node's process has finished its requests and its work. The previous release does not
-    /// report this, and so counts as working until it has left.
-    has_finished: bool,
-    /// The longest grace period of the work in progress, if there is any.
-    grace: Option<Duration>,
+    #[serde(rename = "is_stopping")]
+    is_draining: bool,
+    /// Whether the node's process has finished its requests and its work. `None` from the previous release.
+    has_finished: Option<bool>,
+    /// How long after its signal the node may need for its work, if it has any.
+    time_to_finish: Option<Duration>,
 }
 
 impl Activity {
     pub(crate) fn of(server: &mut Server, node: &Cluster) -> Activity {
         Activity {
             is_running: server.jobs().is_running(),
-            is_stopping: node.is_draining(),
-            has_finished: work_finished(node).now_or_never().is_some(),
-            grace: longest_grace(node),
+            is_draining: node.is_draining(),
+            has_finished: Some(work_finished(node).now_or_never().is_some()),
+            time_to_finish: time_to_finish(node),
         }
     }
 
     /// Returns until when a node waits for this peer, given the times of its own signal and stop request.
     fn deadline(&self, signalled_at: Duration, requested_at: Duration) -> Duration {
-        if self.has_finished {
-            Duration::ZERO
-        } else if self.is_stopping || self.is_running {
-            let grace = self.grace.unwrap_or_default().max(DEFAULT_GRACE);
-            signalled_at.saturating_add(grace).max(requested_at + LAST_REQUESTS)
-        } else if self.grace.is_some() {
-            // A peer that is not stopping keeps taking new jobs, so waiting for their end is futile.
-            requested_at + NOTICE
-        } else {
-            Duration::ZERO
+        match self.has_finished {
+            Some(true) => Duration::ZERO,
+            _ if self.is_draining || self.is_running => {
+                signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_GRACE))
+            }
+            // A peer that is not draining keeps taking new jobs, so waiting for their end is futile.
+            Some(false) => self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE),
+            None => requested_at + LATE_NOTICE,
         }
     }
 }
@@ -87,7 +84,8 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
         if peers.iter().all(|peer| node.now() >= deadline(peer)) {
             return;
         }
-        let stays = |peer: &NodeId| activities.get(peer).is_some_and(|activity| !activity.has_finished);
+        let stays =
+            |peer: &NodeId| activities.get(peer).is_some_and(|activity| activity.has_finished != Some(true));
         let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
         if !node.with(move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
             return;
