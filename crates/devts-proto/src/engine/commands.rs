@@ -74,6 +74,9 @@ impl Engine {
         }
         self.env.members.change_me(|me| me.ready = true);
         gossip::announce_self(&mut self.env);
+        // A snapshot request must not overtake the claim. Its receiver would conclude that this node has no
+        // state either, and could start with an empty one.
+        gossip::flush(&mut self.env);
     }
 
     /// Declares that this node can restore snapshots.
