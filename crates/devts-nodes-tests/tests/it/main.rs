@@ -8,9 +8,11 @@ mod countdowns;
 mod digests;
 mod everywhere;
 mod expiry;
+mod first_starts;
 #[path = "../../../devts-nodes/src/store/from_seeds.rs"]
 mod from_seeds;
 mod hub;
+mod instances;
 mod layers;
 mod logs;
 mod on_disk;

@@ -6,6 +6,7 @@ mod child;
 mod days;
 mod diverged;
 mod faults;
+mod first_joiners;
 mod formation;
 mod joining;
 mod last_events;

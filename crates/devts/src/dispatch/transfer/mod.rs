@@ -13,12 +13,14 @@
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
 //! | [`search`], [`progress`] | the pending requests of one search, and their timeouts |
 //! | [`candidates`], [`state_types`] | which members can be donors |
+//! | [`joiners`] | which of several joiners without a state waits for which |
 //! | [`compare`], [`queued`] | whether a snapshot can be taken without losing events |
 
 mod candidates;
 mod compare;
 mod donor;
 mod gaps;
+mod joiners;
 mod progress;
 mod queued;
 mod receiver;

@@ -128,8 +128,8 @@ impl Dispatch {
             _ => search.requests.retain(|_, (_, timed_out)| *timed_out),
         }
         if !any_ready && !search.has_restored() {
-            // All donors are still joining. Send a request anyway, so that they can detect the mutual wait:
-            // see `stop_waiting_for`.
+            // All donors are still joining. Send a request anyway, because it notifies them that this node
+            // is waiting too: see `super::joiners`.
             next = search.untried(|_| true);
         }
         let Some(donor) = next else { return self.no_donor_left(search).await };
@@ -437,21 +437,6 @@ impl Dispatch {
             }
         }
         !gaps.is_empty()
-    }
-
-    /// Breaks a deadlock between two nodes that join at the same time and have each other as donors. The one
-    /// with the lower incarnation stops waiting for the other.
-    pub(super) async fn stop_waiting_for(&mut self, joiner: Life) {
-        let joins = |search: &&mut Search| search.gap.is_none();
-        let is_ready = self.core.views.view().member(joiner.node).is_some_and(|member| member.ready);
-        if let Some(search) = self.transfer.search.as_mut().filter(joins)
-            && !is_ready // a ready requester has a state, so it remains a valid donor
-            && self.life < Some(joiner)
-            && search.donors.contains(&joiner)
-        {
-            search.donors.retain(|donor| *donor != joiner);
-            self.advance().await;
-        }
     }
 }
 

@@ -87,9 +87,8 @@ impl Dispatch {
             _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
         }
         if !self.has_state() {
-            // Members that joined after this node may have obtained the state first.
             let known: BTreeSet<Life> = search.donors.iter().copied().collect();
-            search.donors.extend(candidates.ready_donors(view).filter(|life| !known.contains(life)));
+            search.donors.extend(self.further_donors(view).filter(|life| !known.contains(life)));
         }
         if search.has_restored() {
             search.donors.retain(|life| self.may_have_more(*life, search.gap));
