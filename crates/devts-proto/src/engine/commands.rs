@@ -32,6 +32,12 @@ impl Engine {
         self.join.found_if_alone(&mut self.env);
     }
 
+    /// Lets this node found a cluster without a majority of the expected nodes, if it has found neither a
+    /// member nor a founder by `at`.
+    pub fn found_alone_at(&mut self, at: Instant) {
+        self.join.founding.alone_at = Some(at);
+    }
+
     /// Announces that this node is leaving, and closes all links.
     pub fn leave(&mut self, now: Instant) {
         self.set_now(now);

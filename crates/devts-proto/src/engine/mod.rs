@@ -175,6 +175,23 @@ impl Engine {
         self.events.history.vector()
     }
 
+    /// Returns the peer of each active link, and the positions that the peer has reported on that link in the
+    /// events of other origins than this node.
+    pub fn peer_positions(&self) -> impl Iterator<Item = (Life, &Vector)> {
+        self.env.links.values().filter_map(|link| Some((link.active_peer()?, &link.flow.positions)))
+    }
+
+    /// Returns how many of this node's own events a peer has not acknowledged.
+    pub fn unacknowledged_by(&self, node: NodeId) -> u64 {
+        let emitted = self.position(self.env.own_life());
+        self.env.peers.get(&node).map_or(0, |peer| emitted.saturating_sub(peer.acked))
+    }
+
+    /// Returns a peer that has reported, since the last call, that it had removed this node from its view.
+    pub fn take_removal(&mut self) -> Option<NodeId> {
+        self.env.removed_by.take()
+    }
+
     /// Returns the highest contiguous sequence number received from `origin`.
     pub fn position(&self, origin: Life) -> u64 {
         self.events.history.position(origin)

@@ -63,6 +63,8 @@ pub(super) struct Env {
     pub(super) gossip: Gossip,
     pub(super) infos: Infos,
     pub(super) counters: Counters,
+    /// The last peer that has reported that it had removed this node from its view.
+    pub(super) removed_by: Option<NodeId>,
     pub(super) out: VecDeque<Output>,
     /// Links that have closed and are waiting for the engine to clean up their state.
     pub(super) closed: VecDeque<Closed>,
@@ -99,6 +101,7 @@ impl Env {
             next_dial: 1,
             stable: 0,
             counters: Counters::default(),
+            removed_by: None,
             out: VecDeque::new(),
             closed: VecDeque::new(),
             needs_dial: false,

@@ -4,9 +4,13 @@
 //! vote is a lease that binds the voter for [`TERM`]. Votes are not persisted, so two candidates can hold a
 //! majority at the same time only if a voter restarts.
 //!
+//! If more nodes start than are expected, several disjoint majorities of the expected number exist. Joiners
+//! then contact each other in every round, and a candidate first tries to win a majority of those present.
+//! That makes a second cluster unlikely but not impossible, and two clusters merge as usual.
+//!
 //! [`Config::expect`]: crate::config::Config::expect
 
-use super::{Join, handshake};
+use super::{Join, Prospect, handshake};
 use crate::claim::GUEST;
 use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
@@ -14,7 +18,7 @@ use crate::engine::{CloseReason, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
 use crate::time::Instant;
 use crate::wire::{FOUNDS_BY_MAJORITY, Frame, Hello, SEES_MAJORITY, VOTE};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -44,6 +48,10 @@ pub(crate) struct Founding {
     /// The votes for this node and their expiry times. Keyed by node id, so that a voter that restarts at
     /// another address counts once.
     votes: BTreeMap<NodeId, Instant>,
+    /// When this node first stood as a candidate.
+    candidate_since: Option<Instant>,
+    /// The time from which this node may found a cluster without an election, if the user allows that.
+    pub(crate) alone_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -82,6 +90,7 @@ impl Join {
         self.founding.joiners.retain(|_, joiner| now < joiner.met_at + PRESENT);
         let sees_majority = is_majority(env, self.founding.joiners.len());
         let before = core::mem::replace(&mut self.founding.sees_majority, sees_majority);
+        self.contact_surplus(env);
         let life = env.own_life();
         let address = env.members.me().address;
         // A single instance without seed addresses has no other candidate to wait for.
@@ -89,9 +98,52 @@ impl Join {
         if (before || is_only_candidate) && sees_majority && self.may_vote_for(env, life, address) {
             // A candidate's own vote is a lease like any other, and is renewed each round.
             self.founding.voted_for = Some((life, now + TERM));
+            self.founding.candidate_since.get_or_insert(now);
             self.ask_for_votes(env);
             self.found_if_elected(env);
         }
+        self.found_if_allowed_alone(env);
+    }
+
+    /// Founds the cluster without a majority, once [`Founding::alone_at`] has passed.
+    ///
+    /// A seed that leads to another cluster prevents this, because it indicates a wrong setting rather than
+    /// an outage.
+    fn found_if_allowed_alone(&mut self, env: &mut Env) {
+        let is_due = self.founding.alone_at.is_some_and(|at| env.now >= at);
+        let awaits_founder =
+            self.founding.voted_for.is_some_and(|(life, until)| life != env.own_life() && env.now < until);
+        let has_dead_end = self.seeds.iter().any(|seed| matches!(seed.prospect, Prospect::DeadEnd(_)));
+        if is_due && founds_by_majority(env) && !awaits_founder && !has_dead_end && self.seeds_are_tried(env)
+        {
+            found(env);
+        }
+    }
+
+    /// Turns the addresses of a seed name into seeds of their own, if the name leads to more nodes than are
+    /// expected.
+    ///
+    /// A name is dialled once per round, so most of its nodes would not hear of a candidate in time to prefer
+    /// it, and groups that do not know of each other would each elect a founder.
+    fn contact_surplus(&mut self, env: &mut Env) {
+        let names = self.seeds.iter().filter(|seed| seed.led_to.len() >= env.config.expect.max(2));
+        let mut addresses: BTreeSet<SocketAddr> = names.flat_map(|seed| &seed.led_to).copied().collect();
+        for seed in &self.seeds {
+            if let Target::Address(known) = seed.to {
+                addresses.remove(&known);
+            }
+        }
+        addresses.into_iter().for_each(|address| self.on_member_nearby(env, address));
+    }
+
+    /// Returns whether `votes` and this node's own are enough to found the cluster.
+    ///
+    /// A majority of the joiners that are present is required only for one [`TERM`], because some of them may
+    /// have stopped or may be unable to vote.
+    fn is_elected(&self, env: &Env, votes: usize) -> bool {
+        let present = self.founding.joiners.len() + 1;
+        let has_waited = self.founding.candidate_since.is_some_and(|since| env.now >= since + TERM);
+        is_majority(env, votes) && (votes + 1 > present / 2 || has_waited)
     }
 
     fn ask_for_votes(&mut self, env: &mut Env) {
@@ -140,9 +192,9 @@ impl Join {
             self.founding.voted_for.is_some_and(|(life, until)| life == env.own_life() && counts(&until));
         let votes = self.founding.votes.values().filter(|until| counts(until)).count();
         // Check the seeds again: a member may have made contact since the votes were requested.
-        if founds_by_majority(env) && is_candidate && is_majority(env, votes) && self.seeds_are_tried(env) {
-            env.stage = Stage::Member;
-            env.out.push_back(Output::Joined { donors: Vec::new() });
+        if founds_by_majority(env) && is_candidate && self.is_elected(env, votes) && self.seeds_are_tried(env)
+        {
+            found(env);
         }
     }
 
@@ -199,6 +251,12 @@ impl Join {
         let prefers_itself = founding.sees_majority && me.address < address;
         is_free && !prefers_itself && !founding.joiners.iter().any(is_lower) && self.seeds_are_tried(env)
     }
+}
+
+/// Makes this node the first member of a new cluster.
+pub(super) fn found(env: &mut Env) {
+    env.stage = Stage::Member;
+    env.out.push_back(Output::Joined { donors: Vec::new() });
 }
 
 /// Returns whether this node is still joining and needs a majority to found a cluster.

@@ -293,6 +293,7 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
         }
         Err(error) => return rpc.session_broken(env, id, life.node, error),
     }
+    env.removed_by = down.map(|_| life.node).or(env.removed_by);
     // Refute the removal through gossip, so that nodes that have no link to this node readmit it too.
     if down.is_some_and(|incarnation| env.refute(incarnation)) {
         env.counters.refuted += 1;

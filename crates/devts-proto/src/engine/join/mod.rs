@@ -391,8 +391,7 @@ impl Join {
         if let Some(report) = self.seeds.iter().find_map(report) {
             env.out.push_back(report);
         } else if !must_join {
-            env.stage = Stage::Member;
-            env.out.push_back(Output::Joined { donors: Vec::new() });
+            founding::found(env);
         }
     }
 
