@@ -16,7 +16,7 @@ use futures_io::{AsyncRead, AsyncWrite};
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, Once};
@@ -176,6 +176,30 @@ pub trait Transport: Send + Sync + Debug + 'static {
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>>;
     /// Resolves a `host:port` to its current addresses.
     fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>>;
+    /// Returns the local IP address that a connection to `peer` would come from, without contacting `peer`.
+    /// This method must not block.
+    ///
+    /// A node needs it only to advertise `auto`. The default implementation returns `Unsupported`. A
+    /// transport that uses the network of the OS can call [`local_ip_towards`].
+    fn local_ip(&self, peer: SocketAddr) -> io::Result<IpAddr> {
+        let text = format!("this transport cannot find the local address that leads to {peer}");
+        Err(io::Error::new(io::ErrorKind::Unsupported, text))
+    }
+}
+
+/// Implements [`Transport::local_ip`] with the routing table of the OS.
+///
+/// Connecting a UDP socket selects a route and a source address, but sends no packet.
+///
+/// # Errors
+///
+/// Fails if the host has no route to `peer`, or does not support its address family.
+pub fn local_ip_towards(peer: SocketAddr) -> io::Result<IpAddr> {
+    let any: IpAddr =
+        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(peer)?;
+    Ok(socket.local_addr()?.ip())
 }
 
 /// An accepted stream and the address of its peer.

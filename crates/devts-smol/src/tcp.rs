@@ -5,7 +5,7 @@ use devts_rt::{Accepted, BoxFuture, Listener, Stream, Transport, optional};
 use futures_io::{AsyncRead, AsyncWrite};
 use std::future::Future;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -44,6 +44,10 @@ impl Transport for Tcp {
                 Err(_) => blocking::unblock(move || Ok(name.to_socket_addrs()?.collect())).await,
             }
         })
+    }
+
+    fn local_ip(&self, peer: SocketAddr) -> io::Result<IpAddr> {
+        devts_rt::local_ip_towards(peer)
     }
 }
 

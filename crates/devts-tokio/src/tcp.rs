@@ -5,7 +5,7 @@ use devts_rt::{Accepted, BoxFuture, Listener, Stream, Transport, optional};
 use futures_io::{AsyncRead, AsyncWrite};
 use std::future::Future;
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
@@ -41,6 +41,10 @@ impl Transport for Tcp {
     fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
         let handle = self.handle.clone();
         Box::pin(async move { Ok(polled_within(&handle, lookup_host(name)).await?.collect()) })
+    }
+
+    fn local_ip(&self, peer: SocketAddr) -> io::Result<IpAddr> {
+        devts_rt::local_ip_towards(peer)
     }
 }
 

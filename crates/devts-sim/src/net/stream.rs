@@ -79,6 +79,10 @@ impl Transport for SimTransport {
             }
         })
     }
+
+    fn local_ip(&self, _: SocketAddr) -> io::Result<IpAddr> {
+        Ok(self.machine.ip())
+    }
 }
 
 impl State {
