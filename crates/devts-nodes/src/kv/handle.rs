@@ -264,15 +264,18 @@ impl KvHandle {
     ///
     /// # Errors
     ///
-    /// The same as [`KvHandle::get`], and the same as [`KvHandle::put`] if a renewal is due.
+    /// The same as [`KvHandle::get`], and the same as [`KvHandle::put`] if a renewal is due. A full
+    /// disk is not an error if the renewal would extend the TTL: it is left to a later call.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe. If the future is dropped, the key may or may not have been renewed.
     pub async fn get_and_renew(&self, key: &str, ttl: Duration) -> Result<Option<Bytes>, KvError> {
         let Some((value, remaining)) = self.get_unexpired(key).await? else { return Ok(None) };
-        if Renewal::choose(remaining, ttl) != Renewal::Skip {
-            self.renew_if_due(key, ttl).await?;
+        match Renewal::choose(remaining, ttl) {
+            Renewal::Skip => {}
+            Renewal::Extend => self.extend_ttl(key, ttl).await?,
+            Renewal::Shorten => _ = self.renew_if_due(key, ttl).await?,
         }
         Ok(Some(value))
     }

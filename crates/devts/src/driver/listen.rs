@@ -1,6 +1,7 @@
 //! Binds the cluster port and determines the advertised address. Names that do not resolve are retried until
 //! the join timeout.
 
+use super::auto_address;
 use crate::JoinError;
 use crate::address::{can_be_dialled, parse};
 use crate::config::NotLoopback;
@@ -13,12 +14,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// The retry delay for a name that does not resolve.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The configured addresses, as `host:port`.
 pub(crate) struct ListenAddresses {
     bind: String,
     advertise: Option<String>,
+    /// The seed addresses, from which an advertised `auto` is derived.
+    seeds: Vec<String>,
     /// Whether a non-loopback address may be bound: links are encrypted, or the user has opted into
     /// plaintext.
     may_be_public: bool,
@@ -28,11 +31,16 @@ impl ListenAddresses {
     pub(crate) fn new(
         bind: &str,
         advertise: Option<&str>,
+        seeds: &[String],
         may_be_public: bool,
     ) -> Result<ListenAddresses, JoinError> {
         let plain = |what, text: &str| parse(text).map_err(|_| refused(what, text));
-        let advertise = advertise.map(|text| plain("advertise", text)).transpose()?;
-        Ok(ListenAddresses { bind: plain("bind", bind)?, advertise, may_be_public })
+        let advertised = |text: &str| match auto_address::port(text) {
+            Some(_) => Ok(text.to_owned()),
+            None => plain("advertise", text),
+        };
+        let advertise = advertise.map(advertised).transpose()?;
+        Ok(ListenAddresses { bind: plain("bind", bind)?, advertise, seeds: seeds.to_vec(), may_be_public })
     }
 }
 
@@ -56,8 +64,18 @@ pub(crate) async fn listen(
     let listener = resolver.bind(&addresses).await?;
     let bound = listener.address();
     let Some(name) = &addresses.advertise else { return Ok((listener, bound)) };
-    let all = resolver.resolve("advertise", name).await?;
-    let address = best(&all, bound).ok_or_else(|| refused("advertise", name))?;
+    let address = match auto_address::port(name) {
+        Some(port) => {
+            let requested = addresses.bind.parse().unwrap_or(bound).ip();
+            let ip = match requested.is_unspecified() {
+                true => auto_address::find(&addresses.seeds, requested, &resolver).await?,
+                false => bound.ip(),
+            };
+            SocketAddr::new(ip, if port == 0 { bound.port() } else { port })
+        }
+        None => best(&resolver.resolve("advertise", name).await?, bound)
+            .ok_or_else(|| refused("advertise", name))?,
+    };
     if address.ip().is_loopback() && !bound.ip().is_loopback() {
         log::warn!(target: "devts", "`advertise` is {address}: other machines cannot reach a loopback address");
     }

@@ -6,6 +6,7 @@
 pub(crate) mod accept;
 mod advertised;
 mod answers;
+pub(crate) mod auto_address;
 mod buffer;
 mod calls;
 mod close;
@@ -21,6 +22,7 @@ pub(crate) mod listen;
 mod metrics;
 mod outputs;
 pub(crate) mod port;
+mod reunion;
 mod seeds;
 mod state_requests;
 mod stats;
@@ -51,6 +53,7 @@ use isolation::Isolation;
 use link::{LinkStream, Ready};
 use log::Level;
 use port::Registration;
+use reunion::Reunion;
 use seeds::Seed;
 use state_requests::StateRequests;
 use std::collections::{BTreeSet, VecDeque};
@@ -128,6 +131,7 @@ pub(crate) struct Driver {
     stopping: Option<Stopping>,
     watchdog: Watchdog,
     isolation: Isolation,
+    reunion: Reunion,
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
     checks_at: Instant,
@@ -236,6 +240,7 @@ impl Driver {
             stopping: None,
             watchdog: Watchdog::default(),
             isolation: Isolation::default(),
+            reunion: Reunion::default(),
             name_watcher: NameWatcher::default(),
             checks_at: now + WATCHDOG_INTERVAL,
             ended_noted: now,
@@ -257,6 +262,7 @@ impl Driver {
         }
         self.perform_outputs(now);
         self.end_exchange(now);
+        self.catch_up(now);
         // Queue the items before the acknowledgements are written. A call then runs before anything that its
         // sender does in response to the acknowledgement.
         if !self.items.is_empty() {

@@ -64,7 +64,10 @@ impl Driver {
                     self.core.log_line(Level::Warn, "devts::membership", StopError::Exhausted);
                     self.core.stop(Cause::Exhausted);
                 }
-                Output::Member(change) => self.member_changed(&change),
+                Output::Member(change) => {
+                    self.note_reunion(now, &change);
+                    self.member_changed(&change);
+                }
                 Output::Slow { node, excluded } => self.slow(node, excluded),
                 output => self.deliver(now, output),
             }

@@ -143,6 +143,12 @@ impl Core {
         if let Some(arriving) = self.awaited.get().filter(|arriving| arriving.len > 0) {
             return Some(format!("it is catching up, and has received {arriving}"));
         }
+        if self.catch_up.is_unready() {
+            return Some("it is catching up on the events that it missed while it was cut off".into());
+        }
+        if self.is_disk_full() {
+            return Some("its disk is full".into());
+        }
         lock(&self.not_ready_reason).clone()
     }
 

@@ -88,6 +88,8 @@ pub(crate) enum Item {
     CheckStateRequests,
     /// The exchange of stored events has completed or timed out.
     Exchanged,
+    /// All events that this node was missing in this round of catching up precede this item.
+    CaughtUp { round: u64 },
     /// The state may need to be persisted.
     Store,
     /// The shutdown has started. [`Item::Stop`] follows once the accepted requests are answered.
