@@ -12,6 +12,7 @@ mod first_starts;
 #[path = "../../../devts-nodes/src/store/from_seeds.rs"]
 mod from_seeds;
 mod hub;
+mod instance_readiness;
 mod instances;
 mod layers;
 mod logs;
@@ -29,6 +30,7 @@ mod sessions;
 mod sessions_axum;
 mod sessions_faults;
 mod simulated;
+mod starting_alone;
 mod store;
 mod store_bootstrap;
 mod store_data_loss;

@@ -18,6 +18,9 @@ use tower_sessions_core::session_store::{Error, Result};
 
 /// How many ids `create` tries. Random ids of 128 bits collide only if their generator is broken.
 const ID_ATTEMPTS: usize = 3;
+/// How long a load waits for a missing session while the node is catching up, and how often it checks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 
 /// A store for `tower-sessions` that replicates sessions to every instance. Cheap to clone.
 ///
@@ -43,6 +46,8 @@ const ID_ATTEMPTS: usize = 3;
 /// - A login, change or logout is visible on every reachable instance before the call returns.
 /// - Loading a session sends nothing. Saving an unchanged session renews its TTL about once a minute, or
 ///   after a tenth of the TTL if that is shorter. A renewal never overwrites a concurrent change.
+/// - While an instance catches up after a partition, loading an unknown session waits for up to 5 s and then
+///   fails. It is not reported as missing, which would delete the user's cookie.
 /// - If two requests change a session concurrently, one of the two versions is kept as a whole.
 ///
 /// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
@@ -57,8 +62,11 @@ const ID_ATTEMPTS: usize = 3;
 /// # Errors
 ///
 /// Operations fail with `Error::Backend` if the node is stopping, the session exceeds 1 MiB, or the map or
-/// the disk is full. They also fail if a live instance has not confirmed a write within 10 s. The write is
-/// not rolled back in that case, and still reaches that instance.
+/// the disk is full. On a full disk, a request that leaves its session unchanged succeeds without extending
+/// the TTL.
+///
+/// Writes also fail if a live instance has not confirmed them within 10 s. The write is not rolled back in
+/// that case, and still reaches that instance.
 ///
 /// # Cancel safety
 ///
@@ -121,6 +129,32 @@ impl SessionStore {
         Ok(Some(Current { stored: Stored::decode(&value)?, remaining }))
     }
 
+    /// Reads a session, and reports it as missing only if the node is not known to be behind.
+    ///
+    /// `tower-sessions` deletes the cookie of a missing session, which would log out a user whose session is
+    /// still on its way. After an error it keeps the cookie.
+    async fn read_when_caught_up(&self, id: &Id) -> Result<Option<Current>> {
+        if let Some(current) = self.read(id).await? {
+            return Ok(Some(current));
+        }
+        let node = self.kv.node();
+        let deadline = node.now() + CATCH_UP_TIMEOUT;
+        loop {
+            // Checked before the read, because the session can be the last event that the node was missing.
+            let is_behind = node.is_catching_up();
+            let current = self.read(id).await?;
+            if current.is_some() || !is_behind {
+                return Ok(current);
+            }
+            if node.now() >= deadline {
+                let text = "cannot load the session: this instance is still catching up after a partition, \
+                            and may not have received it yet. Retry the request";
+                return Err(Error::Backend(text.into()));
+            }
+            node.sleep(CATCH_UP_POLL).await;
+        }
+    }
+
     /// Returns a number that differs from that of every other load on any node. It uses no randomness, so
     /// that simulations are deterministic.
     fn next_load_id(&self) -> u64 {
@@ -134,10 +168,10 @@ impl SessionStore {
         let touched = match Renewal::choose(remaining, ttl) {
             Renewal::Skip => return Ok(()),
             // Not confirmed, so that an unreachable instance never delays a request that only reads.
-            Renewal::Extend => self.kv.renew_if_due(&key(id), ttl).await,
-            Renewal::Shorten => self.kv.touch(&key(id), ttl).everywhere().await,
+            Renewal::Extend => self.kv.extend_ttl(&key(id), ttl).await,
+            Renewal::Shorten => self.kv.touch(&key(id), ttl).everywhere().await.map(drop),
         };
-        touched.map(drop).map_err(|error| failed("renew", error))
+        touched.map_err(|error| failed("renew", error))
     }
 
     /// An error would turn every request that races with a logout into a server error, so this only logs.
@@ -196,7 +230,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
     }
 
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
-        Ok(self.read(id).await?.map(|current| Record {
+        Ok(self.read_when_caught_up(id).await?.map(|current| Record {
             id: *id,
             data: current.stored.into_loaded(self.next_load_id()).collect(),
             expiry_date: date_after(current.remaining),

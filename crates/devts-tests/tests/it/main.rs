@@ -11,6 +11,7 @@ mod local_node;
 mod admission;
 mod advertised_names;
 mod apps;
+mod auto_address;
 mod bad_data;
 mod calls;
 mod certificates;

@@ -489,9 +489,26 @@ impl Cluster {
     /// Returns whether this node may create a new, empty store if it finds none.
     ///
     /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
-    /// forbids it.
+    /// forbids it, or the node may [start alone](crate::Builder::start_alone).
     pub fn may_bootstrap(&self) -> bool {
         self.core.may_bootstrap
+    }
+
+    /// Returns whether this node is known to be behind, because it is still receiving the events or the
+    /// snapshot that it missed during a partition.
+    ///
+    /// While this is `true`, the absence of something in the node's state proves nothing. `false` does not
+    /// mean that the state is current: a node that is cut off cannot know what it is missing. The result is
+    /// always `false` for a node without a `restore` or `merge` hook.
+    pub fn is_catching_up(&self) -> bool {
+        self.core.catch_up.is_behind() || self.core.awaited.get().is_some()
+    }
+
+    /// Returns whether the disk with this node's [data directory](crate::Builder::data) is full.
+    ///
+    /// Until space is freed, the node cannot emit events and its [`Process`](crate::Process) is not ready.
+    pub fn is_disk_full(&self) -> bool {
+        self.core.is_disk_full()
     }
 
     /// Returns the wall-clock time since the Unix epoch. In the simulator this is virtual time.

@@ -91,7 +91,7 @@ impl Backlog {
 
     fn lane(&self, item: &Item) -> Lane {
         match item {
-            Item::Exchanged | Item::Stop => Lane::Events,
+            Item::Exchanged | Item::CaughtUp { .. } | Item::Stop => Lane::Events,
             item if item.is_of_events() || item.is_end() => Lane::Events,
             item if item.is_own() => Lane::Own,
             item if concerns(item).is_some_and(|node| self.behind_events.contains_key(&node)) => Lane::Events,

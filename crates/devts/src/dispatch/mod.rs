@@ -253,6 +253,7 @@ impl Dispatch {
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
+            Item::CaughtUp { round } => self.core.catch_up.complete(round),
             Item::Store => self.store_changes(),
             Item::Stopping => self.prepare_stop().await,
             Item::Stop => self.stop().await,
@@ -432,6 +433,7 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::OwnCall { .. }
         | Item::Peer(_)
         | Item::Rejected(_)
+        | Item::CaughtUp { .. } // must not overtake the events before it
         | Item::Store
         | Item::Job(_) => true,
         Item::Joined { .. }

@@ -4,6 +4,7 @@ use crate::Error;
 use crate::config::{ConfigError, NotLoopback};
 use crate::data::DataError;
 use crate::diagnostics::awaited::Arriving;
+use crate::joining::seed_fault::UNRESOLVED;
 use crate::members::info::InfoError;
 use crate::runtimes::NoRuntime;
 use devts_proto::NodeId;
@@ -14,6 +15,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// A cause of a first start that never completes: no instance is listed until it is ready, and none becomes
+/// ready until it has found the others.
+pub(crate) const ONLY_READY_INSTANCES: &str = "If DNS lists only ready instances, make it list all of them, \
+     as `publishNotReadyAddresses` does in Kubernetes";
 
 /// An error from [`join`](crate::join). After a failed join, none of the node's tasks are running and its
 /// port is released.
@@ -281,10 +287,19 @@ fn write_no_majority(
     if !seeds.is_empty() {
         write!(f, ". Its seed addresses: {}", seeds.join(", "))?;
     }
-    f.write_str(match met.len() + 1 < needed {
-        true => ". Start the missing nodes, each with `bind` to its seed address, or fix the causes in parentheses",
-        false => ". Make sure that the nodes reach each other at their advertised addresses",
-    })
+    if met.len() + 1 >= needed {
+        return f.write_str(". Make sure that the nodes reach each other at their advertised addresses");
+    }
+    f.write_str(
+        ". Start the missing nodes, each with `bind` to its seed address, or fix the causes in parentheses",
+    )?;
+    if seeds.iter().any(|seed| seed.contains(UNRESOLVED)) {
+        write!(f, ". {ONLY_READY_INSTANCES}")?;
+    }
+    f.write_str(
+        ". To serve from this node while the others are down, start it with DEVTS_START_ALONE=true, or with \
+         `start_alone` on its builder",
+    )
 }
 
 impl StdError for JoinError {

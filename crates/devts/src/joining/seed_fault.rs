@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// How the description of [`SeedFault::Unresolved`] starts.
+pub(super) const UNRESOLVED: &str = "does not resolve";
+
 /// The reason why no member was found at a seed address. `Display` formats it for logs and errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SeedFault {
@@ -20,7 +23,7 @@ pub(crate) enum SeedFault {
 impl fmt::Display for SeedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SeedFault::Unresolved(why) => write!(f, "does not resolve: {why}"),
+            SeedFault::Unresolved(why) => write!(f, "{UNRESOLVED}: {why}"),
             SeedFault::Refused => f.write_str("connection refused"),
             SeedFault::NoConnection => f.write_str("no connection"),
             SeedFault::Itself => f.write_str("this node itself"),

@@ -1,6 +1,7 @@
 //! [`Core`], the state shared by the tasks and callers of a node. [`lifecycle`] tracks the node from join to
 //! stop, and [`outgoing`] puts its events and calls into the outbox.
 
+mod catch_up;
 mod driver_waker;
 mod grace;
 mod lifecycle;
@@ -24,6 +25,7 @@ use crate::logging::problems::Problems;
 use crate::members::info::Infos;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
+use crate::node_core::catch_up::CatchUp;
 use crate::node_core::driver_waker::DriverWaker;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
@@ -73,6 +75,9 @@ pub(crate) struct Core {
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
     pub(crate) may_bootstrap: bool,
+    pub(crate) may_start_alone: bool,
+    /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
+    pub(crate) takes_states: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) lookups: Lookups,
@@ -96,6 +101,7 @@ pub(crate) struct Core {
     pub(crate) lines: Lines,
     pub(crate) pulse: Pulse,
     pub(crate) awaited: Awaited,
+    pub(crate) catch_up: CatchUp,
     pub(crate) monitor: Arc<dyn Observer>,
     counted: Mutex<NodeCounters>,
     /// The gauges that the user's node has set, by name.
@@ -147,6 +153,9 @@ pub(crate) struct Parts {
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
     pub(crate) may_bootstrap: bool,
+    pub(crate) may_start_alone: bool,
+    /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
+    pub(crate) takes_states: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) join: Sender<Result<(), JoinError>>,
@@ -179,6 +188,8 @@ impl Core {
             on_panic: parts.on_panic,
             on_minority: parts.on_minority,
             may_bootstrap: parts.may_bootstrap,
+            may_start_alone: parts.may_start_alone,
+            takes_states: parts.takes_states,
             transport: parts.transport,
             lookups: Lookups::default(),
             seed_faults: Mutex::default(),
@@ -196,6 +207,7 @@ impl Core {
             lines: Lines::default(),
             pulse: Pulse::default(),
             awaited: Awaited::default(),
+            catch_up: CatchUp::default(),
             monitor: parts.monitor,
             counted: Mutex::default(),
             gauges: Mutex::default(),
@@ -245,6 +257,11 @@ impl Core {
     /// process has already caused them.
     pub(crate) fn is_replay(&self) -> bool {
         self.log.as_ref().is_some_and(|log| log.mode() == Mode::Replay)
+    }
+
+    /// Returns whether the node cannot emit events because its disk is full.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.mode() == Mode::Full)
     }
 
     /// Spawns a task on behalf of a handler, hook or closure. Does nothing during replay.

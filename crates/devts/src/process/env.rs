@@ -9,6 +9,7 @@ use std::fmt;
 pub(super) const SEEDS: &str = "DEVTS_SEEDS";
 pub(super) const EXPECT: &str = "DEVTS_EXPECT";
 pub(super) const BOOTSTRAP: &str = "DEVTS_BOOTSTRAP";
+pub(super) const START_ALONE: &str = "DEVTS_START_ALONE";
 pub(super) const CLUSTER: &str = "DEVTS_CLUSTER";
 pub(super) const BIND: &str = "DEVTS_BIND";
 pub(super) const ADVERTISE: &str = "DEVTS_ADVERTISE";

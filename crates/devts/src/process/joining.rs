@@ -22,6 +22,7 @@ use std::sync::Arc;
 pub(super) struct Inherited {
     config: Config,
     may_bootstrap: bool,
+    may_start_alone: bool,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
     security: Option<Protection>,
@@ -93,6 +94,7 @@ impl Process {
         lock(&self.0.state).inherited = Some(Inherited {
             config: core.config.clone(),
             may_bootstrap: core.may_bootstrap,
+            may_start_alone: core.may_start_alone,
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
             security,
@@ -156,6 +158,7 @@ impl Inherited {
             options.config = self.config;
         }
         options.bootstrap.get_or_insert(self.may_bootstrap);
+        options.start_alone.get_or_insert(self.may_start_alone);
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

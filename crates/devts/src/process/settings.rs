@@ -1,15 +1,18 @@
 //! The settings of a process, and how they become the options of its first node.
 
 use super::data::TemporaryDirectory;
-use super::env::{ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, Variables};
+use super::env::{
+    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, Variables,
+};
 use crate::address;
 use crate::config::ConfigError;
+use crate::driver::auto_address;
 use crate::joining::error::JoinError;
 use crate::secure::Protection;
 use crate::start::builder::Options;
 use devts_proto::config::MAX_NAME;
 use devts_rt::Runtime;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,7 @@ pub(crate) struct Settings {
     pub(super) seeds: Vec<String>,
     pub(super) expect: Option<usize>,
     pub(super) bootstrap: Option<bool>,
+    pub(super) start_alone: Option<bool>,
     pub(super) cluster: Option<String>,
     pub(super) bind: Option<String>,
     pub(super) advertise: Option<String>,
@@ -78,6 +82,7 @@ impl Settings {
         let settings = Settings {
             expect,
             bootstrap: variables.get(BOOTSTRAP)?.map(|text| parse_bootstrap(&text)).transpose()?,
+            start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
             cluster,
             bind,
             advertise: advertise.transpose()?,
@@ -114,6 +119,7 @@ impl Settings {
             options.cluster = options.cluster.take().or_else(|| self.cluster.clone());
         }
         options.bootstrap = options.bootstrap.or(self.bootstrap);
+        options.start_alone = options.start_alone.or(self.start_alone);
         options.security = options.security.take().or_else(|| self.security.clone());
         options.runtime = options.runtime.take().or_else(|| self.runtime.clone());
         options.bind = options.bind.take().or_else(|| self.bind.clone());
@@ -135,9 +141,15 @@ impl Settings {
 
     /// Returns `None` for a free port on loopback.
     fn default_bind(&self, options: &Options) -> Result<Option<String>, JoinError> {
+        let auto_port = options.advertise.as_deref().and_then(auto_address::port);
         if options.security.is_none() {
+            // Without security all instances are on this host, so the automatic address is a loopback one.
+            let advertise = match auto_port {
+                Some(port) => Some(format!("{}:{port}", Ipv4Addr::LOCALHOST)),
+                None => options.advertise.clone(),
+            };
             // A loopback port could never be reached from there, and the join would only time out.
-            let remote = self.seeds.iter().chain(&options.advertise).find(|address| !is_loopback(address));
+            let remote = self.seeds.iter().chain(&advertise).find(|address| !is_loopback(address));
             if let Some(remote) = remote {
                 return Err(key_required(remote));
             }
@@ -145,7 +157,7 @@ impl Settings {
                 let must = format!("set to this instance's own address among those in {SEEDS}");
                 return Err(JoinError::Config(ConfigError { field: BIND.into(), must }));
             }
-            return Ok(options.advertise.clone());
+            return Ok(advertise);
         }
         if let Some(advertised) =
             options.advertise.as_ref().filter(|address| port_of(address) != DEFAULT_PORT)
@@ -169,7 +181,8 @@ impl Settings {
             None => Err(JoinError::Config(ConfigError {
                 field: ADVERTISE.into(),
                 must: format!(
-                    "set to the address at which the other instances reach this one, such as `10.0.0.7:{}`",
+                    "set to the address at which the other instances reach this one, such as `10.0.0.7:{}`, \
+                     or to `auto`",
                     bound.port()
                 ),
             })),
@@ -186,6 +199,9 @@ impl Settings {
             }
             JoinError::Address { what: "advertise", address, source } => {
                 JoinError::Address { what: ADVERTISE, address, source }
+            }
+            JoinError::Config(error) if error.field == "advertise" && self.advertise.is_some() => {
+                JoinError::Config(ConfigError { field: ADVERTISE.into(), ..error })
             }
             JoinError::Config(error) if error.field == "expect" && self.expect.is_some() => {
                 JoinError::Config(ConfigError { field: EXPECT.into(), ..error })
@@ -221,6 +237,14 @@ fn parse_bootstrap(text: &str) -> Result<bool, EnvError> {
         "auto" => Ok(true),
         "never" => Ok(false),
         _ => Err(EnvError::new(BOOTSTRAP, format!("is {text:?}: set it to `auto` or `never`"))),
+    }
+}
+
+fn parse_start_alone(text: &str) -> Result<bool, EnvError> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(EnvError::new(START_ALONE, format!("is {text:?}: set it to `true` or `false`"))),
     }
 }
 

@@ -112,6 +112,7 @@ pub(crate) struct Options {
     pub(crate) cluster: Option<String>,
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: Option<bool>,
+    pub(crate) start_alone: Option<bool>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,
@@ -143,6 +144,7 @@ impl Options {
             cluster: None,
             expect: None,
             bootstrap: None,
+            start_alone: None,
             remove_after: None,
             timeout: None,
             on_minority: OnMinority::default(),
@@ -238,6 +240,20 @@ impl<N: Node> Builder<N> {
         self
     }
 
+    /// Sets whether the node starts even though most of the [expected](Builder::expect) nodes are down. The
+    /// default is `false`.
+    ///
+    /// Use it to serve from a surviving node during an outage. If the node finds neither a member nor a
+    /// majority within 5 s, it founds a cluster with the state that it has. The other nodes join that cluster
+    /// when they return. If they were running all along, the two clusters merge as after a partition.
+    ///
+    /// Such a node never creates a new store, as if [`Builder::bootstrap`] were `false`. The option has no
+    /// effect on founding with [`Builder::must_join`], and cannot be combined with [`OnMinority::Stop`].
+    pub fn start_alone(mut self, is_allowed: bool) -> Self {
+        self.options.start_alone = Some(is_allowed);
+        self
+    }
+
     /// Sets whether the node may create a new, empty store if it finds none. The default is `true`.
     ///
     /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
@@ -318,6 +334,9 @@ impl<N: Node> Builder<N> {
     ///
     /// If a host name resolves to several addresses, one of the same family as the bound address is used. If
     /// it does not resolve yet, `join` retries until its timeout.
+    ///
+    /// `auto` stands for the local address from which this host reaches its seed addresses, with the bound
+    /// port. `auto:PORT` sets another port. The address is determined once, when the node starts.
     ///
     /// The member that admits this node verifies the address by connecting back to it. If that fails or
     /// reaches a different node, this node logs a warning or, with [`Builder::must_join`], fails to join.

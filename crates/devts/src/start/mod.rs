@@ -10,16 +10,15 @@ pub(crate) mod state_slot;
 
 use crate::api::events::{Entry, StateHooks};
 use crate::config::{ConfigError, OnMinority};
-use crate::data::log::Log;
 use crate::data::{Journal, Owner, Recovered};
 use crate::diagnostics::remote::HandledEvent;
 use crate::dispatch::Dispatch;
 use crate::dispatch::any_node::NewNode;
 use crate::driver::Driver;
 use crate::driver::accept::accept;
-use crate::driver::descriptors;
 use crate::driver::listen::{ListenAddresses, Resolver, listen};
 use crate::driver::port::{Endpoint, Port, Registration};
+use crate::driver::{auto_address, descriptors};
 use crate::joining::seed_fault::SeedFault;
 use crate::journal_writer;
 use crate::members::info::Published;
@@ -49,6 +48,8 @@ type Outcome = Result<(), JoinError>;
 
 /// How long `must_join` waits for a member to verify the advertised address by connecting back to it.
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node that may start alone first looks for a member or a majority.
+const START_ALONE_AFTER: Duration = Duration::from_secs(5);
 /// How long to wait for aborted tasks to finish.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,7 +61,8 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     }
     options.seeds = seeds(&options)?;
     let bind = options.bind.as_deref().unwrap_or("127.0.0.1:0");
-    let addresses = ListenAddresses::new(bind, options.advertise.as_deref(), options.security.is_some())?;
+    let is_secured = options.security.is_some();
+    let addresses = ListenAddresses::new(bind, options.advertise.as_deref(), &options.seeds, is_secured)?;
     let runtime = match options.runtime.take() {
         Some(runtime) => runtime,
         None => runtimes::choose().map_err(JoinError::NoRuntime)?,
@@ -136,6 +138,11 @@ fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
         let must = "the number of nodes, for `OnMinority::Stop`".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
+    if options.on_minority == OnMinority::Stop && options.start_alone == Some(true) {
+        let field = "on_minority".into();
+        let must = "`Continue` for a node that may start alone (`start_alone` or DEVTS_START_ALONE)".into();
+        return Err(JoinError::Config(ConfigError { field, must }));
+    }
     if let Err(error) = &options.info {
         return Err(JoinError::Info(error.clone()));
     }
@@ -195,7 +202,8 @@ async fn endpoint(
         return Ok(shared);
     }
     let (listener, address) = listen(addresses, resolver).await?;
-    let advertised = advertise.and_then(|text| address::parse(text).ok());
+    let advertised = advertise.filter(|text| auto_address::port(text).is_none());
+    let advertised = advertised.and_then(|text| address::parse(text).ok());
     let name = advertised.filter(|name| name.parse::<SocketAddr>().is_err());
     let advertised_name = name.map(|name| (name, listener.address()));
     Ok(Endpoint { listener: listener.into(), address, advertised_name })
@@ -243,13 +251,13 @@ fn launch(
     config.engine.encrypted = options.security.as_ref().is_some_and(Protection::encrypts);
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
     describe(&mut engine, &schema, &state_hooks);
+    let may_start_alone = options.start_alone == Some(true);
+    if may_start_alone && !options.must_join {
+        let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
+        engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
+    }
     let (journal, mut stored) = data.unzip();
-    let log = stored.as_mut().map(|stored| {
-        recovery::restore(&mut engine, stored);
-        let log = Log::after(stored);
-        log.set_ended(engine.ended().collect());
-        Arc::new(log)
-    });
+    let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, stored));
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.judge(claim, names));
     }
@@ -261,7 +269,10 @@ fn launch(
         config,
         on_panic: options.on_panic,
         on_minority: options.on_minority,
-        may_bootstrap: options.bootstrap.unwrap_or(true),
+        // A node that may be on the smaller side of a partition cannot know that no store exists.
+        may_bootstrap: options.bootstrap.unwrap_or(true) && !may_start_alone,
+        may_start_alone,
+        takes_states: state_hooks.restore || state_hooks.merge,
         runtime,
         transport,
         join,

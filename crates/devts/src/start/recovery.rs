@@ -2,6 +2,7 @@
 //! replays their turns.
 
 use crate::JoinError;
+use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
 use crate::date::format_utc;
@@ -66,9 +67,17 @@ fn read(
     Journal::open_with(disk, owner, new, Recovered::read)
 }
 
+/// Restores the engine, and returns the write buffer that continues the journal.
+pub(super) fn resume(engine: &mut Engine, stored: &mut Recovered) -> Arc<Log> {
+    restore(engine, stored);
+    let log = Log::after(stored);
+    log.set_ended(engine.ended().collect());
+    Arc::new(log)
+}
+
 /// Loads the recovered positions and events into the engine. This node's disk may hold the only copy of these
 /// events.
-pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
+fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.keep_data();
     for Run { origin, first, count, events } in stored.events.drain(..) {
         if !engine.restore_events(origin, first, count, &events) {

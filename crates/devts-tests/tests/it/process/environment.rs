@@ -9,6 +9,8 @@ in_virtual_time!(
     process_without_variables_runs_alone,
     quotes_spaces_and_line_ends_are_ignored,
     join_errors_name_the_variable,
+    later_nodes_inherit_whether_they_may_bootstrap,
+    instance_starts_alone_with_an_automatic_address,
 );
 
 fn process(variables: &[(&str, &str)]) -> Process {
@@ -52,6 +54,31 @@ async fn quotes_spaces_and_line_ends_are_ignored(runtime: ArcRuntime) {
     founder.stop().await.unwrap();
 }
 
+async fn later_nodes_inherit_whether_they_may_bootstrap(runtime: ArcRuntime) {
+    for (value, is_allowed) in [("", true), ("auto", true), ("never", false), ("NEVER", false)] {
+        let process = process(&[("DEVTS_BOOTSTRAP", value)]);
+        let first = process.join(Cache).runtime(runtime.clone()).await.unwrap();
+        let later = process.join(Cache).await.unwrap();
+        assert_eq!([first.may_bootstrap(), later.may_bootstrap()], [is_allowed; 2], "{value:?}");
+        process.stop().await.unwrap();
+    }
+}
+
+async fn instance_starts_alone_with_an_automatic_address(runtime: ArcRuntime) {
+    for (advertise, port) in [("auto", 2233), ("auto:2234", 2234)] {
+        let process = process(&[
+            ("DEVTS_SEEDS", "2233,2234,2235"),
+            ("DEVTS_EXPECT", "3"),
+            ("DEVTS_ADVERTISE", advertise),
+            ("DEVTS_START_ALONE", "true"),
+        ]);
+        let node = process.join(Cache).runtime(runtime.clone()).await.unwrap();
+        assert_eq!(node.address(), ([127, 0, 0, 1], port).into());
+        assert_eq!((node.expected(), node.may_bootstrap()), (3, false));
+        process.stop().await.unwrap();
+    }
+}
+
 async fn join_errors_name_the_variable(runtime: ArcRuntime) {
     let key = Keyring::generate().unwrap();
     let cases: [(&[(&str, &str)], &str); 6] = [
@@ -80,7 +107,9 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 13] = [
+    let cases: [(&[(&str, &str)], &str); 15] = [
+        (&[("DEVTS_BOOTSTRAP", "no")], "DEVTS_BOOTSTRAP is \"no\": set it to `auto` or `never`"),
+        (&[("DEVTS_START_ALONE", "maybe")], "DEVTS_START_ALONE is \"maybe\""),
         (&[("DEVTS_SEEDS", ""), ("DEVTS_ADVERTISE", "a:2233")], "DEVTS_SEEDS is not set, although"),
         (&[("DEVTS_SEEDS", "a:2233,http://b:2233")], "DEVTS_SEEDS is invalid: \"http://b:2233\" is a URL"),
         (&[("DEVTS_SEEDS", "a:0")], "DEVTS_SEEDS is invalid: \"a:0\""),

@@ -2,7 +2,7 @@
 //! side keeps running after a partition.
 
 use crate::common::pki;
-use devts::sim::{Fault, MachineId, Place, SimCluster, World};
+use devts::sim::{Fault, MachineId, Place, Shared, SimCluster, World};
 use devts::{Builder, Config, JoinError, Keyring, Node, OnMinority};
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -235,6 +235,27 @@ fn a_join_without_a_majority_names_the_missing_nodes() {
     assert!(seeds[0].contains("this node itself") && seeds[1].contains("joining"), "{error}");
     assert!(seeds[2].starts_with("n3:4000 (does not resolve: "), "{error}");
     assert!(error.is_retryable() && error.to_string().contains("3 of 5 nodes are needed"), "{error}");
+    for remedy in ["If DNS lists only ready instances", "DEVTS_START_ALONE=true"] {
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+}
+
+#[test]
+fn node_does_not_start_alone_next_to_another_cluster_or_if_it_would_stop_in_a_minority() {
+    let world = World::new(1);
+    let start = |name: &str| {
+        let builder = devts::join("n1:4000", Quiet).runtime(world.machine(name));
+        builder.bind(format!("{name}:4000")).expect(3).start_alone(true)
+    };
+    let outcome = world.block_on(async {
+        let alone = start("n1").cluster("store").await.expect("the node starts alone");
+        assert_eq!(alone.view().len(), 1);
+        let misnamed = start("n2").cluster("stroe").await;
+        assert!(matches!(misnamed, Err(JoinError::NoMajority { .. })), "{misnamed:?}");
+        let contradictory = start("n3").on_minority(OnMinority::Stop).await;
+        assert!(matches!(contradictory, Err(JoinError::Config(_))), "{contradictory:?}");
+    });
+    outcome.expect("the simulation finishes");
 }
 
 #[test]
@@ -303,4 +324,46 @@ fn pause(set: impl Fn(Builder<Quiet>) -> Builder<Quiet> + Send + 'static) -> (u6
 fn with_remove_after_a_short_pause_removes_no_member() {
     assert!(pause(|builder| builder).0 > 0);
     assert_eq!(pause(|builder| builder.remove_after(6 * SECOND)), (0, true));
+}
+
+/// Counts the nodes that have founded a cluster.
+struct Founder(Shared<usize>);
+
+#[devts::node("founder")]
+impl Node for Founder {
+    async fn joined(&mut self, cx: &mut devts::Context<Self>) -> devts::Result {
+        self.0.with(|founders| *founders += usize::from(cx.view().len() == 1));
+        Ok(())
+    }
+}
+
+/// With more nodes than expected, there are several disjoint majorities, and each could elect a founder.
+#[test]
+fn more_nodes_than_expected_form_one_cluster() {
+    for seed in 0..8 * crate::common::seeds().end {
+        let world = World::new(seed);
+        let nodes = 4 + (seed % 9) as usize;
+        let seeds = match seed % 2 {
+            0 => vec!["shop:4000".to_owned()],
+            _ => (1..=nodes).map(|node| format!("n{node}:4000")).collect(),
+        };
+        let founders = Shared::<usize>::default();
+        let count = founders.clone();
+        let cluster =
+            SimCluster::new(&world, nodes, move |_| devts::join(&seeds, Founder(count.clone())).expect(3));
+        world.set_name("shop", (0..nodes).filter_map(|node| Some(cluster.machine(node)?.ip())).collect());
+        let spread_millis = [1, 50, 500][(world.random() % 3) as usize];
+        let outcome = world.block_on(async {
+            let mut waiting: Vec<usize> = (0..nodes).collect();
+            while !waiting.is_empty() {
+                let next = waiting.swap_remove(world.random() as usize % waiting.len());
+                cluster.start(next).expect("the machine exists");
+                world.sleep(Duration::from_millis(world.random() % spread_millis)).await;
+            }
+            world.sleep(5 * SECOND).await;
+            let views: Vec<usize> = cluster.running().iter().map(|node| node.view().len()).collect();
+            assert_eq!((views, founders.get()), (vec![nodes; nodes], 1), "seed {seed}");
+        });
+        outcome.expect("the simulation finishes");
+    }
 }

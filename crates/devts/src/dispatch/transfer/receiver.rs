@@ -16,10 +16,12 @@ use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::Member;
 use crate::members::picks::UNAVAILABLE;
+use crate::members::views::View;
 use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
+use crate::sync::lock;
 use crate::{Error, JoinError};
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -55,12 +57,30 @@ impl Dispatch {
         let lives = donors.into_iter().filter_map(|id| Some(view.member(id)?.life()));
         let donors: Vec<Life> =
             lives.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
-        if donors.is_empty() && self.core.log.is_some() && self.core.config.engine.expect > 1 {
+        let expected = self.core.config.engine.expect;
+        let is_alone = self.has_started_alone(&view);
+        if is_alone && view.len() == 1 {
+            let text = format!(
+                "starting alone, without a majority of the {expected} expected nodes: this node may be missing \
+                 their latest changes until they return"
+            );
+            self.core.log_line(Level::Warn, "devts::membership", text);
+        }
+        if donors.is_empty() && self.core.log.is_some() && expected > 1 && !is_alone {
             self.transfer.is_exchanging = true;
             self.release(); // items that arrived earlier must precede the exchanged events
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
+    }
+
+    /// Returns whether this node's process has founded the cluster without a majority, and is still alone in
+    /// it. No peer is then about to exchange its stored events.
+    fn has_started_alone(&self, view: &View) -> bool {
+        let address = *lock(&self.core.address);
+        self.core.may_start_alone
+            && lock(&self.core.joiners).len() < self.core.config.engine.expect / 2
+            && view.iter().all(|member| member.address == address)
     }
 
     /// Announces whether `pick_node` may choose this node. This is separate from readiness: a node that has
