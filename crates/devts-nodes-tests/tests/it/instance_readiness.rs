@@ -196,7 +196,7 @@ fn instance_that_was_paused_is_not_ready_until_it_has_caught_up() {
     });
 }
 
-/// `tower-sessions` deletes the cookie of a session that the store reports as missing, but not after an error.
+/// `tower-sessions` deletes the cookie of a session that is reported as missing, but not after an error.
 #[test]
 fn session_is_not_reported_missing_while_the_instance_is_behind() {
     for (bytes_per_second, arrives_in_time) in [(5 * MEGABYTE, true), (MEGABYTE / 5, false)] {

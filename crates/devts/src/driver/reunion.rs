@@ -124,8 +124,8 @@ impl Driver {
         }
         if missing > 0 {
             let text = format!(
-                "still missing {missing} events after a partition, and none has arrived for {STALL_TIMEOUT:?}: \
-                 continuing to serve until they do"
+                "still missing {missing} events after a partition, and none has arrived for \
+                 {STALL_TIMEOUT:?}: continuing to serve until they do"
             );
             self.core.log_problem(Level::Warn, "devts::node", "catching up", text);
         }

@@ -257,7 +257,7 @@ impl<N: Node> Builder<N> {
     /// Sets whether the node may create a new, empty store if it finds none. The default is `true`.
     ///
     /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
-    /// after the first deployment, so that a lost store is reported instead of being replaced by an empty one.
+    /// after the first deployment, so that a lost store is reported instead of being silently replaced.
     ///
     /// The option does not affect how the cluster itself forms. `Store` follows it, and a node of your own
     /// can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).

@@ -61,8 +61,8 @@ impl Dispatch {
         let is_alone = self.has_started_alone(&view);
         if is_alone && view.len() == 1 {
             let text = format!(
-                "starting alone, without a majority of the {expected} expected nodes: this node may be missing \
-                 their latest changes until they return"
+                "starting alone, without a majority of the {expected} expected nodes: this node may be \
+                 missing their latest changes until they return"
             );
             self.core.log_line(Level::Warn, "devts::membership", text);
         }
