@@ -16,10 +16,12 @@ use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::Member;
 use crate::members::picks::UNAVAILABLE;
+use crate::members::views::View;
 use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
+use crate::sync::lock;
 use crate::{Error, JoinError};
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -55,12 +57,30 @@ impl Dispatch {
         let lives = donors.into_iter().filter_map(|id| Some(view.member(id)?.life()));
         let donors: Vec<Life> =
             lives.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
-        if donors.is_empty() && self.core.log.is_some() && self.core.config.engine.expect > 1 {
+        let expected = self.core.config.engine.expect;
+        let is_alone = self.has_started_alone(&view);
+        if is_alone && view.len() == 1 {
+            let text = format!(
+                "starting alone, without a majority of the {expected} expected nodes: this node may be \
+                 missing their latest changes until they return"
+            );
+            self.core.log_line(Level::Warn, "devts::membership", text);
+        }
+        if donors.is_empty() && self.core.log.is_some() && expected > 1 && !is_alone {
             self.transfer.is_exchanging = true;
             self.release(); // items that arrived earlier must precede the exchanged events
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
+    }
+
+    /// Returns whether this node's process has founded the cluster without a majority, and is still alone in
+    /// it. No peer is then about to exchange its stored events.
+    fn has_started_alone(&self, view: &View) -> bool {
+        let address = *lock(&self.core.address);
+        self.core.may_start_alone
+            && lock(&self.core.joiners).len() < self.core.config.engine.expect / 2
+            && view.iter().all(|member| member.address == address)
     }
 
     /// Announces whether `pick_node` may choose this node. This is separate from readiness: a node that has
@@ -128,8 +148,8 @@ impl Dispatch {
             _ => search.requests.retain(|_, (_, timed_out)| *timed_out),
         }
         if !any_ready && !search.has_restored() {
-            // All donors are still joining. Send a request anyway, so that they can detect the mutual wait:
-            // see `stop_waiting_for`.
+            // All donors are still joining. Send a request anyway, because it notifies them that this node
+            // is waiting too: see `super::joiners`.
             next = search.untried(|_| true);
         }
         let Some(donor) = next else { return self.no_donor_left(search).await };
@@ -437,21 +457,6 @@ impl Dispatch {
             }
         }
         !gaps.is_empty()
-    }
-
-    /// Breaks a deadlock between two nodes that join at the same time and have each other as donors. The one
-    /// with the lower incarnation stops waiting for the other.
-    pub(super) async fn stop_waiting_for(&mut self, joiner: Life) {
-        let joins = |search: &&mut Search| search.gap.is_none();
-        let is_ready = self.core.views.view().member(joiner.node).is_some_and(|member| member.ready);
-        if let Some(search) = self.transfer.search.as_mut().filter(joins)
-            && !is_ready // a ready requester has a state, so it remains a valid donor
-            && self.life < Some(joiner)
-            && search.donors.contains(&joiner)
-        {
-            search.donors.retain(|donor| *donor != joiner);
-            self.advance().await;
-        }
     }
 }
 
