@@ -235,7 +235,7 @@ fn ephemeral_pods_are_replaced_without_losing_data() {
     running.clear();
     (0..3).for_each(|pod| std::fs::remove_dir_all(pods.file(pod, "volume")).unwrap());
     let running = [0, 1, 2].map(|pod| pods.start(pod));
-    running[0].wait_log("DEVTS_BOOTSTRAP=never forbids an empty store");
+    running[0].wait_log("an empty store is forbidden by DEVTS_BOOTSTRAP=never");
     assert!(pods.request(0, "GET", "/ready", "").unwrap().starts_with("HTTP/1.1 503"));
 }
 

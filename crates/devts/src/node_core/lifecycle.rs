@@ -114,10 +114,12 @@ impl Core {
             return Some(Objection::cannot_serve(format!("it is catching up, and has received {arriving}")));
         }
         if self.catch_up.is_unready() {
-            return Some("it is catching up on the events that it missed while it was cut off".into());
+            return Some(Objection::cannot_serve(
+                "it is catching up on the events that it missed while it was cut off",
+            ));
         }
         if self.is_disk_full() {
-            return Some("its disk is full".into());
+            return Some(Objection::cannot_serve("its disk is full"));
         }
         lock(&self.not_ready_reason).clone()
     }

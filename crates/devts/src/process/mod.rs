@@ -91,13 +91,15 @@ impl Process {
     /// | variable | meaning | default |
     /// |---|---|---|
     /// | `DEVTS_SEEDS` | addresses of the instances, such as `a:2233,b:2233,c:2233`; it may include this one | none: the process runs alone |
-    /// | `DEVTS_EXPECT` | the number of instances; see [`Builder::expect`] | 1 without seeds, key and advertised address, otherwise none |
-    /// | `DEVTS_ADVERTISE` | the address at which the others reach this instance | the bound address, with `$HOSTNAME` in place of an unspecified one |
+    /// | `DEVTS_EXPECT` | the smallest number of instances; see [`Builder::expect`] | 1 without seeds, key and advertised address, otherwise none |
+    /// | `DEVTS_ADVERTISE` | the address at which the others reach this instance, or `auto` for the local address that leads to the seeds | the bound address, with `$HOSTNAME` in place of an unspecified one |
     /// | `DEVTS_BIND` | the address to listen on | port 2233 of all interfaces with a key or certificate, otherwise loopback |
     /// | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the file with the cluster key, or the key itself | plaintext, on loopback only |
     /// | `DEVTS_CA_FILE`, `DEVTS_CERT_FILE`, `DEVTS_CERT_KEY_FILE` | PEM files, as an alternative to a key | none |
     /// | `DEVTS_CLUSTER` | the cluster name; see [`Builder::cluster`] | none |
     /// | `DEVTS_DATA` | the directory for [`Process::path`] | `devts-data` without seeds, otherwise none |
+    /// | `DEVTS_BOOTSTRAP` | `never` forbids a new, empty store; see [`Builder::bootstrap`] | `auto` |
+    /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
     /// port means port 2233.

@@ -248,8 +248,9 @@ impl Server {
             return "the existing store has no quorum, so this node cannot join it yet".into();
         }
         if self.is_bootstrap_forbidden(cx) {
-            return "no instance has the store's data, and DEVTS_BOOTSTRAP=never forbids an empty store. Start \
-                    the instances that have the data, restore a backup, or unset the variable to start empty"
+            return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \
+                    or DEVTS_START_ALONE. Start the instances that have the data, restore a backup, or unset \
+                    the variable to start empty"
                 .into();
         }
         let found = self.members.blank(self.me).len();
