@@ -2,7 +2,8 @@
 
 use crate::common::pki::{Authority, node};
 use crate::common::{ArcRuntime, Note, ledger, stop};
-use devts::{JoinError, Keyring, Peer, Refusal};
+use devts::{JoinError, Keyring, NodeId, Peer, Refusal};
+use devts_proto::id::derived_id;
 use rcgen::SanType;
 
 on_every_runtime!(
@@ -10,6 +11,9 @@ on_every_runtime!(
     uri_san_is_not_treated_as_a_dns_name,
     admission_rule_can_use_kind_and_info_with_a_shared_key,
     joiner_applies_its_own_admission_rule_to_the_seed,
+    certificate_that_is_refused_by_id_is_refused_under_its_derived_ids,
+    rule_can_list_derived_ids,
+    node_urn_matches_in_either_case,
 );
 
 fn only_databases(peer: &Peer) -> Result<(), String> {
@@ -82,4 +86,59 @@ async fn joiner_applies_its_own_admission_rule_to_the_seed(runtime: ArcRuntime) 
     let text = error.to_string();
     assert!(text.starts_with("this node refused") && text.ends_with(": only *.db.example"), "{text}");
     web.stop().await.unwrap();
+}
+
+fn id(number: u64) -> NodeId {
+    NodeId::new(number).unwrap()
+}
+
+/// Returns which of the joiners a member with this rule admits. Each joiner is the node URN of its
+/// certificate, and its node id or `None` for a guest.
+async fn admitted<const N: usize>(
+    runtime: &ArcRuntime,
+    admits: impl Fn(&Peer) -> bool + Send + 'static,
+    joiners: [(&str, Option<NodeId>); N],
+) -> [bool; N] {
+    let authority = Authority::new("test");
+    let rule = move |peer: &Peer| if admits(peer) { Ok(()) } else { Err("no".into()) };
+    let first = ledger(runtime, ()).security(authority.certificates(&node(&[]))).admit(rule).await.unwrap();
+    let mut verdicts = [false; N];
+    for (verdict, (urn, id)) in verdicts.iter_mut().zip(joiners) {
+        let joining = ledger(runtime, first.address()).security(authority.certificates(&node(&[urn])));
+        let stopped = match id {
+            Some(id) => async { Ok(joining.node_id(id).must_join().await?.stop().await) }.await,
+            None => async { Ok(joining.guest().await?.stop().await) }.await,
+        };
+        *verdict = stopped.map(Result::unwrap).map_err(|error| assert_eq!(refusal(error), "no")).is_ok();
+    }
+    first.stop().await.unwrap();
+    verdicts
+}
+
+const FIVE: &str = "urn:devts:node:0000000000000005";
+const SIX: &str = "urn:devts:node:0000000000000006";
+
+async fn certificate_that_is_refused_by_id_is_refused_under_its_derived_ids(runtime: ArcRuntime) {
+    for (urn, bound, expected) in [(FIVE, id(5), false), (SIX, id(6), true)] {
+        let joiners = [(urn, Some(bound)), (urn, Some(derived_id(bound, 1))), (urn, None)];
+        assert_eq!(admitted(&runtime, |peer| peer.id != id(5), joiners).await, [expected; 3]);
+    }
+}
+
+async fn rule_can_list_derived_ids(runtime: ArcRuntime) {
+    let [listed, other] = [1, 2].map(|slot| derived_id(id(5), slot));
+    let joiners = [id(5), listed, other].map(|id| (FIVE, Some(id)));
+    let allow_list = move |peer: &Peer| [id(5), listed].contains(&peer.id);
+    assert_eq!(admitted(&runtime, allow_list, joiners).await, [true, true, false]);
+    assert_eq!(admitted(&runtime, move |peer| peer.id != listed, joiners).await, [true, false, true]);
+}
+
+async fn node_urn_matches_in_either_case(runtime: ArcRuntime) {
+    let lower = "urn:devts:node:00000000000000ab";
+    let upper = "urn:devts:node:00000000000000AB";
+    for denied in [lower, upper, "URN:DEVTS:NODE:00000000000000AB"] {
+        let joiners = [(lower, None), (upper, None), (SIX, None)];
+        let verdicts = admitted(&runtime, move |peer| !peer.has_name(denied), joiners).await;
+        assert_eq!(verdicts, [false, false, true], "{denied}");
+    }
 }

@@ -3,7 +3,9 @@
 use crate::members::member::Member;
 use crate::node_core::turn;
 use crate::sync::lock;
+use devts_proto::NodeId;
 use devts_proto::claim::Claim;
+use devts_proto::id::{bound_ids, covers};
 use std::fmt;
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,9 +13,11 @@ use std::sync::{Arc, Mutex};
 
 /// A node that wants to connect, as passed to the rule of [`Builder::admit`](crate::Builder::admit).
 ///
-/// Its names are authenticated, and so is its id if the certificate is bound to one: the id is then either
-/// that one or derived from it. To recognise a machine, use [`Peer::has_name`]. Its kind, address and info
-/// are self-reported.
+/// Its names are authenticated, and so is its id if the certificate is bound to one. Its kind, address and
+/// info are self-reported.
+///
+/// A node whose id is derived from that of its certificate is presented to the rule under both ids, and is
+/// admitted only if the rule accepts both.
 #[derive(Clone, Debug)]
 pub struct Peer {
     member: Member,
@@ -29,9 +33,12 @@ impl Peer {
 
     /// Returns whether the certificate contains `name`.
     ///
-    /// A leading wildcard, as in `*.db.example`, matches exactly one label. DNS names are compared
-    /// case-insensitively, and URIs case-sensitively.
+    /// A leading wildcard, as in `*.db.example`, matches exactly one label. DNS names and the URIs that bind
+    /// a certificate to a node id are compared case-insensitively, and other URIs case-sensitively.
     pub fn has_name(&self, name: &str) -> bool {
+        if let [Some(id)] = bound_ids(&[name.to_owned()])[..] {
+            return bound_ids(&self.names).contains(&Some(id));
+        }
         let matches = |presented: &String| match name.strip_prefix("*.") {
             Some(domain) => presented.split_once('.').is_some_and(|(label, rest)| {
                 !label.is_empty() && !label.contains(':') && rest.eq_ignore_ascii_case(domain)
@@ -70,15 +77,37 @@ impl Admission {
         Admission(Arc::new(Mutex::new(Box::new(judge))))
     }
 
-    /// Applies the rule, and returns the reason if the peer is refused. A panic in the rule counts as a
-    /// refusal.
+    /// Applies the rule, and returns the reason if the peer is refused.
+    ///
+    /// The holder of a certificate chooses among its derived ids freely, so a rule that refuses the
+    /// certificate's own id must refuse them all.
     pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
-        let peer = Peer { member: Member::new(claim, &Arc::default()), names: names.to_vec() };
-        catch_unwind(AssertUnwindSafe(|| lock(&self.0)(&peer))).unwrap_or_else(|panic| {
+        let mut ids = derived_from(claim.life.node, names);
+        ids.push(claim.life.node);
+        ids.into_iter().try_for_each(|id| {
+            let mut member = Member::new(claim, &Arc::default());
+            member.id = id;
+            self.apply(&Peer { member, names: names.to_vec() })
+        })
+    }
+
+    /// A panic in the rule counts as a refusal.
+    fn apply(&self, peer: &Peer) -> Result<(), String> {
+        catch_unwind(AssertUnwindSafe(|| lock(&self.0)(peer))).unwrap_or_else(|panic| {
             log::error!(target: "devts", "the admission rule (`Builder::admit`) panicked: {}", turn::text(&*panic));
             Err("its admission rule failed".into())
         })
     }
+}
+
+/// Returns the ids in a certificate that `node` is derived from. There are none if the certificate lists
+/// `node` itself.
+fn derived_from(node: NodeId, names: &[String]) -> Vec<NodeId> {
+    let bound = bound_ids(names);
+    if bound.contains(&Some(node)) {
+        return Vec::new();
+    }
+    bound.into_iter().flatten().filter(|bound| covers(*bound, node)).collect()
 }
 
 #[cfg(test)]
