@@ -4,6 +4,8 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+#[cfg(unix)]
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -33,6 +35,11 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Takes an exclusive lock on a file, which is held until the returned guard is dropped. Fails with
     /// `WouldBlock` if the file is already locked.
     fn lock(&self, name: &str) -> io::Result<Lock>;
+    /// Restricts an existing file to its owner if it is open to all users. The default does nothing, which is
+    /// right for a disk without permissions.
+    fn make_private(&self, _name: &str) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A guard that releases a file lock when dropped.
@@ -57,13 +64,16 @@ pub fn is_full(error: &io::Error) -> bool {
 
 /// Opens a directory on the real file system, creating it and any missing parents.
 ///
+/// On Unix, new directories get the mode 0700 and new files 0600. An existing directory keeps its mode,
+/// because it may serve other purposes too.
+///
 /// A relative path is resolved once, so a later change of the working directory does not move the data.
 pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
     let path = &absolute(path);
     let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     if !new.is_empty() {
-        fs::create_dir_all(path).map_err(|error| match error.kind() {
+        private_directory().recursive(true).create(path).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => ErrorKind::NotADirectory.into(),
             _ => error,
         })?;
@@ -71,6 +81,15 @@ pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
         new.iter().filter_map(|path| path.parent()).try_for_each(sync_directory)?;
     }
     Ok(Arc::new(Directory { path: path.to_path_buf(), handle: Mutex::default() }))
+}
+
+/// Returns a builder for directories that only their owner can access.
+fn private_directory() -> fs::DirBuilder {
+    #[cfg_attr(not(unix), expect(unused_mut, reason = "only Unix has modes"))]
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    builder.mode(0o700);
+    builder
 }
 
 /// Makes a path absolute, or returns it unchanged if that fails.
@@ -126,7 +145,10 @@ impl Directory {
     }
 
     fn file(&self, name: &str) -> io::Result<fs::File> {
-        fs::File::options().read(true).write(true).create(true).truncate(false).open(self.path.join(name))
+        let mut options = fs::File::options();
+        #[cfg(unix)]
+        options.mode(0o600);
+        options.read(true).write(true).create(true).truncate(false).open(self.path.join(name))
     }
 }
 
@@ -177,6 +199,17 @@ impl Disk for Directory {
         let registered = fs::canonicalize(&self.path).ok().map(LockedHere::register);
         Ok(Box::new((file, handle, registered)))
     }
+
+    // Access for the group alone was granted on purpose, for example through `fsGroup` in Kubernetes.
+    #[cfg(unix)]
+    fn make_private(&self, name: &str) -> io::Result<()> {
+        let path = self.path.join(name);
+        let mode = fs::metadata(&path)?.permissions().mode();
+        match mode & 0o007 {
+            0 => Ok(()),
+            _ => fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o700)),
+        }
+    }
 }
 
 impl File for fs::File {
@@ -225,8 +258,18 @@ fn sync(handle: &fs::File) -> io::Result<()> {
 
 /// Tries to lock a file.
 ///
+/// This must remain `flock`, which `File::try_lock` uses as well. Locks of another type would not exclude a
+/// process of an earlier release.
+#[cfg(unix)]
+fn try_lock(file: &fs::File) -> io::Result<()> {
+    Ok(rustix::fs::flock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?)
+}
+
+/// Tries to lock a file.
+///
 /// `File::try_lock` does not exist in Rust 1.88. There, the call resolves to the fallback trait below, which
 /// reports `Unsupported`. On newer versions the inherent method takes precedence.
+#[cfg(not(unix))]
 fn try_lock(file: &fs::File) -> io::Result<()> {
     #[allow(dead_code, reason = "used by Rust 1.88 only")]
     trait Unlocked {
@@ -265,6 +308,36 @@ mod tests {
         disk.remove("b").unwrap();
         std::fs::remove_dir_all(&path).unwrap();
     }
+
+    /// Earlier releases call `File::try_lock`. Rust 1.88 does not have it, so there the call resolves to the
+    /// trait, which makes the same system call.
+    #[cfg(unix)]
+    #[test]
+    #[allow(
+        unstable_name_collisions,
+        clippy::incompatible_msrv,
+        reason = "the trait is the fallback for Rust 1.88"
+    )]
+    fn lock_and_that_of_the_standard_library_exclude_each_other() {
+        #[allow(dead_code, reason = "used by Rust 1.88 only")]
+        trait TryLock: std::os::fd::AsFd {
+            fn try_lock(&self) -> rustix::io::Result<()> {
+                rustix::fs::flock(self, rustix::fs::FlockOperation::NonBlockingLockExclusive)
+            }
+        }
+        impl TryLock for std::fs::File {}
+
+        let path = std::env::temp_dir().join(format!("devts-rt-lock-{}", std::process::id()));
+        let disk = directory(&path).unwrap();
+        let held = disk.lock("lock").unwrap();
+        let other = std::fs::File::open(path.join("lock")).unwrap();
+        other.try_lock().unwrap_err();
+        drop(held);
+        other.try_lock().unwrap();
+        assert_eq!(disk.lock("lock").unwrap_err().kind(), ErrorKind::WouldBlock);
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
     /// `/proc` is not backed by a disk and rejects fsync.
     #[cfg(target_os = "linux")]
     #[test]

@@ -42,6 +42,7 @@ mod messages_to_self;
 mod metrics;
 mod multiple_nodes;
 mod partition;
+mod permissions;
 mod picking;
 mod process;
 mod queued_events;

@@ -1,7 +1,8 @@
 //! Finds, validates and creates the files of a journal.
 
 use super::format::{self, Content, Header, Identity, Owner};
-use super::manifest::Manifest;
+use super::manifest::{MANIFEST, Manifest};
+use super::reserve::RESERVE;
 use super::{DataError, Found, first_start};
 use devts_rt::{Disk, File, is_full};
 use std::collections::BTreeMap;
@@ -107,8 +108,19 @@ impl Chain {
                 found.commits.extend(content.frames.iter().cloned());
             }
         }
+        make_private(disk, &names);
         Ok(Chain { found, header, last, end: Some(end), unused })
     }
+}
+
+/// Closes the journal's files to other users, to whom an earlier release or a copy may have left them open.
+///
+/// Errors are ignored: a file system without permissions, or a file of another owner, must not prevent a
+/// start.
+fn make_private(disk: &dyn Disk, names: &[String]) {
+    let is_own =
+        |name: &&String| number(name).is_some() || [LOCK, MANIFEST, RESERVE].contains(&name.as_str());
+    names.iter().filter(is_own).for_each(|name| _ = disk.make_private(name));
 }
 
 /// Returns the error for a directory that another node has locked.
@@ -234,7 +246,11 @@ pub(super) fn end_take_over(disk: &dyn Disk) -> io::Result<()> {
 
 /// Creates the README if it is missing. Errors are ignored, because the node does not need it.
 pub(super) fn explain(disk: &dyn Disk) {
-    if disk.read(README).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        _ = create(disk, README, format!("{README_TITLE} {EXPLANATION}").as_bytes());
+    match disk.read(README) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            _ = create(disk, README, format!("{README_TITLE} {EXPLANATION}").as_bytes());
+        }
+        Ok(text) if text.starts_with(README_TITLE.as_bytes()) => _ = disk.make_private(README),
+        _ => {}
     }
 }

@@ -20,10 +20,14 @@ pub(crate) struct TemporaryDirectory(PathBuf);
 impl TemporaryDirectory {
     fn create() -> io::Result<TemporaryDirectory> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
+        #[cfg_attr(not(unix), expect(unused_mut, reason = "only Unix has modes"))]
+        let mut builder = std::fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
         loop {
             let name = format!("devts-{}-{}", std::process::id(), NEXT.fetch_add(1, Relaxed));
             let path = std::env::temp_dir().join(name);
-            match std::fs::create_dir(&path) {
+            match builder.create(&path) {
                 // A killed process with the same id has left it behind.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => return created.map(|()| TemporaryDirectory(path)),
