@@ -31,7 +31,7 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
     let one = start(&first, true);
     one.process.wait_log("founded cluster");
     let mut silent = start(&second, false);
-    one.process.wait_log(&format!("joined: kv {second}"));
+    one.process.wait_log(&format!("instance {second} joined"));
     silent.wait_until(Site::listens);
     // Every membership change makes each node write a log line.
     for _ in 0..3 {

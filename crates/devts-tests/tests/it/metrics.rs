@@ -1,13 +1,13 @@
 //! Tests the metrics that simulated nodes publish, including across a restart within one process, and checks
 //! the manual's list of metrics.
 
-use crate::common::{ArcRuntime, Note, ledger};
-use devts::{JoinError, NodeId};
+use crate::common::{ArcRuntime, Ledger, Note, ledger};
+use devts::{JoinError, NodeId, Process};
 use devts_sim::World;
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit, with_local_recorder,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -111,6 +111,34 @@ fn metrics_are_per_node_and_continue_after_a_restart() {
         first.stop().await.unwrap();
         assert_eq!((emitted(2), delivered(1), members(1)), (5, 5, 0.0));
     });
+}
+
+#[test]
+fn restart_of_a_process_creates_no_new_series() {
+    let nodes_after_three_starts = |has_data: bool| {
+        let published = recorded(async |runtime, _| {
+            for _ in 0..3 {
+                let process = Process::new(());
+                let first = process.join(Ledger::default()).runtime(runtime.clone());
+                if has_data { first.data("first") } else { first }.await.unwrap();
+                process.join(Ledger::default()).await.unwrap();
+                process.join(Ledger::default()).await.unwrap();
+                process.join(Ledger::default()).node_id(NodeId::new(7).unwrap()).await.unwrap();
+                process.stop().await.unwrap();
+            }
+        });
+        let series = published.values.into_inner().unwrap().into_keys();
+        let nodes = series.filter_map(|series| Some(series.strip_prefix("devts_ready ")?.to_owned()));
+        nodes.collect::<BTreeSet<String>>()
+    };
+    let fixed = "0000000000000007";
+    assert_eq!(Vec::from_iter(nodes_after_three_starts(false)), [fixed, "ledger", "ledger-2", "ledger-3"]);
+    let nodes = nodes_after_three_starts(true);
+    let first = nodes.iter().find(|node| node.len() == fixed.len() && *node != fixed).unwrap();
+    assert_eq!(
+        nodes,
+        [fixed.into(), first.clone(), format!("{first}/ledger"), format!("{first}/ledger-2")].into()
+    );
 }
 
 #[test]

@@ -161,19 +161,27 @@ impl Driver {
         if self.core.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
             self.metrics.next = now + INTERVAL;
             let figures = (self.stats(now), self.core.views.view());
+            if self.metrics.node_labels.is_empty() {
+                self.metrics.node_labels = self.node_labels();
+                describe();
+            }
             self.metrics.publish(&self.core, &figures);
         }
+    }
+
+    /// A random id in a label would create new time series at each start, so a `Process` replaces it.
+    fn node_labels(&self) -> Vec<Label> {
+        let node = match &self.port {
+            Some(port) => port.stable_name().to_owned(),
+            None => self.core.node.to_string(),
+        };
+        vec![Label::new("node", node), Label::new("kind", self.core.kind.clone())]
     }
 }
 
 impl Metrics {
     fn publish(&mut self, core: &Core, figures: &(Stats, View)) {
         let (stats, _) = figures;
-        if self.node_labels.is_empty() {
-            self.node_labels =
-                vec![Label::new("node", core.node.to_string()), Label::new("kind", core.kind.clone())];
-            describe();
-        }
         self.set((READY.0, None), f64::from(u8::from(core.not_ready().is_none())));
         COUNTERS.iter().for_each(|(name, _, value)| self.count((name, None), value(&stats.counted)));
         GAUGES.iter().for_each(|(name, _, value)| self.set((name, None), value(figures) as f64));

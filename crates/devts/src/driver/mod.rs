@@ -17,6 +17,7 @@ mod ends;
 mod isolation;
 mod link;
 pub(crate) mod listen;
+mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outputs;
@@ -50,6 +51,7 @@ use futures_util::future::AbortHandle;
 use isolation::Isolation;
 use link::{LinkStream, Ready};
 use log::Level;
+use member_log::Remnants;
 use port::Registration;
 use seeds::Seed;
 use state_requests::StateRequests;
@@ -128,6 +130,7 @@ pub(crate) struct Driver {
     stopping: Option<Stopping>,
     watchdog: Watchdog,
     isolation: Isolation,
+    remnants: Remnants,
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
     checks_at: Instant,
@@ -236,6 +239,7 @@ impl Driver {
             stopping: None,
             watchdog: Watchdog::default(),
             isolation: Isolation::default(),
+            remnants: Remnants::default(),
             name_watcher: NameWatcher::default(),
             checks_at: now + WATCHDOG_INTERVAL,
             ended_noted: now,
@@ -310,6 +314,7 @@ impl Driver {
         self.checks_at = now + WATCHDOG_INTERVAL;
         self.watch_turn(now);
         self.watch_isolation(now);
+        self.log_survivors(now);
         self.note_ended(now);
         self.core.log_repeated();
     }

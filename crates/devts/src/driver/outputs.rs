@@ -2,8 +2,6 @@
 
 use super::{Driver, seeds};
 use crate::diagnostics::awaited::{GAPS, NO_STATE};
-use crate::diagnostics::names::{Name, Names};
-use crate::diagnostics::why::Votes;
 use crate::driver::dial::{DialTarget, dial};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::picks::UNAVAILABLE;
@@ -64,7 +62,7 @@ impl Driver {
                     self.core.log_line(Level::Warn, "devts::membership", StopError::Exhausted);
                     self.core.stop(Cause::Exhausted);
                 }
-                Output::Member(change) => self.member_changed(&change),
+                Output::Member(change) => self.member_changed(now, &change),
                 Output::Slow { node, excluded } => self.slow(node, excluded),
                 output => self.deliver(now, output),
             }
@@ -241,24 +239,6 @@ impl Driver {
             || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
     }
 
-    fn log_joined(&self) {
-        let cluster = match self.core.config.engine.cluster.as_str() {
-            "" => "a cluster".into(),
-            name => format!("cluster `{name}`"),
-        };
-        let nodes = self.engine.view().filter(|claim| !claim.is_guest()).count();
-        let how = match self.engine.seed_node() {
-            Some(seed) => format!("joined {cluster} of {nodes} nodes through {}", self.name(seed)),
-            None => format!("founded {cluster}"),
-        };
-        self.core.log_line(Level::Info, "devts::membership", &how);
-    }
-
-    /// Returns the short name of a node for log lines.
-    fn name(&self, node: NodeId) -> Name {
-        Names::among(self.engine.view().map(|claim| claim.life.node).chain([node])).of(node)
-    }
-
     /// Removes events that arrived with the welcome message from the join baseline, which lists the events
     /// that this node has missed. The engine delivers these events right after the join, so they are not
     /// missing.
@@ -311,32 +291,10 @@ impl Driver {
         self.core.dialled_back(Err(error));
     }
 
-    fn member_changed(&mut self, change: &MemberChange) {
+    fn member_changed(&mut self, now: Instant, change: &MemberChange) {
         let member = Member::new(&change.member, &self.core.infos);
-        let word = match change.kind {
-            ChangeKind::Joined => Some("joined"),
-            ChangeKind::Left => Some("left"),
-            ChangeKind::Rejoined => Some("rejoined"),
-            _ => None,
-        };
         let is_initial = change.kind == ChangeKind::Joined && self.initial_members.remove(&member.life());
-        // The initial members are already summarized in one line. Guests join on every invocation of the
-        // `devts` command, and are of no interest to operators.
-        let is_detail = !self.joined || is_initial || change.member.is_guest();
-        let level = if is_detail { log::Level::Debug } else { log::Level::Info };
-        // Short names depend on all members, so compute them only if the line will be logged.
-        if log::log_enabled!(target: "devts::membership", level) {
-            let line = match (word, change.kind) {
-                (Some(word), _) => {
-                    let name = self.name(member.id);
-                    let kind = one_line(&member.kind);
-                    Some(format!("member {name} {word}: {kind} {}", member.address))
-                }
-                (None, ChangeKind::Failed) => Some(self.describe_failure(change)),
-                _ => None,
-            };
-            line.iter().for_each(|line| self.core.log_line(level, "devts::membership", line));
-        }
+        self.log_change(now, change, is_initial);
         let event = PeerEvent::new(change.kind, member);
         if is_initial {
             return;
@@ -363,22 +321,6 @@ impl Driver {
         } else {
             self.core.log_line(Level::Info, "devts::node", format_args!("{name} keeps up with events again"));
         }
-    }
-
-    /// Formats a log line for a failed member: why it was declared failed, which observers reported it, and
-    /// its address.
-    fn describe_failure(&self, change: &MemberChange) -> String {
-        let node = change.member.life.node;
-        let address = change.member.address;
-        let votes = change.verdict.as_ref().map(|(_, tally)| Votes::from(tally));
-        let view = self.engine.view().map(|claim| claim.life.node);
-        let named = votes.iter().flat_map(Votes::nodes);
-        let names = Names::among(view.chain(named).chain([node]));
-        let why = match &votes {
-            Some(votes) => votes.words(names),
-            None => "a newer process replaced it".into(),
-        };
-        format!("member {} failed: {why}; {address}", names.of(node))
     }
 
     /// Records a change of this node's own info, address or readiness.

@@ -36,6 +36,8 @@ pub(crate) struct Port {
 struct Tenant {
     core: Arc<Core>,
     listener: Arc<dyn Listener>,
+    /// A name that is the same after a restart of the process. See [`stable_name`].
+    name: String,
     /// Connections for this node that another node has accepted. Bounded by `Config::connections`.
     inbox: Mutex<Vec<Handover>>,
 }
@@ -64,10 +66,17 @@ impl Port {
     }
 
     /// Adds a node. If it is the only one, it starts accepting connections.
-    pub(crate) fn register(self: &Arc<Port>, core: &Arc<Core>, listener: Arc<dyn Listener>) -> Registration {
+    pub(crate) fn register(
+        self: &Arc<Port>,
+        core: &Arc<Core>,
+        listener: Arc<dyn Listener>,
+        has_configured_id: bool,
+    ) -> Registration {
         let local = local_addresses(listener.address());
-        let tenant = Arc::new(Tenant { core: core.clone(), listener, inbox: Mutex::default() });
         let mut tenants = lock(&self.tenants);
+        let keeps_id = has_configured_id || core.log.is_some();
+        let name = if keeps_id { core.node.to_string() } else { stable_name(&core.kind, &tenants) };
+        let tenant = Arc::new(Tenant { core: core.clone(), listener, name, inbox: Mutex::default() });
         tenants.push(tenant.clone());
         if tenants.len() == 1 {
             drop(tenants);
@@ -79,6 +88,18 @@ impl Port {
         }
         Registration { port: self.clone(), tenant }
     }
+}
+
+/// Names a node that gets a new id at each start: by its kind, with a number from the second node of that
+/// kind on. If the oldest node keeps its id, that id comes first, so that the name is unique in the cluster.
+fn stable_name(kind: &str, tenants: &[Arc<Tenant>]) -> String {
+    let base = match tenants.first().filter(|oldest| oldest.name == oldest.core.node.to_string()) {
+        Some(oldest) => format!("{}/{kind}", oldest.name),
+        None => kind.to_owned(),
+    };
+    let numbered = (2..).map(|number| format!("{base}-{number}"));
+    let mut names = std::iter::once(base.clone()).chain(numbered);
+    names.find(|name| tenants.iter().all(|tenant| tenant.name != *name)).expect("the numbers do not end")
 }
 
 /// The addresses at which a listener can be reached from its own process.
@@ -102,6 +123,12 @@ impl Registration {
     /// Whether this node is the oldest on the port, and so accepts its connections.
     pub(super) fn is_acceptor(&self) -> bool {
         lock(&self.port.tenants).first().is_some_and(|oldest| Arc::ptr_eq(oldest, &self.tenant))
+    }
+
+    /// Returns the node's id if it survives a restart, and otherwise a name that does.
+    #[cfg(feature = "metrics")]
+    pub(super) fn stable_name(&self) -> &str {
+        &self.tenant.name
     }
 
     fn sibling(&self, node: NodeId) -> Option<Arc<Tenant>> {
