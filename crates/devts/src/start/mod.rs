@@ -271,7 +271,9 @@ fn launch(
     };
     let core = Arc::new(Core::new(parts));
     declare_handled(&core, &entries);
-    core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
+    if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
+        core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
+    }
     let hosted = host(core.clone(), seed ^ 1);
     let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
     if let Some((journal, log)) = journal.zip(log) {
@@ -281,7 +283,7 @@ fn launch(
     let dispatch = core.tasks.spawn(async move {
         reported(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
     });
-    let port = start_accepting(&core, options.port, listener, &mut engine);
+    let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
     let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
     let running = Running { core: core.clone(), driver: Some(driver), left: false };
@@ -294,13 +296,14 @@ fn start_accepting(
     core: &Arc<Core>,
     port: Option<Arc<Port>>,
     listener: Arc<dyn Listener>,
+    has_configured_id: bool,
     engine: &mut Engine,
 ) -> Option<Registration> {
     let Some(port) = port else {
         core.tasks.spawn(accept(core.clone(), listener));
         return None;
     };
-    let registration = port.register(core, listener);
+    let registration = port.register(core, listener, has_configured_id);
     if core.shared_port.get().is_some() {
         // A dial-back from this node would reach the first node locally, and hide a wrong advertised address.
         engine.decline_dial_backs();
