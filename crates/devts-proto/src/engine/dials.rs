@@ -86,7 +86,7 @@ impl Engine {
         }
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.direct_link.refused();
-            self.detector.evaluate_if_crashed(&self.env, node);
+            self.detector.on_refused_dial(&self.env, node);
             self.evaluate_members();
         }
     }

@@ -105,6 +105,12 @@ impl Liveness {
         self.gone
     }
 
+    /// Returns whether a redial has confirmed that no process listens at the member's address. If only a
+    /// firewall rejected this node's dials, the member would have connected by itself in the meantime.
+    pub(crate) fn is_confirmed_gone(&self) -> bool {
+        self.refused >= 2
+    }
+
     /// Returns the time at which the last frame arrived, or `None` if there never was a link.
     pub fn heard_at(&self) -> Option<Instant> {
         self.had_link.then_some(self.heard)

@@ -22,6 +22,7 @@ use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use damping::Flaps;
 use observations::OK_INTERVAL;
 use processes::Crash;
@@ -47,7 +48,8 @@ pub(super) struct Detector {
     pub(super) suspended_until: Instant,
     /// When this node last refuted an accusation.
     refuted_at: Instant,
-    last_crash: Option<Crash>,
+    /// The processes that have crashed within the last grace period, and possibly some earlier ones.
+    crashes: BTreeMap<SocketAddr, Crash>,
 }
 
 impl Detector {
@@ -59,7 +61,7 @@ impl Detector {
             batch_at: None,
             suspended_until: now,
             refuted_at: Instant::ZERO,
-            last_crash: None,
+            crashes: BTreeMap::new(),
         }
     }
 
@@ -178,7 +180,7 @@ impl Detector {
     pub(super) fn end_batch(&mut self, env: &mut Env) {
         let now = env.now;
         if self.batch_at.is_some_and(|at| now >= at) {
-            self.batch_at = self.has_accused(env, MASS_FAILURE + 1).then_some(now + env.config.grace);
+            self.batch_at = self.is_mass_failure(env, None).then_some(now + env.config.grace);
         }
     }
 
@@ -186,24 +188,24 @@ impl Detector {
     /// changes.
     ///
     /// The delay is slightly longer than a grace period, since the accusations do not all arrive at once.
-    fn batched_until(&mut self, env: &Env) -> Option<Instant> {
+    fn batched_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
         let now = env.now;
-        // The member under evaluation has been taken out of `accused`, so this counts only the other ones.
-        if self.batch_at.is_none() && self.has_accused(env, MASS_FAILURE) {
+        // The member under evaluation has been taken out of `accused`.
+        if self.batch_at.is_none() && self.is_mass_failure(env, Some(node)) {
             self.batch_at = Some(now + env.config.grace * 9 / 8);
         }
         self.batch_at.filter(|at| now < *at)
     }
 
-    /// Returns whether the accused members belong to at least `processes` different OS processes.
+    /// Returns whether the accused members and `also` belong to more than [`MASS_FAILURE`] OS processes.
     ///
     /// Nodes that run in one OS process share an address and fail together, which does not count as a mass
     /// failure. Members that have already been removed are not counted.
-    fn has_accused(&self, env: &Env, processes: usize) -> bool {
+    fn is_mass_failure(&self, env: &Env, also: Option<NodeId>) -> bool {
         let mut addresses = BTreeSet::new();
-        self.accused.keys().filter_map(|node| env.members.alive(*node)).any(|member| {
+        self.accused.keys().chain(&also).filter_map(|node| env.members.alive(*node)).any(|member| {
             addresses.insert(member.address);
-            addresses.len() >= processes
+            addresses.len() > MASS_FAILURE
         })
     }
 
@@ -265,6 +267,7 @@ impl Detector {
             return None;
         };
         if let Some(verdict) = self.crash_verdict(env, &claim) {
+            self.evaluate_gone(env);
             return Some(verdict);
         }
         let observers = self.update_substitutes(env, &claim);
@@ -275,7 +278,7 @@ impl Detector {
         let heard = liveness.filter(|liveness| !liveness.is_gone()).and_then(|liveness| liveness.heard_at());
         let members = &env.members;
         let before = self.evidence.is_suspected(node);
-        let siblings = processes::excused_observers(env, &claim, &observers);
+        let siblings = self.excused_observers(env, &claim, &observers);
         let observers = Observers { all: &observers, siblings: &siblings };
         let evaluation =
             self.evidence.evaluate_with(now, &claim, observers, (me, heard), |life| members.is_alive(life));
@@ -328,7 +331,7 @@ impl Detector {
     /// A verdict waits for the current batch of removals. If the member was just asked to resume the normal
     /// heartbeat rate, the verdict also waits one grace period for its response.
     fn verdict_waits_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
-        let together = self.batched_until(env);
+        let together = self.batched_until(env, node);
         let awaited_since =
             env.direct_link_to(node).and_then(|_| env.peers.get(&node)?.direct_link.awaited_since());
         let heard_by = awaited_since.map(|at| at + env.config.grace);

@@ -27,8 +27,8 @@ pub enum Evaluation {
 pub struct Observers<'a> {
     /// All observers whose reports count.
     pub all: &'a [NodeId],
-    /// The observers that run in the same OS process as the member. They crash together with the member, so
-    /// it can be removed immediately without their reports.
+    /// The observers that have crashed together with the member, such as those in its own OS process. It can
+    /// be removed immediately without their reports.
     pub siblings: &'a [NodeId],
 }
 

@@ -1,4 +1,4 @@
-//! Three processes on simulated machines, under crashes, partitions and key rotation.
+//! Processes on simulated machines, under crashes, partitions and key rotation.
 
 use super::{Chat, Instance, until_fully_linked};
 use crate::common::{ArcRuntime, seeds};
@@ -15,9 +15,10 @@ struct Service {
 }
 
 impl Service {
-    /// Starts three instances at the same time, and waits until all their nodes are linked.
-    async fn start(world: &World, key: &str) -> Service {
-        let machines: Vec<Machine> = ["n1", "n2", "n3"].map(|name| world.machine(name)).into();
+    /// Starts instances at the same time, and waits until all their nodes are linked.
+    async fn start(world: &World, key: &str, instances: usize) -> Service {
+        let machines: Vec<Machine> =
+            (1..=instances).map(|number| world.machine(&format!("n{number}"))).collect();
         let addresses: Vec<String> =
             machines.iter().map(|machine| format!("{}:2233", machine.ip())).collect();
         let keys: Keyring = key.parse().unwrap();
@@ -26,7 +27,7 @@ impl Service {
             let address = address.clone();
             let keys = keys.clone();
             Instance::start(Process::new(&addresses), move |first| {
-                first.runtime(machine).bind(address).expect(3).security(keys)
+                first.runtime(machine).bind(address).expect(instances).security(keys)
             })
         };
         let instances = join_all(machines.iter().zip(&addresses).map(start)).await;
@@ -56,11 +57,17 @@ impl Service {
 }
 
 fn simulate(test: impl AsyncFn(&World, Service, &str)) {
+    simulate_instances(3, test);
+}
+
+fn simulate_instances(instances: usize, test: impl AsyncFn(&World, Service, &str)) {
     let key = Keyring::generate().unwrap();
     for seed in seeds() {
         eprintln!("random seed {seed}");
         let world = World::new(seed);
-        world.block_on(async { test(&world, Service::start(&world, &key).await, &key).await }).unwrap();
+        world
+            .block_on(async { test(&world, Service::start(&world, &key, instances).await, &key).await })
+            .unwrap();
     }
 }
 
@@ -76,6 +83,37 @@ fn killed_process_is_out_of_all_views_within_100_ms() {
             assert_eq!(sizes, [2 * nodes_per_process; 6]);
         });
     }
+}
+
+#[test]
+fn processes_that_are_killed_together_are_out_of_all_views_within_500_ms() {
+    for (instances, killed) in [(3, 2), (5, 2), (5, 3)] {
+        simulate_instances(instances, async |world, service, _| {
+            world.sleep(Duration::from_secs(3)).await; // a link that is lost sooner is redialled with backoff
+            for machine in &service.machines[instances - killed..] {
+                world.apply(&Fault::kill(machine.id())).unwrap();
+            }
+            world.sleep(Duration::from_millis(500)).await;
+            let survivors = 3 * (instances - killed);
+            let sizes: Vec<usize> =
+                service.nodes()[..survivors].iter().map(|node| node.view().len()).collect();
+            assert_eq!(sizes, vec![survivors; survivors], "{killed} of {instances} were killed");
+        });
+    }
+}
+
+#[test]
+fn kill_does_not_remove_a_process_that_one_other_process_still_hears() {
+    simulate_instances(4, async |world, service, _| {
+        let machine = |index: usize| service.machines[index].id();
+        world.apply(&Fault::partition(machine(0), machine(1))).unwrap();
+        world.sleep(Duration::from_secs(2)).await;
+        world.apply(&Fault::kill(machine(3))).unwrap();
+        world.sleep(Duration::from_secs(6)).await;
+        for node in &service.nodes()[..9] {
+            assert_eq!((node.view().len(), node.counted().engine.failed), (9, 3));
+        }
+    });
 }
 
 #[test]
