@@ -70,7 +70,8 @@ impl Push {
         let payload = payload
             .map_err(|error| QueueError::Invalid { reason: format!("it cannot be encoded: {error}") })?;
         validate(&queue, &payload, key.as_deref(), delay).map_err(|reason| QueueError::Invalid { reason })?;
-        let job = NewJob { payload: payload.into(), key: key.unwrap_or_default(), delay: millis(delay) };
+        let job =
+            NewJob { payload: payload.into(), key: key.unwrap_or_default(), delay: delay_millis(delay) };
         let bounds = Bounds {
             jobs: capacity,
             bytes: limits::QUEUE_BYTES,
@@ -85,6 +86,12 @@ impl Push {
             Response::Held(_) | Response::Count(_) => unreachable!("not a response to a push"),
         }
     }
+}
+
+/// Converts a delay so that it cannot end early. The time of the push is rounded down to a millisecond, which
+/// the additional one makes up for.
+fn delay_millis(delay: Duration) -> u64 {
+    if delay.is_zero() { 0 } else { millis(delay + Duration::from_nanos(999_999)) + 1 }
 }
 
 fn validate(queue: &str, payload: &[u8], key: Option<&str>, delay: Duration) -> Result<(), String> {
@@ -123,5 +130,17 @@ impl IntoFuture for Push {
 impl fmt::Debug for Push {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Push").field("queue", &self.queue).field("delay", &self.delay).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::delay_millis;
+    use std::time::Duration;
+
+    #[test]
+    fn rounding_never_shortens_a_delay() {
+        let delays = [0, 1, 1_000_000, 1_000_001].map(|nanos| delay_millis(Duration::from_nanos(nanos)));
+        assert_eq!(delays, [0, 2, 2, 3]);
     }
 }

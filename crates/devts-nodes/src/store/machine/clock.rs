@@ -10,15 +10,27 @@ use std::time::Duration;
 /// Clocks that differ by more than this are wrong rather than skewed.
 pub(crate) const TOLERANCE: Duration = Duration::from_secs(10);
 
-/// A peer's wall clock, and our monotonic clock when the reading arrived.
-///
-/// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed
-/// response or a suspended machine can only make the estimate too early, which at worst holds the time back
-/// briefly.
+/// A peer's wall clock, and our monotonic clock when the reading was requested and when it arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading {
     pub(crate) wall: Duration,
+    pub(crate) requested: Duration,
     pub(crate) received: Duration,
+}
+
+impl Reading {
+    /// Estimates the peer's wall clock at `now`.
+    ///
+    /// The peer read its clock at an unknown point of the round trip, so extrapolating with the monotonic
+    /// clock yields a range. Its start is too early by the latency of the response. If that latency later
+    /// falls, the time leaps forward and delays end early. So the estimate is the point of the range that is
+    /// closest to our own clock, which is exact for synchronised clocks. A wrong clock says nothing, and then
+    /// the start is safer, because a timestamp from the future cannot be taken back.
+    fn estimate(&self, own_wall: Duration, now: Duration) -> Duration {
+        let earliest = self.wall.saturating_add(now.saturating_sub(self.received));
+        let latest = self.wall.saturating_add(now.saturating_sub(self.requested));
+        if own_wall.abs_diff(earliest) > TOLERANCE { earliest } else { own_wall.min(latest).max(earliest) }
+    }
 }
 
 /// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie
@@ -48,7 +60,7 @@ impl Clocks {
     /// back. The exception is a clock that has evidently been set back, which would freeze the time just the
     /// same.
     pub(crate) fn median(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
-        let estimate = |reading: &Reading| reading.wall.saturating_add(now.saturating_sub(reading.received));
+        let estimate = |reading: &Reading| reading.estimate(own_wall, now);
         let mut times: Vec<Duration> =
             self.peers.values().flatten().map(estimate).chain([own_wall]).collect();
         times.sort_unstable();

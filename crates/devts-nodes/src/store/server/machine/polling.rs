@@ -50,6 +50,7 @@ struct Response {
     disk: DiskId,
     life: Life,
     program: Program,
+    requested: Duration,
     received: Duration,
 }
 
@@ -94,8 +95,9 @@ impl Server {
             disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
         let responses = async move {
             let ask = async |(disk, life): (DiskId, Life)| {
+                let requested = node.now();
                 let program = node.request(life.node, AskProgram { index }).timeout(TIMEOUT).await.ok()?;
-                Some(Response { disk, life, program, received: node.now() })
+                Some(Response { disk, life, program, requested, received: node.now() })
             };
             join_all(others.into_iter().map(ask)).await
         };
@@ -107,13 +109,13 @@ impl Server {
     fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
         let local = AskProgram { index }.answer(self, cx.wall());
         let mut samples = Vec::new();
-        for Response { disk, life, program, received } in responses {
+        for Response { disk, life, program, requested, received } in responses {
             // The node may have restarted with another binary since it responded.
             let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
             if is_running && program.commands == local.commands {
                 self.members.mark_verified(life.node);
             }
-            self.clocks.record(disk, program.wall.map(|wall| Reading { wall, received }));
+            self.clocks.record(disk, program.wall.map(|wall| Reading { wall, requested, received }));
             if program.form == local.form {
                 samples.extend(program.sample().map(|sample| (disk, sample)));
             }

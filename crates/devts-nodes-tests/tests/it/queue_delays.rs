@@ -1,0 +1,39 @@
+//! Tests that a delayed job does not start early.
+
+use crate::queue::{Instances, drained, jobs, node, scenario};
+use devts::Result;
+use devts::sim::{Fault, MachineId, Shared};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Pushes delayed jobs on instance 0, and asserts that none starts early on instance 1.
+async fn assert_never_early(run: &Instances, delay: Duration) -> Result {
+    let waits = Shared::<Vec<Duration>>::default();
+    let recorded = waits.clone();
+    let worker = node(run, 1);
+    jobs(run, 1).workers(8, async move |pushed| {
+        recorded.with(|waits| waits.push(worker.wall() - Duration::from_nanos(pushed)));
+    });
+    for _ in 0..20 {
+        jobs(run, 0).push(node(run, 1).wall().as_nanos() as u64).delay(delay).await?;
+        run.sleep(Duration::from_micros(20_370)).await;
+    }
+    run.apply(&Fault::Heal)?;
+    drained(run).await;
+    let shortest = waits.get().into_iter().min().unwrap();
+    assert!(shortest >= delay, "a job started {:?} early", delay - shortest);
+    Ok(())
+}
+
+/// The readings that the pushing instance has of the other clocks are as old as its links are slow.
+#[test]
+fn job_that_is_pushed_over_a_slow_link_does_not_start_early() {
+    scenario(30, async |run| {
+        for other in [1, 2] {
+            run.apply(&Fault::slow(MachineId(0), MachineId(other), Duration::from_millis(40)))?;
+        }
+        run.sleep(10 * SECOND).await;
+        assert_never_early(&run, 10 * SECOND).await
+    });
+}
