@@ -12,9 +12,10 @@ use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
 const MIN_COMMAND_BYTES: usize = 1 << 20;
-/// The largest state that a turn encodes routinely. A larger one is sampled from a replay on another thread.
+/// The size of state that turns encode per sample, on average. A state of three times this size is encoded
+/// for every third sample, and the other samples come from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
-/// The largest state that a turn encodes when the store is idle, or after states were found to differ.
+/// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// All nodes sample the state after the first command of each such period, by the commands' timestamps.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -44,6 +45,9 @@ pub(crate) struct Compaction {
     retry_at: Duration,
     planned: Option<Sampling>,
     next_sample: Duration,
+    /// The number of samples since the running state was last encoded. Replays agree with each other even if
+    /// they all differ from the running state, so they alone would never reveal a field that is not serialized.
+    replayed_samples: usize,
     /// The last command, and when to sample the state after it if no other command follows.
     idle: (u64, Option<Duration>),
     /// The last samples with the indexes of their commands, newest first.
@@ -57,6 +61,11 @@ fn period(encoded: &Encoded) -> Duration {
 /// Estimates the encoded size of the running state.
 fn running_len(encoded: &Encoded) -> usize {
     encoded.state_len() + encoded.commands_len()
+}
+
+/// Returns whether the running state is small enough for a turn to encode it occasionally.
+pub(super) fn can_encode_in_turn(encoded: &Encoded) -> bool {
+    running_len(encoded) <= EXCEPTIONAL_LEN
 }
 
 /// A compaction to start.
@@ -126,7 +135,8 @@ impl Compaction {
     ) {
         let period = period(encoded).as_secs();
         if running.time.as_secs() / period > before.as_secs() / period && now() >= self.next_sample {
-            self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { ROUTINE_LEN });
+            let saved_up = ROUTINE_LEN.saturating_mul(self.replayed_samples + 1).min(EXCEPTIONAL_LEN);
+            self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { saved_up });
             self.next_sample = now() + MIN_SAMPLE_INTERVAL;
         }
     }
@@ -139,7 +149,7 @@ impl Compaction {
             self.idle = (last, Some(now + period(encoded)));
         }
         if self.idle.1.take_if(|due| now >= *due).is_some() {
-            let cannot_improve = |sample: Sample| sample.is_served || running_len(encoded) > EXCEPTIONAL_LEN;
+            let cannot_improve = |sample: Sample| sample.is_served || !can_encode_in_turn(encoded);
             if !self.sample(last).is_some_and(cannot_improve) {
                 self.plan(running, encoded, EXCEPTIONAL_LEN);
             }
@@ -148,6 +158,7 @@ impl Compaction {
 
     fn plan(&mut self, running: &Loaded, encoded: &Encoded, max_len: usize) {
         let served = (running_len(encoded) <= max_len).then(|| running.state.encode().ok()).flatten();
+        self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
 

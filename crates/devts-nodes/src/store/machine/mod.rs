@@ -15,6 +15,7 @@ mod filter;
 pub(crate) mod format;
 pub(crate) mod replay;
 pub(crate) mod running;
+pub(crate) mod served;
 
 use crate::hash::hash_words;
 use devts::Cluster;

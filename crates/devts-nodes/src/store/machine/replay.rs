@@ -188,10 +188,20 @@ pub(super) fn compact(
     Ok(Compacted { base, digest, replayed })
 }
 
+/// Returns the warning for a replay up to `index` whose result differs from the running state.
+pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
+    format!(
+        "replaying the commands up to {index} on the stored state of `{}` does not reproduce the running \
+         state, so a restart would change it. `apply` must be deterministic, and every field that it depends \
+         on must be serialized",
+        machine_type.name
+    )
+}
+
 /// Builds a base from an encoded state, after checking that the state survives a round trip.
 ///
 /// Each value is dropped before the next one is made, to keep the peak memory low.
-pub(crate) fn to_base(
+pub(super) fn to_base(
     machine_type: MachineType,
     written: Bytes,
     time: Duration,

@@ -2,11 +2,12 @@
 
 use super::callers::Callers;
 use super::check::Verifier;
-use super::compaction::{Compaction, NextCompaction};
+use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
 use super::digest::Sample;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::format::{catch, guard};
-use super::replay::{Compacted, Done, Loaded, compact};
+use super::replay::{Compacted, Done, Loaded, compact, not_reproduced};
+use super::served::ServedState;
 use crate::hash::hash_bytes;
 use crate::store::error::StoreError;
 use crate::store::raft::replica::Applied;
@@ -113,8 +114,16 @@ impl RunningMachine {
         self.check = Some(verifier);
     }
 
-    pub(crate) fn has_diverged(&self) -> bool {
-        self.has_diverged
+    /// Encodes the running state for a backup, unless that would block the node for long without any sign
+    /// that it is needed.
+    pub(crate) fn served_state(&self, encoded: &Encoded) -> Option<ServedState> {
+        let is_needed = self.has_diverged || (!self.machine_type.is_none() && can_encode_in_turn(encoded));
+        is_needed.then(|| ServedState {
+            machine_type: self.machine_type,
+            state: self.running.state.encode(),
+            time: self.running.time,
+            has_diverged: self.has_diverged,
+        })
     }
 
     pub(crate) fn mark_diverged(&mut self) {
@@ -227,12 +236,7 @@ impl RunningMachine {
         self.compaction.succeeded(running.index, sample);
         if replayed.is_some_and(|replayed| replayed.content != digest.content) {
             self.has_diverged = true;
-            let text = format!(
-                "replaying the commands up to {1} on the stored state of `{0}` does not reproduce the running \
-                 state, so a restart would change it. `apply` must be deterministic, and every field that it \
-                 depends on must be serialized",
-                self.machine_type.name, base.index
-            );
+            let text = not_reproduced(self.machine_type, base.index);
             warn_throttled(node, module_path!(), "replay", &text);
             self.check.iter().for_each(|check| check.fail(&text));
         }
