@@ -5,15 +5,13 @@ use crate::feed::Listener;
 use crate::limits::VALUE_MAX;
 use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
-use crate::store::machine::fields::FieldSet;
-use crate::store::machine::replay::to_base;
 use crate::store::server::Server;
 use crate::store::server::machine::admission::{Admission, Call};
 use crate::store::server::machine::polling::Knows;
 use crate::store::storage::map::Map;
 use bytes::Bytes;
 use devts::Feed;
-use devts::toolkit::{unblock_disk, warn_throttled};
+use devts::toolkit::warn_throttled;
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
@@ -171,31 +169,16 @@ impl Client {
     }
 
     /// Returns the map for a backup, including every acknowledged write, and the index of its last entry.
-    ///
-    /// The map normally holds an earlier state and the commands after it. Once states have diverged,
-    /// replaying those could produce yet another state, so the served state is encoded instead. That blocks
-    /// the node for as long as it takes, which is why it is not done always.
     pub(crate) async fn map_for_backup(&self) -> Result<(u64, Map), StoreError> {
         let copy = |server: &mut Server| {
-            let machine_type = server.machine_type();
-            let machine = server.machine();
-            let served =
-                machine.has_diverged().then(|| (machine_type, machine.state().encode(), machine.time()));
-            Some((server.applied(), server.map_at(0)?.clone(), served))
+            let map = server.map_at(0)?.clone();
+            let served = server.machine().served_state(&map.machine);
+            Some((server.applied(), map, served))
         };
         let (applied, mut map, served) = self.read_linearizable(copy).await?.ok_or(StoreError::NoMajority)?;
-        let Some((machine_type, state, time)) = served else { return Ok((applied, map)) };
-        let index = map.machine.last();
-        let base = unblock_disk(self.node(), move || {
-            to_base(machine_type, state?, time, index, FieldSet::default())
-        })
-        .await;
-        let (base, _) = base.map_err(|why| {
-            let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
-            warn_throttled(self.node(), module_path!(), "backup", text);
-            StoreError::Invalid { text: "the state cannot be stored: see the node's log" }
-        })?;
-        map.machine.replace_base(base);
+        if let Some(served) = served {
+            served.correct(&mut map.machine, self.node()).await?;
+        }
         Ok((applied, map))
     }
 
