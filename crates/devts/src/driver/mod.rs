@@ -18,6 +18,7 @@ mod ends;
 mod isolation;
 mod link;
 pub(crate) mod listen;
+mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outputs;
@@ -52,6 +53,7 @@ use futures_util::future::AbortHandle;
 use isolation::Isolation;
 use link::{LinkStream, Ready};
 use log::Level;
+use member_log::Remnants;
 use port::Registration;
 use reunion::Reunion;
 use seeds::Seed;
@@ -132,6 +134,7 @@ pub(crate) struct Driver {
     watchdog: Watchdog,
     isolation: Isolation,
     reunion: Reunion,
+    remnants: Remnants,
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
     checks_at: Instant,
@@ -241,6 +244,7 @@ impl Driver {
             watchdog: Watchdog::default(),
             isolation: Isolation::default(),
             reunion: Reunion::default(),
+            remnants: Remnants::default(),
             name_watcher: NameWatcher::default(),
             checks_at: now + WATCHDOG_INTERVAL,
             ended_noted: now,
@@ -316,6 +320,7 @@ impl Driver {
         self.checks_at = now + WATCHDOG_INTERVAL;
         self.watch_turn(now);
         self.watch_isolation(now);
+        self.log_survivors(now);
         self.note_ended(now);
         self.core.log_repeated();
     }
