@@ -2,7 +2,10 @@
 
 use crate::Cluster;
 use crate::data::DataError;
-use std::path::PathBuf;
+use devts_rt::Disk;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Runs blocking disk I/O on the runtime's disk threads, and returns its result.
 ///
@@ -35,6 +38,16 @@ where
     W: FnOnce() -> T + Send + 'static,
 {
     crate::sync::on_disk(cluster.core.runtime.clone(), work)
+}
+
+/// Opens a directory on the node's runtime, and creates it if necessary. In a simulation, it is on the
+/// simulated disk. This function blocks, so call it within [`unblock_disk`].
+///
+/// # Errors
+///
+/// Fails if the directory cannot be created.
+pub fn open_directory(cluster: &Cluster, path: &Path) -> io::Result<Arc<dyn Disk>> {
+    cluster.core.runtime.disk(path)
 }
 
 /// Opens a data directory, and retries while another node holds its lock.

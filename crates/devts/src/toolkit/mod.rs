@@ -12,7 +12,7 @@
 //! | stream changes to one subscriber | [`FeedQueue`], [`feed_from_queue`] |
 //! | stream the same changes to many subscribers | [`FeedRing`], [`feed_from_ring`] |
 //! | share a value between a node and its handles | [`extension`] |
-//! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
+//! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_directory`], [`open_when_unlocked`] |
 //! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
 //! | validate configuration before joining | [`validate_seeds`] |
 //!
@@ -36,7 +36,7 @@ pub use crate::sync::ring::FeedRing;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 pub use detached::poll_detached;
-pub use disk::{open_when_unlocked, unblock_disk};
+pub use disk::{open_directory, open_when_unlocked, unblock_disk};
 pub use extension::extension;
 pub use feed::{feed_from_queue, feed_from_ring};
 pub use logging::{format_size, log_line, warn_throttled};
