@@ -1,6 +1,8 @@
 //! The write-ahead log. It consists of segments `log-N` and checkpoints `state-N`. Checkpoint `N` replaces
 //! all segments before `log-N`.
 
+mod set_aside;
+
 use super::directory::{
     Chain, LOCK, TAKE_OVER, create, emfile_as_disk_full, end_take_over, explain, in_use, rewrite,
     segment_name,
@@ -114,6 +116,7 @@ impl Journal {
             ErrorKind::WouldBlock => in_use(&*disk, owner, &names),
             _ => DataError::io("`lock`")(error),
         })?;
+        set_aside::finish(&*disk).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
         let Chain { found, header, last, end, unused } = Chain::find(&*disk, owner, new)?;
         let found = read(found)?;
         let leftovers = if end.is_none() { first_start::leftovers(names) } else { Vec::new() };
@@ -153,6 +156,17 @@ impl Journal {
             self.rotate().map_err(DataError::io(segment_name(self.number + 1)))?;
         }
         end_take_over(&*self.disk).map_err(DataError::io(format!("`{TAKE_OVER}`")))
+    }
+
+    /// Makes the next [`open`](Journal::open) of this directory start a new journal, even after a crash.
+    ///
+    /// That call keeps the segments and checkpoints, under names that start with `replaced-` and the disk id.
+    /// Drop this journal afterwards, because further commits are set aside as well.
+    ///
+    /// # Errors
+    /// Fails if the request cannot be persisted. It may take effect nevertheless.
+    pub fn set_aside(&self) -> io::Result<()> {
+        set_aside::request(&*self.disk, self.header.identity.disk)
     }
 
     /// Logs a warning if the journal is new although its directory was not empty. Call it when a node starts

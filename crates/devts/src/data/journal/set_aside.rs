@@ -1,0 +1,39 @@
+//! Sets the files of a journal aside, so that its directory counts as new.
+//!
+//! That takes several renames, and a directory with only some of its files is refused as incomplete. So the
+//! decision is a marker file, and whichever process opens the directory next performs the renames.
+
+use crate::data::directory::{README, README_TITLE, create, is_unfinished, number};
+use crate::data::manifest::MANIFEST;
+use crate::data::reserve::RESERVE;
+use devts_rt::Disk;
+use std::io;
+
+/// The marker. It contains the prefix that the files get.
+pub(super) const MARKER: &str = "set-aside";
+
+pub(super) fn request(disk: &dyn Disk, disk_id: u64) -> io::Result<()> {
+    create(disk, MARKER, format!("replaced-{disk_id:016x}-").as_bytes()).map(drop)
+}
+
+/// Performs the renames if the marker exists. The caller must hold the directory lock.
+pub(super) fn finish(disk: &dyn Disk) -> io::Result<()> {
+    // `Chain::find` reports a directory that cannot be listed.
+    let names = disk.list().unwrap_or_default();
+    if !names.iter().any(|name| name == MARKER) {
+        return Ok(());
+    }
+    let prefix = String::from_utf8_lossy(&disk.read(MARKER)?).into_owned();
+    for name in &names {
+        let is_our_readme = name == README && disk.read(name)?.starts_with(README_TITLE.as_bytes());
+        if number(name).is_some() || name == MANIFEST {
+            disk.rename(name, &format!("{prefix}{name}"))?;
+        } else if is_our_readme || name == RESERVE || is_unfinished(name) {
+            disk.remove(name)?;
+        }
+    }
+    disk.sync()?;
+    disk.remove(MARKER)?;
+    // A marker that returned after a power loss would set the next journal aside too.
+    disk.sync()
+}
