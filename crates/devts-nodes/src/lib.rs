@@ -32,6 +32,8 @@
 //! | [job queues](queue) | [`store::Store`] with [`queue::Queues`] | [`queue::QueuesHandle`] |
 //! | leases and cron schedules | any [`store::Store`] | [`store::StoreHandle`] |
 //!
+//! The [`backup`] module saves and restores all of them.
+//!
 //! # Two kinds of map
 //!
 //! | | [`Kv`] | [`store::Store`] |
@@ -100,6 +102,7 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+pub mod backup;
 mod clock;
 mod feed;
 mod hash;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 41] = [
+const LAYERS: [&str; 42] = [
     "hash",
     "panic",
     "clock",
@@ -47,6 +47,7 @@ const LAYERS: [&str; 41] = [
     "queue::remote",
     // The public API of the queues.
     "queue",
+    "backup",
     "services",
 ];
 

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod backup_files;
+mod backups;
 mod cluster;
 mod convergence;
 mod countdowns;
@@ -41,6 +43,7 @@ mod store_leases;
 mod store_machine;
 mod store_mistakes;
 mod store_mixed_versions;
+mod store_recovery;
 mod store_runs;
 mod store_scaling;
 mod store_schedule;

@@ -2,8 +2,9 @@
 
 use crate::logs;
 use crate::store::{completes_within, leader, start, store_on};
-use devts::sim::{Disk, Run, Shared, Sim, seeds};
+use devts::sim::{Disk, Faults, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
+use devts_nodes::backup::Backups;
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
 use std::time::Duration;
 
@@ -81,6 +82,117 @@ fn leader_repairs_a_follower_that_lost_its_log_tail() {
             run.kill(other);
             put(&run, leads, "10").await?;
             run.start(other);
+            Ok(())
+        });
+    });
+}
+
+/// The line with which a node reports that its own disk is an old copy.
+const NOTICED: &str = "holds less than it had acknowledged";
+const VOTES_AGAIN: &str = "has caught up, and votes again";
+
+/// Writes a key, takes an image of a follower's disk, and writes the key again. Returns the leader, that
+/// follower, the third node and the image.
+async fn outdated_image(run: &Run<Store>) -> Result<(usize, usize, usize, Image)> {
+    logs::capture();
+    run.sleep(Duration::from_secs(5)).await;
+    put(run, 0, "old").await?;
+    run.sleep(Duration::from_secs(1)).await;
+    let leads = leader(run).await;
+    let restored = (leads + 1) % 3;
+    let image = save(&disk(run, restored));
+    put(run, leads, "newer").await?;
+    Ok((leads, restored, (leads + 2) % 3, image))
+}
+
+#[test]
+fn voter_on_an_old_copy_notices_even_if_only_the_leader_knows() {
+    seeds(2).check(|sim: &mut Sim<Store>| {
+        sim.joining(3, start);
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let (leads, restored, other, image) = outdated_image(&run).await?;
+            run.kill(other);
+            put(&run, leads, "newest").await?;
+            run.kill(restored);
+            restore_image(&disk(&run, restored), &image);
+            run.start(restored);
+            run.sleep(Duration::from_secs(5)).await;
+            assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 1]);
+            run.kill(leads);
+            run.start(other);
+            run.sleep(Duration::from_secs(5)).await;
+            assert_eq!(get(&run, other).await?, "newest");
+            run.start(leads);
+            Ok(())
+        });
+    });
+}
+
+/// The restored voter and the lagging one form a quorum, but only the absent leader has the last write. No
+/// process survives that could remember what the restored voter had acknowledged.
+#[test]
+fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
+    seeds(2).check(|sim: &mut Sim<Store>| {
+        sim.joining(3, start);
+        completes_within(sim, 90, async move |run: Run<Store>| -> Result {
+            let (leads, restored, lagging, image) = outdated_image(&run).await?;
+            run.sleep(Duration::from_secs(2)).await;
+            run.kill(lagging);
+            put(&run, leads, "newest").await?;
+            run.kill(leads);
+            run.kill(restored);
+            restore_image(&disk(&run, restored), &image);
+            run.start(restored);
+            run.start(lagging);
+            run.sleep(Duration::from_secs(10)).await;
+            assert!(get(&run, lagging).await.is_err(), "a leader without the last write was elected");
+            assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 0]);
+            run.start(leads);
+            run.sleep(Duration::from_secs(10)).await;
+            assert_eq!(get(&run, restored).await?, "newest");
+            assert_eq!(logs::count(VOTES_AGAIN), 1);
+            Ok(())
+        });
+    });
+}
+
+#[test]
+fn crashes_and_power_losses_are_not_mistaken_for_an_old_copy() {
+    seeds(1).check(|sim: &mut Sim<Store>| {
+        logs::capture();
+        sim.joining(3, start);
+        sim.faults(Faults::all());
+        sim.always("no node suspects its disk", || logs::count(NOTICED) == 0);
+        sim.workload(async move |run: Run<Store>| {
+            while !run.is_over() {
+                run.sleep(Duration::from_millis(100)).await;
+                if let Some(node) = run.pick() {
+                    _ = StoreHandle::from(node).put("a", "1").await;
+                }
+            }
+            Ok(())
+        });
+    });
+}
+
+#[test]
+fn store_is_recovered_if_an_old_copy_leaves_it_without_a_quorum() {
+    seeds(1).check(|sim: &mut Sim<Store>| {
+        sim.joining(3, start);
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let (lost, restored, intact, image) = outdated_image(&run).await?;
+            run.sleep(Duration::from_secs(2)).await;
+            for (at, image) in [(lost, Image::new()), (restored, image)] {
+                run.kill(at);
+                restore_image(&disk(&run, at), &image);
+                run.start(at);
+            }
+            run.sleep(Duration::from_secs(5)).await;
+            let backups = Backups::new(store_on(&run, restored).node());
+            let plan = backups.plan_recovery().await?.remove(0);
+            assert_eq!(plan.source().0, store_on(&run, intact).node().id());
+            backups.recover(&plan).await?;
+            assert_eq!(get(&run, lost).await?, "newer");
             Ok(())
         });
     });

@@ -1,6 +1,7 @@
 //! `Kv`: an eventually consistent map that every member holds in full. It is a last-writer-wins CRDT with
 //! tombstones.
 
+pub(crate) mod backup;
 mod conditional;
 pub(crate) mod deprecated;
 pub(crate) mod entry;

@@ -1,5 +1,6 @@
 //! The `Kv` node, which replicates a `KvMap` through events and snapshots. None of its handlers awaits.
 
+use super::backup::{Export, Import, Imported, SavedEntry};
 use super::entry::Version;
 use super::error::KvError;
 use super::everywhere::events::{Has, HasAll};
@@ -208,6 +209,24 @@ impl Node for Kv {
         let channel = cx.accept()?;
         cx.spawn(remote::follow(changes, channel, |change| change));
         Ok(())
+    }
+
+    #[on]
+    fn export(&mut self, export: Export, cx: &mut Context<Self>) -> Vec<SavedEntry> {
+        export.answer(&self.map, cx)
+    }
+
+    #[on]
+    fn import(&mut self, import: Import, cx: &mut Context<Self>) -> Deferred<Imported> {
+        let (reply, deferred) = cx.defer();
+        let imported = import.run(&self.map, cx.handle().into());
+        cx.spawn(async move {
+            match imported.await {
+                Ok(imported) => reply.send(imported),
+                Err(error) => reply.fail(error),
+            }
+        });
+        deferred
     }
 
     #[snapshot]

@@ -1,5 +1,6 @@
 //! [`Services`]: starts the three nodes that a web service needs, and delegates to their handles.
 
+use crate::backup::Backups;
 use crate::hub::handle::HubHandle;
 use crate::hub::node::Hub;
 use crate::hub::support::error::HubError;
@@ -81,6 +82,7 @@ impl Services {
         // A problem with the data directory is found before the other instances see a new member.
         let kv_directory = process.path(KV_DIRECTORY)?;
         let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
+        let store = store.with_neighbours(vec![process.data_dir()?, kv_directory.clone()]);
 
         // The order must never change, because all instances must found a cluster with the same kind of node.
         // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
@@ -187,6 +189,13 @@ impl Services {
     #[must_use]
     pub fn lease(&self, name: &str) -> LeaseBuilder<Queues> {
         self.store().lease(name)
+    }
+
+    /// Returns a client that backs up and restores the sessions, the map and every store of the cluster. See
+    /// [`Backups`] for an example.
+    #[must_use]
+    pub fn backups(&self) -> Backups {
+        Backups::new(self.kv.node())
     }
 
     /// Returns the eventually consistent map.

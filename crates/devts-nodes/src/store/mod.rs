@@ -74,10 +74,13 @@ pub use machine::Never;
 pub use machine::check::Check;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
+pub(crate) use server::restore::replace::{Condition, Replace, Upload};
+pub(crate) use server::restore::survey::{AskSurvey, Survey};
 #[doc(hidden)]
 pub use status::leases_of;
 #[cfg(feature = "page")]
 pub(crate) use status::status_within;
 pub use status::{LeaseInfo, Leases, Status, leases, status};
+pub(crate) use storage::archive::{Archive, KV, Section};
 pub use storage::map::Versioned;
 pub use waiters::watchers::Change;

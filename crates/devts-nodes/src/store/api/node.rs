@@ -5,7 +5,7 @@ use crate::store::machine::Machine;
 use crate::store::machine::check::Check;
 use crate::store::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::store::raft::message::{Answer, Ask, AskFurther, AskLeads, Hello, Packet, Place, Propose, Reach};
-use crate::store::remote::backup::AskBackup;
+use crate::store::remote::backup::{AskBackup, AskStaleBackup};
 use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor};
 use crate::store::remote::machine::AskMachine;
 use crate::store::schedule::reaper::Reaper;
@@ -16,6 +16,9 @@ use crate::store::server::context::Cx;
 use crate::store::server::election::CONFIRMED;
 use crate::store::server::machine::commands::{Commands, Taken};
 use crate::store::server::machine::polling::{AskProgram, Knows, Program};
+use crate::store::server::restore::replace::{Replace, Upload};
+use crate::store::server::restore::survey::{AskSurvey, Survey};
+use crate::store::server::rollback::{Remembered, Report, RolledBack};
 use crate::store::server::shutdown::handover::{Release, Stopping};
 use crate::store::server::snapshot::Offer;
 use crate::store::status::{AskRuns, AskStatus, Status};
@@ -50,8 +53,8 @@ pub struct Store<M: Machine = ()> {
 impl Store {
     /// Creates a node that stores its data in `directory`, which is created if it does not exist.
     ///
-    /// Each node needs its own directory. Never restore a directory from a copy, because the node could then
-    /// vote twice in one term. Use [`RemoteStore::backup`](crate::store::RemoteStore::backup) instead.
+    /// Each node needs its own directory. A copy of it is not a backup, because it is missing writes and
+    /// votes that the node acknowledged later. Use [`Backups`](crate::backup::Backups) instead.
     ///
     /// # Examples
     ///
@@ -125,6 +128,12 @@ impl<M: Machine> Store<M> {
         self.server.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Makes the node look for misplaced backups in these directories too.
+    pub(crate) fn with_neighbours(mut self, directories: Vec<PathBuf>) -> Store<M> {
+        self.server().set_neighbours(directories);
+        self
+    }
+
     /// Reports this node's commands and reads to a linearizability checker, for tests. See [`Check`].
     #[must_use]
     pub fn check(mut self, check: &Check<M>) -> Store<M> {
@@ -162,7 +171,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn hello(&mut self, hello: Hello, cx: &mut Context<Self>) {
-        self.server().on_hello(hello, cx);
+        self.server().receive_hello(hello, cx);
         self.server().advance(cx);
     }
 
@@ -264,6 +273,40 @@ impl<M: Machine> devts::Node for Store<M> {
         let (reply, deferred) = cx.defer();
         ask.answer(self.server(), reply, cx);
         deferred
+    }
+
+    #[on]
+    fn back_up_replica(&mut self, _: AskStaleBackup, cx: &mut Context<Self>) -> Deferred<Piece> {
+        let (reply, deferred) = cx.defer();
+        AskStaleBackup::answer(self.server(), reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn survey(&mut self, _: AskSurvey, cx: &mut Context<Self>) -> Survey {
+        self.server().survey(cx)
+    }
+
+    #[on]
+    fn upload(&mut self, upload: Upload, cx: &mut Context<Self>) -> Result {
+        self.server().on_upload(upload, cx)
+    }
+
+    #[on]
+    fn replace(&mut self, replace: Replace, cx: &mut Context<Self>) -> Deferred<()> {
+        let (reply, deferred) = cx.defer();
+        self.server().on_replace(replace, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn progress(&mut self, report: Report) -> Option<Remembered> {
+        self.server().on_report(report)
+    }
+
+    #[on]
+    fn rolled_back(&mut self, notice: RolledBack, cx: &mut Context<Self>) {
+        self.server().on_rolled_back(notice, cx);
     }
 
     #[on]

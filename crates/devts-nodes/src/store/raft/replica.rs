@@ -18,6 +18,7 @@ use super::message::{Body, Packet};
 use crate::hash::hash_words;
 use crate::store::storage::journal::Records;
 use crate::store::storage::map::{Map, Write};
+use crate::store::storage::progress::Progress;
 use crate::store::storage::record::{DiskId, Position, Saved, Stored, Voters};
 pub(crate) use apply::Applied;
 use broadcasts::Broadcasts;
@@ -46,6 +47,8 @@ pub(crate) struct Output {
     pub(crate) lost_data: BTreeSet<DiskId>,
     /// Entries up to this index can be applied once the records are stored.
     pub(crate) commit: u64,
+    /// What the disk holds once the records are stored.
+    pub(crate) progress: Progress,
 }
 
 impl Output {
@@ -411,6 +414,11 @@ impl Replica {
         self.raft.commit_index().get().max(self.recovered_commit)
     }
 
+    /// Returns the term, and the committed part of the log. They may not be durable yet.
+    pub(crate) fn progress(&self) -> Progress {
+        Progress { term: self.term(), index: self.committed().min(self.last().index).max(self.applied) }
+    }
+
     /// Returns a follower's match index, or 0 if this replica is not the leader.
     pub(super) fn matched(&self, disk: DiskId) -> u64 {
         self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
@@ -435,7 +443,7 @@ impl Replica {
         }
         self.since_checkpoint += records.encoded.len();
         self.on_disk = std::mem::replace(&mut self.being_written, from_core(self.raft.log().last_position()));
-        std::mem::take(&mut self.output)
+        Output { progress: self.progress(), ..std::mem::take(&mut self.output) }
     }
 
     /// Returns whether there is anything to persist, send or apply.

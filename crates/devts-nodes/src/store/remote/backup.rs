@@ -22,6 +22,21 @@ pub(crate) struct AskBackup {
     pub(crate) from: Option<(u64, usize)>,
 }
 
+/// Starts a backup of the receiver's own replica, which needs no quorum. [`AskBackup`] requests the further
+/// pieces. Older releases have no handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.stale-backup", codec = "cbor", reply = Piece)]
+pub(crate) struct AskStaleBackup {}
+
+impl AskStaleBackup {
+    pub(crate) fn answer(server: &Server, reply: Reply<Piece>, cx: &Cx) {
+        cx.then(server.stale_backup(cx), |server, cx, file| match file {
+            Some(file) => reply.send(first_piece(server, file.into(), cx)),
+            None => reply.fail(Error::msg("this node has no replica")),
+        });
+    }
+}
+
 impl AskBackup {
     pub(crate) fn answer(self, server: &mut Server, reply: Reply<Piece>, cx: &mut Cx) {
         let Some((id, offset)) = self.from else {

@@ -8,8 +8,9 @@ pub(crate) mod machine;
 use crate::kv::remote::{RETRY, RemoteChanges};
 use crate::store::error_code;
 use crate::store::status::AskStatus;
+use crate::store::storage::backup::Piece;
 use crate::store::storage::map::Versioned;
-use backup::AskBackup;
+use backup::{AskBackup, AskStaleBackup};
 use bytes::Bytes;
 use devts::{ChannelError, Cluster, NodeId, RequestError};
 use handlers::{Follow, Forget, Page, Read, WriteFor};
@@ -147,24 +148,33 @@ impl RemoteStore {
 
     /// Returns a backup of the map, the leases and the state machine.
     ///
-    /// To restore it, start a new store with empty directories, and put the bytes into a file named `backup`
-    /// in one of them. The [timeout](RemoteStore::within) applies to each piece of 4 MiB.
+    /// [`Backups`](crate::backup::Backups) covers all nodes of a cluster, and can restore these bytes too. So
+    /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
+    /// [timeout](RemoteStore::within) applies to each piece of 4 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
+        self.download(self.piece(None).await?).await
+    }
+
+    /// Returns a backup of the node's own replica, with all entries of its Raft log. This needs no quorum.
+    pub(crate) async fn stale_backup(&self) -> Result<Bytes, RequestError> {
+        let timeout = self.time.saturating_add(ROUND_TRIP_MARGIN);
+        self.download(self.cluster.request(self.node, AskStaleBackup {}).timeout(timeout).await?).await
+    }
+
+    async fn download(&self, mut piece: Piece) -> Result<Bytes, RequestError> {
         let mut file = Vec::new();
-        let mut from = None;
         loop {
-            let ask = AskBackup { time: self.millis(), from };
-            let piece = self
-                .cluster
-                .request(self.node, ask)
-                .timeout(self.time.saturating_add(ROUND_TRIP_MARGIN))
-                .await?;
             file.extend_from_slice(&piece.bytes);
-            from = piece.next;
-            if from.is_none() {
+            if piece.next.is_none() {
                 return Ok(file.into());
             }
+            piece = self.piece(piece.next).await?;
         }
+    }
+
+    async fn piece(&self, from: Option<(u64, usize)>) -> Result<Piece, RequestError> {
+        let ask = AskBackup { time: self.millis(), from };
+        self.cluster.request(self.node, ask).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Streams all later changes of keys that start with `prefix`, like

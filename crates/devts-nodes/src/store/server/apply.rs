@@ -19,6 +19,7 @@ impl Server {
     /// Sends the packets and applies the entries of a persisted output. Returns `Break` if the turn's budget
     /// is used up, after scheduling another turn.
     pub(super) fn handle_output(&mut self, output: Output, cx: &mut Cx) -> ControlFlow<()> {
+        self.rollback.persisted(output.progress);
         for (to, packet) in output.packets {
             self.send(to, packet, cx);
         }
@@ -30,6 +31,7 @@ impl Server {
                 self.members.name(disk)
             );
             log_line(cx, Level::Warn, module_path!(), text);
+            self.report_rollback(disk, cx);
         }
         self.apply(output.commit, cx);
         output.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));

@@ -3,7 +3,7 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::store::machine::erased::MachineType;
+use super::open::{Contents, Opened, open};
 use crate::store::machine::replay::Loaded;
 use crate::store::raft::members::Members;
 use crate::store::raft::replica::{Output, Replica};
@@ -11,11 +11,9 @@ use crate::store::raft::voters::Votes;
 use crate::store::storage::backup;
 use crate::store::storage::discard::discard;
 use crate::store::storage::journal::{Begun, JournalState, Records, write};
-use crate::store::storage::record::{Saved, Stored, read};
 use crate::store::waiters::writers::Writers;
-use bytes::Bytes;
-use devts::data::{DataError, Identity, Journal, Owner};
-use devts::rt::{Disk, is_full};
+use devts::data::{DataError, Identity};
+use devts::rt::is_full;
 use devts::toolkit::{log_line, open_when_unlocked, unblock_disk, warn_throttled};
 use devts::{Cluster, JoinError};
 use futures_util::future::BoxFuture;
@@ -31,17 +29,6 @@ const DISK_RETRY: Duration = Duration::from_secs(1);
 /// The size to which the in-memory log is trimmed, and the minimum journal size for a checkpoint.
 const MAX_LOG: usize = 4 << 20;
 
-/// An open journal, with the disk's contents or the reason why this binary cannot use them.
-type Opened = (Journal, Result<Contents, String>);
-
-/// The contents of a disk, with the decoded state machine.
-enum Contents {
-    Nothing,
-    /// The disk belongs to no store yet, and has a backup to bootstrap one from.
-    Backup(Box<Saved>, Loaded),
-    Replica(Box<Replica>, Loaded),
-}
-
 impl Server {
     /// Opens the disk, and resumes from its contents.
     pub(crate) fn start<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, devts::Result> {
@@ -53,6 +40,7 @@ impl Server {
             }
             let opened = self.open_disk(cx).await;
             self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
+            self.check_for_unused_backups(cx).await?;
             self.restart_timer(cx);
             if cx.expected() == 1 {
                 // A single node has no peers to wait for, so it can bootstrap and lead before the first tick.
@@ -80,8 +68,8 @@ impl Server {
     fn explain(&self, source: DataError) -> devts::Error {
         let directory = self.directory.clone();
         let what = match &source {
-            DataError::Damaged { file, .. } if file == backup::FILE => {
-                let text = "is not a complete backup of a store: copy it again";
+            DataError::Damaged { file, .. } if file == backup::FILE || file == backup::RECEIVED => {
+                let text = backup::DAMAGED;
                 return devts::Error::msg(format!("`{}` {text}", directory.join(file).display()));
             }
             DataError::Damaged { file, at } => format!("`{file}` is damaged at byte {at}"),
@@ -96,8 +84,9 @@ impl Server {
     }
 
     /// Resumes from the contents of a journal that has just been opened.
-    fn opened(&mut self, (journal, contents): Opened, cx: &Cx) -> Result<(), String> {
-        self.log_contents(&journal, &contents, cx);
+    fn opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
+        self.log_contents(&opened, cx);
+        let Opened { journal, contents, peers, backup_index, has_received } = opened;
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.votes = Votes::default();
@@ -107,26 +96,30 @@ impl Server {
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
         self.has_joined_store = false;
         self.backup = None;
+        self.backup_index = backup_index;
+        self.replacement.has_received = has_received;
         match contents? {
             Contents::Nothing => {}
-            Contents::Backup(saved, loaded) => self.backup = Some((*saved, loaded)),
+            Contents::Backup { saved, loaded, .. } => self.backup = Some((*saved, loaded)),
             Contents::Replica(replica, loaded) => {
                 self.has_joined_store = true;
                 self.begin(*replica, loaded, cx);
             }
         }
+        self.rollback.reopen(self.replica.as_ref(), peers);
         Ok(())
     }
 
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
-    fn log_contents(&self, journal: &Journal, contents: &Result<Contents, String>, cx: &Cx) {
+    fn log_contents(&self, Opened { journal, contents, .. }: &Opened, cx: &Cx) {
         let summary = match contents {
             Ok(Contents::Nothing) => {
                 journal.warn_of_leftovers(&self.directory);
                 "none yet"
             }
-            Ok(Contents::Backup(restored, _)) => {
-                backup::check_clock(restored, cx);
+            Ok(Contents::Backup { saved, other_kinds, .. }) => {
+                backup::check_clock(saved, cx);
+                backup::warn_of_other_kinds(other_kinds, cx);
                 "a backup to restore"
             }
             Ok(Contents::Replica(..)) => "a replica of a store",
@@ -145,6 +138,7 @@ impl Server {
     /// Installs a replica, and the state machine that was decoded from its map.
     pub(crate) fn begin(&mut self, replica: Replica, loaded: Loaded, cx: &Cx) {
         self.machine.restore(loaded, cx);
+        self.watchers.resume(replica.map(), replica.applied());
         self.replica = Some(replica);
     }
 
@@ -153,6 +147,12 @@ impl Server {
     fn failed(&mut self, error: &io::Error, cx: &mut Cx) {
         let text = format!("the store's disk failed, reopening it: {error}");
         log_line(cx, Level::Error, module_path!(), text);
+        self.close(cx);
+        self.reopen_after(DISK_RETRY, cx);
+    }
+
+    /// Drops the replica and closes the journal. A write in progress holds the directory lock until it ends.
+    pub(super) fn close(&mut self, cx: &Cx) {
         if let Some(replica) = self.replica.take() {
             let applied = replica.applied();
             let mut map = replica.into_map();
@@ -161,11 +161,10 @@ impl Server {
         }
         self.journal = JournalState::Closed;
         self.writers = Writers::default();
-        self.reopen(cx);
     }
 
-    fn reopen(&mut self, cx: &mut Cx) {
-        let delay = cx.sleep(DISK_RETRY);
+    pub(super) fn reopen_after(&mut self, delay: Duration, cx: &mut Cx) {
+        let delay = cx.sleep(delay);
         let open = self.open_disk(cx);
         let opened = async move {
             delay.await;
@@ -176,7 +175,7 @@ impl Server {
             Err(error) => {
                 let text = format!("cannot reopen the store's disk, retrying: {error}");
                 warn_throttled(cx, module_path!(), "open", text);
-                server.reopen(cx);
+                server.reopen_after(DISK_RETRY, cx);
             }
         });
     }
@@ -242,7 +241,9 @@ impl Server {
 
     /// Handles the result of a journal write. `output` is only acted on once its records are durable.
     fn written(&mut self, written: io::Result<Option<Begun>>, output: Output, cx: &mut Cx) {
-        let Some(journal) = self.journal.get().cloned() else { return };
+        // The journal may have been closed during the write, and even reopened.
+        let is_pending = self.journal.is_writing() || self.journal.is_full();
+        let Some(journal) = self.journal.get().cloned().filter(|_| is_pending) else { return };
         match written {
             Ok(checkpoint) => {
                 if let Some(checkpoint) = checkpoint {
@@ -281,53 +282,8 @@ impl Server {
     }
 }
 
-// ---- opening the journal ----
-
 /// Generates the identity for a new disk. The id starts with the wall-clock time, so newer disks have greater
 /// ids.
 fn identity(cx: &mut Cx) -> Identity {
     Identity { node: cx.id(), disk: cx.wall().as_secs() << 32 | cx.random() >> 32 }
-}
-
-/// Opens the journal and decodes its contents, blocking the thread. The data is not tied to a cluster name or
-/// a node id, only to the node kind.
-fn open(
-    machine_type: MachineType,
-    disk: Arc<dyn Disk>,
-    new: Identity,
-    now: Duration,
-) -> Result<Opened, DataError> {
-    let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
-    let (new, backup) = backup::find(&*disk, new);
-    let (mut journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
-        let stored = read(&found)?;
-        let backup = backup.filter(|_| stored.is_none()).map(|backup| backup.restore(now)).transpose()?;
-        Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
-    })?;
-    let contents = match (stored, backup) {
-        (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
-            Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
-        }),
-        (None, Some(mut saved)) => Loaded::of(machine_type, &mut saved.map.machine)
-            .map(|loaded| Contents::Backup(saved.into(), loaded)),
-        (None, None) => Ok(Contents::Nothing),
-    };
-    Ok((journal, contents))
-}
-
-/// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that
-/// they cannot change later.
-fn load(machine_type: MachineType, journal: &mut Journal, stored: &mut Stored) -> Result<Loaded, String> {
-    let head = stored.saved.map.machine.base().head.clone();
-    let loaded = Loaded::of(machine_type, &mut stored.saved.map.machine)?;
-    if stored.saved.map.machine.base().head != head {
-        journal.push(&stored.to_records());
-        // On a full disk the records stay buffered, and the next commit retries them.
-        if let Err(error) = journal.commit()
-            && !is_full(&error)
-        {
-            return Err(format!("cannot store the state of `{}`: {error}", machine_type.name));
-        }
-    }
-    Ok(loaded)
 }

@@ -51,6 +51,7 @@ impl Server {
     pub(crate) fn on_timeout(&mut self, cx: &mut Cx) {
         let leader = self.leader(cx.id());
         let sees_quorum = self.sees_quorum();
+        let may_campaign = self.replica.as_ref().is_some_and(|replica| self.may_support(replica.last()));
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
             return replica.on_timeout();
@@ -68,6 +69,9 @@ impl Server {
                  directory is lost, restart all nodes with empty directories"
             );
             return warn_throttled(cx, module_path!(), "founder", text);
+        }
+        if !may_campaign {
+            return;
         }
         let node = cx.handle();
         let deadline = self.timer.deadline();

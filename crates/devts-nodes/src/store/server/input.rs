@@ -24,6 +24,8 @@ impl Server {
         self.advance(cx);
         self.heartbeat_during_write(cx);
         self.publish_readiness(cx);
+        self.review_progress(cx);
+        self.review_replacement(cx);
         if let Some(open) = self.open_backup.take_if(|open| open.has_expired(cx.now())) {
             discard(cx, open);
         }
@@ -32,10 +34,10 @@ impl Server {
     /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken
     /// only if the snapshot is installed.
     pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<Loaded>, cx: &mut Cx) {
-        let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
-        else {
+        if self.replica.as_ref().is_none_or(|replica| replica.store_id() != packet.store_id) {
             return;
-        };
+        }
+        let Some((packet, replica)) = self.admit(packet).zip(self.replica.as_mut()) else { return };
         if self.journal.is_full() && replica.is_droppable(&packet) {
             return; // the entries would pile up in memory
         }

@@ -11,7 +11,10 @@ pub(crate) mod election;
 mod input;
 pub(crate) mod machine;
 mod membership;
+mod open;
 mod requests;
+pub(crate) mod restore;
+pub(crate) mod rollback;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
@@ -37,6 +40,8 @@ use crate::store::waiters::watchers::{Change, Watchers};
 use crate::store::waiters::writers::Writers;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
+use restore::replace::Replacement;
+use rollback::Rollback;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,6 +56,8 @@ pub(crate) struct Server {
     machine_type: MachineType,
     /// For error messages. Empty on a simulated disk.
     directory: PathBuf,
+    /// The other directories of the process, in which a misplaced backup is looked for.
+    neighbours: Vec<PathBuf>,
     disk: Arc<dyn Disk>,
     journal: JournalState,
     latency: DiskLatency,
@@ -59,6 +66,10 @@ pub(crate) struct Server {
     replica: Option<Replica>,
     /// The restored backup from which the store starts, if this node founds it.
     backup: Option<(Saved, Loaded)>,
+    /// The index of the last entry in that backup.
+    backup_index: Option<u64>,
+    replacement: Replacement,
+    rollback: Rollback,
     /// A backup that another node is reading.
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
@@ -88,12 +99,16 @@ impl Server {
         Server {
             machine_type,
             directory,
+            neighbours: Vec::new(),
             disk,
             journal: JournalState::Closed,
             latency: DiskLatency::default(),
             me: 0,
             replica: None,
             backup: None,
+            backup_index: None,
+            replacement: Replacement::default(),
+            rollback: Rollback::default(),
             open_backup: None,
             has_joined_store: false,
             has_caught_up: false,
@@ -116,6 +131,10 @@ impl Server {
     /// Returns the directory and the disk of a server that has not started.
     pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
         (self.directory, self.disk)
+    }
+
+    pub(crate) fn set_neighbours(&mut self, directories: Vec<PathBuf>) {
+        self.neighbours = directories;
     }
 
     /// Returns the index of the last applied entry, or 0 if this node has no replica.

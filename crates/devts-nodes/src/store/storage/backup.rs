@@ -1,14 +1,14 @@
-//! The backup file: its format, and how a new store is restored from it.
+//! A store's section of a backup file, and how a new store is restored from it.
 //!
 //! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
 //! twice.
 
+use super::archive::{Archive, Section, encode_store};
 use super::map::Map;
-use super::record::{Position, Saved, encode};
-use crate::hash::hash_bytes;
+use super::record::{DiskId, Position, Saved};
 use bytes::Bytes;
 use devts::Cluster;
-use devts::data::{DataError, Identity};
+use devts::data::DataError;
 use devts::rt::Disk;
 use devts::toolkit::log_line;
 use log::Level;
@@ -18,9 +18,13 @@ use std::time::Duration;
 
 /// The name of the file in a node's directory from which a new store is restored.
 pub(crate) const FILE: &str = "backup";
-/// The magic bytes. They are followed by a hash of the rest: the index of the last applied entry, and the
-/// map.
-const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
+/// The name under which a node keeps an uploaded backup, until it has joined the restored store.
+pub(crate) const RECEIVED: &str = "backup.received";
+/// The highest id of a disk that starts with a backup. The disk with the lowest id founds the store, and the
+/// ids of all other disks are above this one.
+pub(crate) const MAX_DISK_ID: DiskId = u32::MAX as DiskId;
+/// The reason why a backup cannot be decoded.
+pub(crate) const DAMAGED: &str = "is not a complete backup of a store: copy it again";
 /// A wall clock before this time (2020-01-01) has not been set.
 const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 /// Without a usable clock, a restored store skips at least this many versions.
@@ -28,7 +32,7 @@ const SKIPPED_VERSIONS: u64 = 1 << 32;
 /// The size of the pieces in which a backup is transferred.
 const PIECE: usize = 4 << 20;
 /// How long a node keeps a partly transferred backup after the last request.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A piece of a backup.
 #[derive(Debug, Serialize, Deserialize)]
@@ -67,49 +71,78 @@ impl OpenBackup {
     }
 }
 
-/// Encodes a backup file.
+/// Encodes a backup file with one store. `index` is that of the last entry that `map` includes.
 pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
-    let mut file = encode(&(HEAD, [0_u8; 8], index, map));
-    let (hash, body) = file[HEAD.len()..].split_at_mut(8);
-    hash.copy_from_slice(&hash_bytes(body).to_le_bytes());
-    file
+    encode_store(&(index, map))
 }
 
-/// The file `backup` in a store's directory.
-pub(crate) struct Backup {
+/// A store's data, decoded from a backup file.
+pub(crate) struct StoreData {
+    pub(crate) index: u64,
+    pub(crate) map: Map,
+    /// The kinds that the file names, other than that of this store.
+    pub(crate) other_kinds: Vec<String>,
+}
+
+impl StoreData {
+    /// Returns the initial state of a store that is restored at wall-clock time `now`.
+    pub(crate) fn restore(self, now: Duration) -> Saved {
+        let index = first_index(self.index, now);
+        Saved { start: Position { term: 0, index }, applied: index, map: self.map, ..Saved::default() }
+    }
+}
+
+/// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
+///
+/// If the file has only one store, its kind does not matter. That is how a store gains a state machine.
+pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
+    let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
+    let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));
+    let section = exact.or(stores.first().filter(|_| stores.len() == 1));
+    let section = section.ok_or_else(|| format!("has no store of the kind `{kind}`"))?;
+    let (index, map) = postcard::from_bytes(&section.data).map_err(|_| DAMAGED)?;
+    let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
+    Ok(StoreData { index, map, other_kinds: kinds.filter(|other| other != kind).collect() })
+}
+
+/// A backup file in a store's directory.
+pub(crate) struct BackupFile {
+    pub(crate) name: &'static str,
     /// A read error is deferred, because the file matters only if the directory holds no store yet.
     content: io::Result<Vec<u8>>,
 }
 
-/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds
-/// the store, so a disk with a backup gets an id below all others.
-pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>) {
+/// Looks for a backup to restore. An uploaded one takes precedence over one that was copied there.
+pub(crate) fn find(disk: &dyn Disk) -> Option<BackupFile> {
     // A dangling symbolic link is listed but not found. The user meant to restore from it.
-    let is_listed = || disk.list().is_ok_and(|names| names.iter().any(|name| name == FILE));
-    match disk.read(FILE) {
-        Err(error) if error.kind() == ErrorKind::IsADirectory => (new, None),
-        Err(error) if error.kind() == ErrorKind::NotFound && !is_listed() => (new, None),
-        content => (Identity { disk: new.disk & u64::from(u32::MAX), ..new }, Some(Backup { content })),
+    let is_listed = |name| disk.list().is_ok_and(|names| names.iter().any(|listed| listed == name));
+    let read = |name| match disk.read(name) {
+        Err(error) if error.kind() == ErrorKind::IsADirectory => None,
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_listed(name) => None,
+        content => Some(BackupFile { name, content }),
+    };
+    is_listed(RECEIVED).then_some(RECEIVED).and_then(read).or_else(|| read(FILE))
+}
+
+impl BackupFile {
+    pub(crate) fn decode(self) -> Result<Archive, DataError> {
+        let content = self.content.map_err(|source| DataError::Io { file: self.name.into(), source })?;
+        Archive::decode(&content.into()).ok_or_else(|| DataError::Damaged { file: self.name.into(), at: 0 })
+    }
+
+    /// Decodes the data for a store of this kind, where the reason for a failure does not matter.
+    pub(crate) fn read(self, kind: &str) -> Option<StoreData> {
+        select(&self.decode().ok()?, kind).ok()
     }
 }
 
-impl Backup {
-    /// Returns the initial state of a store that is restored from this backup at wall-clock time `now`.
-    pub(crate) fn restore(self, now: Duration) -> Result<Saved, DataError> {
-        let content = self.content.map_err(|source| DataError::Io { file: FILE.into(), source })?;
-        let (index, map) = parse(&content).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })?;
-        let index = first_index(index, now);
-        Ok(Saved { start: Position { term: 0, index }, applied: index, map, ..Saved::default() })
-    }
-}
-
-fn parse(backup: &[u8]) -> Option<(u64, Map)> {
-    let (head, rest) = backup.split_first_chunk::<16>()?;
-    let (hash, body) = rest.split_first_chunk::<8>()?;
-    if head != HEAD || hash_bytes(body).to_le_bytes() != *hash {
-        return None;
-    }
-    postcard::from_bytes(body).ok()
+/// Writes an uploaded backup to the directory, atomically and durably.
+pub(crate) fn store_received(disk: &dyn Disk, content: &[u8]) -> io::Result<()> {
+    let temporary = format!("{RECEIVED}.new");
+    let file = disk.open(&temporary)?;
+    let written = file.set_len(0).and_then(|()| file.write_at(0, content)).and_then(|()| file.sync());
+    written.and_then(|()| disk.rename(&temporary, RECEIVED)).inspect_err(|_| _ = disk.remove(&temporary))?;
+    disk.sync()
 }
 
 /// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
@@ -130,6 +163,18 @@ pub(crate) fn check_clock(restored: &Saved, cx: &Cluster) {
     if restored.applied > micros(cx.wall()) {
         let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
                     restore: fencing tokens may be lower than those of another restore of the same data";
+        log_line(cx, Level::Warn, module_path!(), text);
+    }
+}
+
+/// Warns about the data in a backup file that a store cannot restore from its directory.
+pub(crate) fn warn_of_other_kinds(kinds: &[String], cx: &Cluster) {
+    if !kinds.is_empty() {
+        let text = format!(
+            "the file `{FILE}` also has data of `{}`, and this node restores only its own store. To restore \
+             another kind, run `devts restore ADDRESS FILE --via KIND`",
+            kinds.join("`, `")
+        );
         log_line(cx, Level::Warn, module_path!(), text);
     }
 }

@@ -185,10 +185,8 @@ impl Map {
         &'a self,
         other: &'a Map,
     ) -> impl Iterator<Item = (&'a String, Option<&'a Versioned>)> {
-        let new = self
-            .entries
-            .iter()
-            .filter(|(key, value)| other.get(key).is_none_or(|other| other.version != value.version));
+        // Comparing versions is not enough, because the maps can be those of different stores.
+        let new = self.entries.iter().filter(|(key, value)| other.get(key) != Some(value));
         let gone = other.entries.keys().filter(|key| self.get(key).is_none());
         new.map(|(key, value)| (key, Some(value))).chain(gone.map(|key| (key, None)))
     }

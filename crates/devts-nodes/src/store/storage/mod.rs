@@ -1,8 +1,11 @@
 //! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod discard;
 pub(crate) mod encoded;
 pub(crate) mod journal;
 pub(crate) mod map;
+pub(crate) mod misplaced;
+pub(crate) mod progress;
 pub(crate) mod record;

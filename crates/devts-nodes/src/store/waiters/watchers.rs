@@ -81,11 +81,17 @@ impl Watchers {
     }
 
     /// Starts over after the disk was replaced, possibly with another store. The watchers are notified of a
-    /// lag.
+    /// lag, and later of the differences between the map that they last saw and that of the new store.
     pub(crate) fn reset(&mut self) {
         self.notified = 0;
-        self.known = None;
         self.skip();
+    }
+
+    /// Notifies the watchers of the initial map of a replaced disk, which no entry or snapshot delivers.
+    pub(crate) fn resume(&mut self, map: &Map, index: u64) {
+        if self.notified == 0 && self.known.is_some() {
+            self.replaced(&Map::default(), map, index);
+        }
     }
 
     /// Notifies the watchers that they have missed an unknown number of changes.

@@ -1,0 +1,109 @@
+//! Tests that a backup file in a data directory is either restored or reported.
+
+use crate::logs;
+use devts::sim::{Machine, World};
+use devts::{Process, Result, Runtime};
+use devts_nodes::Services;
+use devts_nodes::store::{RemoteStore, Store, StoreHandle};
+use futures_util::future::try_join_all;
+use std::time::Duration;
+
+async fn start(host: &Machine, directory: &str) -> Result<StoreHandle> {
+    let store = Store::on(Runtime::disk(host, directory.as_ref())?);
+    Ok(devts::join("n1:4000,n2:4000,n3:4000", store).runtime(host.clone()).bind(4000).expect(3).await?.into())
+}
+
+async fn start_all(hosts: &[Machine; 3], directories: [&str; 3]) -> Result<Vec<StoreHandle>> {
+    try_join_all(hosts.iter().zip(directories).map(|(host, directory)| start(host, directory))).await
+}
+
+async fn stop_all(stores: Vec<StoreHandle>) -> Result {
+    try_join_all(stores.iter().map(|store| store.node().stop())).await?;
+    Ok(())
+}
+
+fn place(host: &Machine, directory: &str, name: &str, backup: &[u8]) -> Result {
+    Ok(Runtime::disk(host, directory.as_ref())?.open(name)?.write_at(0, backup)?)
+}
+
+/// Runs `test` on three stopped hosts whose directory `old` has a store. It gets a backup with a key that was
+/// deleted afterwards.
+fn after_a_mistake(test: impl AsyncFnOnce(&World, [Machine; 3], &[u8]) -> Result) {
+    let world = World::new(1);
+    let hosts = ["n1", "n2", "n3"].map(|name| world.machine(name));
+    let run = async {
+        let stores = start_all(&hosts, ["old"; 3]).await?;
+        stores[0].put("key", "value").await?;
+        let backup = RemoteStore::new(stores[0].node(), stores[1].node().id()).backup().await?;
+        stores[0].delete("key").await?;
+        stop_all(stores).await?;
+        logs::capture();
+        test(&world, hosts, &backup).await
+    };
+    world.block_on(run).unwrap().unwrap();
+}
+
+#[test]
+fn backup_next_to_an_existing_store_is_reported() {
+    after_a_mistake(async |_, hosts, backup| {
+        place(&hosts[0], "old", "backup", backup)?;
+        let stores = start_all(&hosts, ["old"; 3]).await?;
+        assert_eq!(stores[0].get("key").await?, None);
+        assert_eq!(logs::count("not restoring the backup"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_under_another_name_prevents_an_empty_store_until_it_is_renamed() {
+    after_a_mistake(async |world, hosts, backup| {
+        let others = try_join_all(hosts[1..].iter().map(|host| start(host, "new"))).await?;
+        world.sleep(Duration::from_secs(5)).await;
+        place(&hosts[0], "new", "monday.bak", backup)?;
+        let error = format!("{:?}", start(&hosts[0], "new").await.unwrap_err());
+        assert!(error.contains("monday.bak"), "{error}");
+
+        Runtime::disk(&hosts[0], "new".as_ref())?.rename("monday.bak", "backup")?;
+        let first = start(&hosts[0], "new").await?;
+        assert!(first.get("key").await?.is_some());
+
+        // A restart with the file still in place does not restore it again.
+        first.put("key", "later").await?;
+        stop_all(others.into_iter().chain([first]).collect()).await?;
+        let stores = start_all(&hosts, ["new"; 3]).await?;
+        assert_eq!(stores[0].get("key").await?.unwrap().value, "later");
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_under_another_name_does_not_prevent_joining_an_existing_store() {
+    after_a_mistake(async |_, hosts, backup| {
+        let _others = try_join_all(hosts[1..].iter().map(|host| start(host, "old"))).await?;
+        place(&hosts[0], "new", "monday.bak", backup)?;
+        assert_eq!(start(&hosts[0], "new").await?.get("key").await?, None);
+        assert_eq!(logs::count("not restoring the backup"), 1);
+        Ok(())
+    });
+}
+
+#[tokio::test]
+async fn services_refuse_an_empty_store_if_the_backup_is_in_another_directory() -> Result {
+    let process = Process::temporary()?;
+    let store = Services::start(&process).await?.store().clone();
+    store.put("key", "value").await?;
+    let backup = RemoteStore::new(store.node(), store.node().id()).backup().await?;
+    for name in ["backup", "kv/backup", "shop.backup"] {
+        let new = Process::temporary()?;
+        new.disk("kv")?;
+        std::fs::write(new.path(name)?, &backup)?;
+        let error = format!("{:?}", Services::start(&new).await.unwrap_err());
+        assert!(error.contains(new.path(name)?.to_str().unwrap()), "{error}");
+
+        std::fs::rename(new.path(name)?, new.path("queues/backup")?)?;
+        let restarted = Process::new(()).with_data(new.data_dir()?);
+        assert!(Services::start(&restarted).await?.store().get("key").await?.is_some());
+        restarted.stop().await?;
+    }
+    process.stop().await
+}

@@ -1,0 +1,111 @@
+//! `Backups`: the settings that all operations share, and the selection of nodes.
+
+use crate::store::{KV, Store};
+use devts::{Cluster, Member};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which an operation checks whether what it waits for has happened.
+pub(super) const POLL: Duration = Duration::from_millis(100);
+
+/// A client that backs up, restores and recovers the data of a cluster. It works on any node, including a
+/// guest.
+///
+/// # Examples
+///
+/// ```
+/// use devts_nodes::Services;
+/// use devts_nodes::backup::Backup;
+///
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// # let old_process = devts::Process::temporary()?;
+/// # let new_process = devts::Process::temporary()?;
+/// let old = Services::start(&old_process).await?;
+/// old.kv().put("drink", "tea").await?;
+/// let file = old.backups().take().await?.into_bytes();
+///
+/// let new = Services::start(&new_process).await?;
+/// new.backups().restore(&Backup::from_bytes(file)?).await?;
+/// assert!(new.kv().get("drink").await?.is_some());
+/// # old_process.stop().await?; new_process.stop().await }) }
+/// ```
+///
+/// # Cancel safety
+///
+/// Taking a backup has no side effects. A restore or a recovery that is dropped can leave a store without a
+/// quorum until the operation is repeated. No node deletes the files of its previous replica.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    pub(super) cluster: Cluster,
+    pub(super) timeout: Duration,
+    pub(super) only: Option<String>,
+    pub(super) preferred: SocketAddr,
+}
+
+impl Backups {
+    /// Creates a client for all `Kv` and `Store` nodes of the cluster.
+    pub fn new(cluster: &Cluster) -> Backups {
+        Backups {
+            cluster: cluster.clone(),
+            timeout: DEFAULT_TIMEOUT,
+            only: None,
+            preferred: cluster.address(),
+        }
+    }
+
+    /// Sets the timeout of each request, and of the wait for a ready node. Default: 10 s.
+    #[must_use]
+    pub fn within(mut self, timeout: Duration) -> Backups {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Restricts all operations to the nodes of one [kind](devts::Node::kind), such as `kv` or
+    /// `raft-store/queues`.
+    #[must_use]
+    pub fn only(mut self, kind: impl Into<String>) -> Backups {
+        self.only = Some(kind.into());
+        self
+    }
+
+    /// Reads from the nodes at this address where possible. Default: the address of the calling node.
+    #[must_use]
+    pub fn prefer(mut self, instance: SocketAddr) -> Backups {
+        self.preferred = instance;
+        self
+    }
+
+    pub(super) fn includes(&self, kind: &str) -> bool {
+        (kind == KV || Store::is_kind(kind)) && self.only.as_ref().is_none_or(|only| only == kind)
+    }
+
+    /// Returns the kinds of the running stores that this client operates on.
+    pub(super) fn store_kinds(&self) -> BTreeSet<String> {
+        let view = self.cluster.view();
+        let kinds = view.iter().map(|member| &member.kind);
+        kinds.filter(|kind| Store::is_kind(kind) && self.includes(kind)).cloned().collect()
+    }
+
+    /// Returns the members of a kind, starting with the preferred one.
+    pub(super) fn members(&self, kind: &str) -> Vec<Member> {
+        let view = self.cluster.view();
+        let mut members: Vec<Member> = view.iter().filter(|member| member.kind == kind).cloned().collect();
+        members.sort_by_key(|member| member.address != self.preferred);
+        members
+    }
+
+    /// Returns the members of a kind that have their state. Waits for the first one until the timeout.
+    pub(super) async fn ready_members(&self, kind: &str) -> Vec<Member> {
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        loop {
+            let mut members = self.members(kind);
+            members.retain(|member| member.ready);
+            if !members.is_empty() || self.cluster.now() >= deadline {
+                return members;
+            }
+            self.cluster.sleep(POLL).await;
+        }
+    }
+}

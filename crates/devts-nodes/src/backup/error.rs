@@ -1,0 +1,80 @@
+//! The error type of backups, restores and recoveries.
+
+use devts::RequestError;
+use std::fmt;
+
+/// The reason why a backup, a restore or a recovery has failed. `kind` is the node kind that is affected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The bytes are not a complete backup.
+    Damaged,
+    /// The cluster has no `Kv` or `Store` node that the operation could apply to.
+    NoNodes,
+    /// No node of this kind is running and ready.
+    Down {
+        /// The node kind.
+        kind: String,
+    },
+    /// The store has keys or commands, which only [`replace`](super::Backups::replace) discards.
+    NotEmpty {
+        /// The node kind.
+        kind: String,
+    },
+    /// The operation does not fit the state of the cluster.
+    Refused {
+        /// The reason, and what to do about it.
+        why: String,
+    },
+    /// A request to a node has failed.
+    Request {
+        /// The node kind.
+        kind: String,
+        /// The error of the request.
+        source: RequestError,
+    },
+    /// The nodes have the backup, but the new store has not elected a leader in time.
+    NotStarted {
+        /// The node kind.
+        kind: String,
+    },
+}
+
+impl BackupError {
+    pub(super) fn request(kind: &str) -> impl Fn(RequestError) -> BackupError {
+        move |source| BackupError::Request { kind: kind.into(), source }
+    }
+}
+
+impl fmt::Display for BackupError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BackupError::Damaged => f.write_str("the file is not a complete backup: copy it again"),
+            BackupError::NoNodes => f.write_str("the cluster has no `Store` node and no `Kv` node with data"),
+            BackupError::Down { kind } => {
+                write!(f, "no node of the kind `{kind}` is ready: start them, or select another kind")
+            }
+            BackupError::NotEmpty { kind } => write!(f, "the store `{kind}` already has data"),
+            BackupError::Refused { why } => f.write_str(why),
+            BackupError::Request { kind, source: RequestError::NoHandler { to, .. } } => {
+                write!(f, "node {to} of the kind `{kind}` runs a release without this operation: upgrade it")
+            }
+            BackupError::Request { kind, .. } => {
+                write!(f, "a request to a node of the kind `{kind}` has failed")
+            }
+            BackupError::NotStarted { kind } => write!(
+                f,
+                "the store `{kind}` has not started from the backup in time: see the logs of its nodes, and retry"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for BackupError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            BackupError::Request { source, .. } => Some(source),
+            _ => None,
+        }
+    }
+}

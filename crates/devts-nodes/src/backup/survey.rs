@@ -1,0 +1,82 @@
+//! Queries what the nodes of a store hold, and selects the most recent data.
+
+use super::client::{Backups, POLL};
+use super::error::BackupError;
+use crate::store::{AskSurvey, Survey};
+use devts::{Member, RequestError};
+use futures_util::future::join_all;
+
+/// A node of a store, and what it has reported.
+#[derive(Clone, Debug)]
+pub(super) struct Surveyed {
+    pub(super) member: Member,
+    pub(super) survey: Survey,
+}
+
+impl Backups {
+    /// Surveys every running node of a store.
+    pub(super) async fn survey(&self, kind: &str) -> Result<Vec<Surveyed>, BackupError> {
+        let mut nodes = Vec::new();
+        let members = self.members(kind);
+        let ask = |member: &Member| self.cluster.request(member.id, AskSurvey {}).timeout(self.timeout);
+        let responses = join_all(members.iter().map(ask)).await;
+        for (member, response) in members.into_iter().zip(responses) {
+            match response {
+                Ok(survey) => nodes.push(Surveyed { member, survey }),
+                // A node that was lost a moment ago is still in the view.
+                Err(RequestError::PeerDown { .. } | RequestError::NotMember { .. }) => {}
+                Err(error) => return Err(BackupError::request(kind)(error)),
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// Surveys a store once enough nodes are running for a first start, and all have their disks open.
+    pub(super) async fn survey_for_first_start(&self, kind: &str) -> Result<Vec<Surveyed>, BackupError> {
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        loop {
+            let nodes = self.survey(kind).await?;
+            let expected = nodes.iter().map(|node| node.survey.expected).max();
+            let error = match (expected, nodes.iter().find(|node| node.survey.disk.is_none())) {
+                (None, _) => BackupError::Down { kind: kind.into() },
+                (_, Some(closed)) => BackupError::Refused {
+                    why: format!(
+                        "the disk of the `{kind}` node at {} is failing: repair it, or stop that instance",
+                        closed.member.address
+                    ),
+                },
+                (Some(expected), _) if nodes.len() < expected => BackupError::Refused {
+                    why: format!(
+                        "only {} of the {expected} expected nodes of `{kind}` are running: start the missing \
+                         instances with empty data directories, and retry",
+                        nodes.len()
+                    ),
+                },
+                _ => return Ok(nodes),
+            };
+            if self.cluster.now() >= deadline {
+                return Err(error);
+            }
+            self.cluster.sleep(POLL).await;
+        }
+    }
+}
+
+/// Returns the node with the most recent data. That can be a backup which an interrupted operation has left.
+pub(super) fn newest<'a>(kind: &str, nodes: &'a [Surveyed]) -> Result<&'a Surveyed, BackupError> {
+    // New instances may have started an empty store next to the survivors, so data ranks before the index.
+    let rank = |node: &&Surveyed| match node.survey.backup {
+        Some(index) => (true, index, true),
+        None => (node.survey.has_data, node.survey.applied, false),
+    };
+    let holders = nodes.iter().filter(|node| node.survey.backup.is_some() || node.survey.last.index > 0);
+    let furthest = holders.clone().max_by_key(rank).ok_or_else(|| BackupError::Refused {
+        why: format!("no running node of `{kind}` has any data: start a node that has, or restore a backup"),
+    })?;
+    if furthest.survey.backup.is_some() {
+        return Ok(furthest);
+    }
+    // Within one store, the most recent log by Raft's order has all committed entries of the other logs.
+    let peers = holders.filter(|node| node.survey.founders == furthest.survey.founders);
+    Ok(peers.max_by_key(|node| node.survey.last).unwrap_or(furthest))
+}

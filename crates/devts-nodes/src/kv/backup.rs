@@ -1,0 +1,136 @@
+//! The requests that copy the entries of a `Kv` into a backup, and back.
+
+use super::error::KvError;
+use super::handle::KvHandle;
+use super::map::KvMap;
+use super::remote::PAGE;
+use crate::clock::Stamp;
+use bytes::Bytes;
+use devts::{Cluster, Event};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The maximum number of entries in one [`Import`]. Each takes a turn.
+const IMPORT_ENTRIES: usize = 1000;
+
+/// An entry in a backup. The section of a `Kv` is a list of these in postcard, so this schema is frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedEntry {
+    pub(crate) key: String,
+    value: Bytes,
+    /// The wall-clock time in milliseconds at which the entry expires. A TTL keeps running while the entry is
+    /// in a backup, so that a restore does not revive expired sessions.
+    expires_at: Option<u64>,
+}
+
+impl SavedEntry {
+    fn len(&self) -> usize {
+        self.key.len() + self.value.len() + 32
+    }
+}
+
+/// Requests the entries that follow a key. The response is empty at the end of the map. Older releases have
+/// no handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("kv.export", codec = "cbor", reply = Vec<SavedEntry>)]
+pub(crate) struct Export {
+    pub(crate) after: Option<String>,
+}
+
+impl Export {
+    pub(crate) fn answer(&self, map: &KvMap, node: &Cluster) -> Vec<SavedEntry> {
+        let now = node.now();
+        let wall = node.wall();
+        let entries = map.scan_after("", self.after.as_deref()).map(|(key, value)| {
+            let remaining = map.entry_with_ttl(key, now).and_then(|(_, remaining)| remaining);
+            let expires_at = remaining.map(|remaining| Stamp::at(wall.saturating_add(remaining)).millis());
+            SavedEntry { key: key.to_owned(), value: value.clone(), expires_at }
+        });
+        page(entries)
+    }
+}
+
+/// Takes entries until they fill a page.
+fn page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    while bytes < PAGE
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry.len();
+        page.push(entry);
+    }
+    page
+}
+
+/// Writes entries from a backup. The response follows once every member has them. Older releases have no
+/// handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("kv.import", codec = "cbor", reply = Imported)]
+pub(crate) struct Import {
+    entries: Vec<SavedEntry>,
+    /// Whether to overwrite the keys that have a value or a tombstone.
+    overwrite: bool,
+}
+
+/// The number of entries with each outcome.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Imported {
+    pub(crate) written: u64,
+    pub(crate) expired: u64,
+    pub(crate) kept: u64,
+}
+
+impl Import {
+    /// Takes the entries for the next request. Returns `None` if there are none left.
+    pub(crate) fn next(entries: &mut impl Iterator<Item = SavedEntry>, overwrite: bool) -> Option<Import> {
+        let entries = page(entries.take(IMPORT_ENTRIES));
+        (!entries.is_empty()).then_some(Import { entries, overwrite })
+    }
+
+    /// Selects the entries to write from the current map, and returns the future that writes them.
+    pub(crate) fn run(
+        self,
+        map: &KvMap,
+        kv: KvHandle,
+    ) -> impl Future<Output = Result<Imported, KvError>> + use<> {
+        let Import { mut entries, overwrite } = self;
+        let total = entries.len();
+        let wall = kv.node().wall();
+        let ttl =
+            move |entry: &SavedEntry| Some(Duration::from_millis(entry.expires_at?).saturating_sub(wall));
+        entries.retain(|entry| ttl(entry) != Some(Duration::ZERO));
+        let unexpired = entries.len();
+        entries.retain(|entry| overwrite || map.entry(&entry.key).is_none());
+        let imported = Imported {
+            written: entries.len() as u64,
+            expired: (total - unexpired) as u64,
+            kept: (unexpired - entries.len()) as u64,
+        };
+        async move {
+            let mut entries = entries.into_iter().peekable();
+            while let Some(entry) = entries.next() {
+                let ttl = ttl(&entry);
+                let put = kv.put(entry.key, entry.value);
+                let put = if let Some(ttl) = ttl { put.ttl(ttl) } else { put };
+                // The events of one node arrive in order, so the last write confirms the earlier ones.
+                if entries.peek().is_none() { put.everywhere().await? } else { put.await? }
+            }
+            Ok(imported)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SavedEntry;
+
+    /// All future releases must be able to read these bytes.
+    #[test]
+    fn entries_in_a_backup_stay_readable() {
+        let entry = |key: &str, expires_at| SavedEntry { key: key.into(), value: "v".into(), expires_at };
+        let read = postcard::from_bytes::<Vec<SavedEntry>>(b"\x02\x01a\x01v\0\x01b\x01v\x01\x09");
+        assert_eq!(read, Ok(vec![entry("a", None), entry("b", Some(9))]));
+    }
+}

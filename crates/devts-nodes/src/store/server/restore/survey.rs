@@ -1,0 +1,79 @@
+//! What a node's disk holds, and a backup of it that needs no quorum.
+
+use crate::store::raft::timer::ELECTION;
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
+use crate::store::storage::backup;
+use crate::store::storage::record::{DiskId, Position};
+use devts::Event;
+use devts::toolkit::unblock_disk;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Queries what a node's disk holds. Older releases have no handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.survey", codec = "cbor", reply = Survey)]
+pub(crate) struct AskSurvey {}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Survey {
+    /// `None` while the disk is closed.
+    pub(crate) disk: Option<DiskId>,
+    /// The number of voters that the node is configured to expect.
+    pub(crate) expected: usize,
+    /// Identifies the store. Empty if the disk belongs to none.
+    pub(crate) founders: BTreeSet<DiskId>,
+    pub(crate) voters: BTreeSet<DiskId>,
+    pub(crate) applied: u64,
+    pub(crate) last: Position,
+    /// The index of a backup that the node holds, and that no store has been started from yet.
+    pub(crate) backup: Option<u64>,
+    /// Whether the store has keys or commands. Leases do not count, since every start writes them.
+    pub(crate) has_data: bool,
+    pub(crate) sees_quorum: bool,
+    pub(crate) is_abstaining: bool,
+    /// Whether the node is the leader and a quorum follows it.
+    pub(crate) leads: bool,
+}
+
+impl Server {
+    pub(crate) fn survey(&self, cx: &Cx) -> Survey {
+        let survey = Survey {
+            disk: self.journal.get().map(|_| self.me),
+            expected: cx.expected(),
+            backup: self.backup_index.filter(|_| !self.has_entries()),
+            ..Survey::default()
+        };
+        let Some(replica) = &self.replica else { return survey };
+        Survey {
+            founders: replica.founders().clone(),
+            voters: replica.voters().voters,
+            applied: replica.applied(),
+            last: replica.last(),
+            has_data: replica.has_user_data(),
+            sees_quorum: self.sees_quorum(),
+            is_abstaining: self.is_abstaining(),
+            leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
+            ..survey
+        }
+    }
+
+    /// Returns whether the replica has received anything. One that has just joined a store has not.
+    fn has_entries(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.last().index > 0)
+    }
+
+    /// Encodes a backup of the local replica, or else reads the backup that this node is waiting to restore.
+    pub(crate) fn stale_backup(&self, cx: &Cx) -> impl Future<Output = Option<Vec<u8>>> + Send + use<> {
+        let replica = self.replica.as_ref().filter(|_| self.has_entries());
+        let state = replica.map(|replica| (replica.last().index, replica.map_with_whole_log()));
+        let disk = self.disk.clone();
+        let kind = self.machine_type.kind;
+        unblock_disk(cx, move || {
+            let from_file = || backup::find(&*disk)?.read(kind).map(|data| (data.index, data.map));
+            let (index, map) = state.or_else(from_file)?;
+            Some(backup::write(index, &map))
+        })
+    }
+}

@@ -1,0 +1,288 @@
+//! Detects that this node's disk was rolled back, as by restoring a volume snapshot, and suspends its vote.
+//!
+//! Such a voter has forgotten entries and votes that it acknowledged, so it could help to elect a leader that
+//! is missing committed entries. Voters therefore report their [`Progress`] to their peers. After opening its
+//! disk, a node takes part in no election until it has asked each present peer what that peer remembers.
+//!
+//! If a peer remembers more than the disk holds, the node abstains until it has caught up with a leader. It
+//! keeps its data and its disk id, because all voters may have been restored from images of different ages.
+//! For that case there is one exception: once all voters are present, the node supports the most recent log.
+
+use super::Server;
+use super::context::Cx;
+use crate::store::raft::message::{Answer, Ask, Body, Packet};
+use crate::store::raft::replica::Replica;
+use crate::store::storage::progress::{self, PeerProgress, Progress};
+use crate::store::storage::record::{DiskId, Position};
+use devts::toolkit::{log_line, unblock_disk, warn_throttled};
+use devts::{Event, NodeId, RequestError};
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval between two reports to a peer, and the timeout of each.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node abstains before it logs what it is waiting for.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
+/// Reports the progress of the sender's disk. Older releases have no handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.progress", codec = "cbor", reply = Option<Remembered>)]
+pub(crate) struct Report {
+    disk: DiskId,
+    progress: Progress,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Remembered {
+    /// The progress that the sender's disk had reported before.
+    progress: Progress,
+    /// The last position in the receiver's own Raft log.
+    last: Position,
+}
+
+/// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
+/// covers the most recent entries. Older releases have no handler for it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.rolled-back", codec = "cbor", reply = ())]
+pub(crate) struct RolledBack {
+    disk: DiskId,
+}
+
+/// The exchange of reports with one peer.
+#[derive(Debug, Default)]
+struct Exchange {
+    /// Whether a request has completed, even with an error. A frozen peer must not block elections.
+    was_asked: bool,
+    /// The last report that the peer has responded to.
+    confirmed: Option<Progress>,
+    /// The peer's last log position.
+    last: Option<Position>,
+    next_report: Duration,
+    /// The node with this disk, if it runs an older release.
+    older_release: Option<NodeId>,
+}
+
+/// The state of a node that knows that its disk was rolled back.
+#[derive(Debug)]
+struct Abstention {
+    since: Duration,
+    /// The highest term that the disk is known to have had.
+    term: u64,
+    /// A leader's commit index from after the rollback. The node votes again once its disk has reached it.
+    target: Option<u64>,
+    next_request: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Rollback {
+    /// What the disk held when it was opened. `None` for a new disk, which has nothing to lose.
+    opened_with: Option<Progress>,
+    /// The part of `opened_with` that was committed, which is all that may be reported.
+    first_report: Progress,
+    durable: Progress,
+    exchanges: BTreeMap<DiskId, Exchange>,
+    abstention: Option<Abstention>,
+    /// Whether the rollback has been logged. Each peer may point it out.
+    has_noticed: bool,
+    /// The last request for a vote that had to wait.
+    held_vote: Option<Packet>,
+    peers: PeerProgress,
+    has_unsaved_peers: bool,
+    next_save: Duration,
+}
+
+impl Rollback {
+    /// Starts over with a disk that has just been opened. A node that was abstaining continues to.
+    pub(super) fn reopen(&mut self, replica: Option<&Replica>, peers: PeerProgress) {
+        let durable = replica.map(Replica::progress).unwrap_or_default();
+        *self = Rollback {
+            opened_with: replica.map(|replica| Progress { index: replica.last().index, ..durable }),
+            first_report: durable,
+            durable,
+            abstention: self.abstention.take().filter(|_| replica.is_some()),
+            peers,
+            ..Rollback::default()
+        };
+    }
+
+    fn has_asked(&self, peer: DiskId) -> bool {
+        self.exchanges.get(&peer).is_some_and(|exchange| exchange.was_asked)
+    }
+
+    pub(super) fn persisted(&mut self, progress: Progress) {
+        self.durable = self.durable.merged(progress);
+    }
+}
+
+impl Server {
+    /// Returns whether this node's vote is suspended, because its disk was rolled back.
+    pub(crate) fn is_abstaining(&self) -> bool {
+        self.rollback.abstention.is_some()
+    }
+
+    /// Returns whether this node may support a candidate, or be one, whose log ends at `last`.
+    pub(super) fn may_support(&self, last: Position) -> bool {
+        let Some(replica) = &self.replica else { return false };
+        let present = self.members.of_store(replica.founders());
+        if !self.is_abstaining() {
+            let was_asked = |disk: &DiskId| self.rollback.has_asked(*disk);
+            return self.rollback.opened_with.is_none() || present.iter().all(was_asked);
+        }
+        let voters = replica.voters();
+        let is_covered = |disk: &DiskId| {
+            let theirs = self.rollback.exchanges.get(disk).and_then(|exchange| exchange.last);
+            *disk == self.me || present.contains(disk) && theirs.is_some_and(|theirs| theirs <= last)
+        };
+        voters.voters.union(&voters.next).all(is_covered)
+    }
+
+    /// Returns a Raft message if the replica may handle it now.
+    pub(super) fn admit(&mut self, packet: Packet) -> Option<Packet> {
+        if let Body::Vote { last } = packet.body {
+            // A candidate that has not introduced itself yet has not been asked either.
+            let is_unknown = self.rollback.opened_with.is_some() && !self.rollback.has_asked(packet.from);
+            if is_unknown || !self.may_support(last) {
+                self.rollback.held_vote = Some(packet);
+                return None;
+            }
+        }
+        // The disk has forgotten that this term is over, and must not help its deposed leader to commit.
+        let is_deposed = matches!(packet.body, Body::Append { .. })
+            && self.rollback.abstention.as_ref().is_some_and(|abstention| packet.term < abstention.term);
+        (!is_deposed).then_some(packet)
+    }
+
+    /// Sends the reports that are due, saves those of the peers, and ends an abstention.
+    pub(super) fn review_progress(&mut self, cx: &mut Cx) {
+        let Some(replica) = &self.replica else { return };
+        let config = replica.voters();
+        let present = self.members.of_store(replica.founders());
+        let is_voter = |disk: &DiskId| config.voters.contains(disk) || config.next.contains(disk);
+        let is_relevant =
+            |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.others.contains(disk);
+        self.rollback.peers.retain(|disk, _| is_relevant(disk));
+        self.rollback.exchanges.retain(|disk, exchange| {
+            exchange.last.take_if(|_| !present.contains(disk)); // its log may grow while it is out of sight
+            is_relevant(disk)
+        });
+        for disk in &present {
+            self.report_to(*disk, is_voter(&self.me), cx);
+        }
+        let rollback = &mut self.rollback;
+        if cx.now() >= rollback.next_save && std::mem::take(&mut rollback.has_unsaved_peers) {
+            rollback.next_save = Duration::MAX;
+            let disk = self.disk.clone();
+            let peers = rollback.peers.clone();
+            cx.then(unblock_disk(cx, move || progress::save(&*disk, &peers)), |server, cx, ()| {
+                server.rollback.next_save = cx.now() + INTERVAL;
+            });
+        }
+        self.review_abstention(cx);
+    }
+
+    fn report_to(&mut self, peer: DiskId, is_voter: bool, cx: &mut Cx) {
+        let Some(node) = self.members.node(peer) else { return };
+        let rollback = &mut self.rollback;
+        let exchange = rollback.exchanges.entry(peer).or_default();
+        // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
+        let is_check = exchange.confirmed.is_none() && rollback.opened_with.is_some();
+        let progress = if is_check { rollback.first_report } else { rollback.durable };
+        let has_news = is_voter && exchange.confirmed != Some(progress);
+        let is_needed = is_check || has_news || rollback.abstention.is_some();
+        if !is_needed || cx.now() < exchange.next_report || exchange.older_release == Some(node) {
+            return;
+        }
+        exchange.next_report = cx.now() + INTERVAL;
+        let handle = cx.handle();
+        let disk = self.me;
+        let response = async move { handle.request(node, Report { disk, progress }).timeout(INTERVAL).await };
+        let opened_with = rollback.opened_with.filter(|_| is_check);
+        cx.then(response, move |server, cx, response| {
+            let is_same_disk = server.me == disk;
+            let Some(exchange) = server.rollback.exchanges.get_mut(&peer).filter(|_| is_same_disk) else {
+                return;
+            };
+            exchange.was_asked = true;
+            match response {
+                Ok(Some(Remembered { progress: remembered, last })) => {
+                    exchange.confirmed = Some(progress);
+                    exchange.last = Some(last);
+                    if opened_with.is_some_and(|held| held.merged(remembered) != held) {
+                        server.abstain(remembered.term, cx);
+                    }
+                }
+                Err(RequestError::NoHandler { .. }) => exchange.older_release = Some(node),
+                Ok(None) | Err(_) => {}
+            }
+            if let Some(vote) = server.rollback.held_vote.take() {
+                server.receive(vote, &mut None, cx);
+            }
+        });
+    }
+
+    /// Records a peer's report. Returns `None` while the disk is closed, so that the peer retries.
+    pub(crate) fn on_report(&mut self, Report { disk, progress }: Report) -> Option<Remembered> {
+        let replica = self.replica.as_ref()?;
+        let known = self.rollback.peers.entry(disk).or_default();
+        let before = std::mem::replace(known, known.merged(progress));
+        self.rollback.has_unsaved_peers |= *known != before;
+        Some(Remembered { progress: before, last: replica.last() })
+    }
+
+    /// Notifies a follower that it has lost entries which it had acknowledged to this leader.
+    pub(super) fn report_rollback(&self, disk: DiskId, cx: &Cx) {
+        let Some(node) = self.members.node(disk) else { return };
+        let handle = cx.handle();
+        cx.spawn(async move { _ = handle.request(node, RolledBack { disk }).await });
+    }
+
+    pub(crate) fn on_rolled_back(&mut self, RolledBack { disk }: RolledBack, cx: &Cx) {
+        if disk == self.me {
+            self.abstain(0, cx);
+        }
+    }
+
+    /// Suspends this node's vote. `term` is a term that the disk is known to have had.
+    fn abstain(&mut self, term: u64, cx: &Cx) {
+        let rollback = &mut self.rollback;
+        if !std::mem::replace(&mut rollback.has_noticed, true) {
+            let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
+                        such as a volume snapshot, or does not honor fsync. The node does not vote until it has \
+                        caught up";
+            log_line(cx, Level::Warn, module_path!(), text);
+            let now = cx.now();
+            rollback.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
+        }
+        if let Some(abstention) = &mut rollback.abstention {
+            abstention.term = abstention.term.max(term);
+        }
+    }
+
+    fn review_abstention(&mut self, cx: &mut Cx) {
+        let leader = self.leader(cx.id());
+        let Some(abstention) = &mut self.rollback.abstention else { return };
+        if let Some(target) = abstention.target {
+            if self.rollback.durable.index >= target {
+                self.rollback.abstention = None;
+                log_line(cx, Level::Info, module_path!(), "this node has caught up, and votes again");
+            }
+            return;
+        }
+        if cx.now() >= abstention.since + WARN_AFTER {
+            let text = "the store has no leader, and this node cannot vote because its disk is an old copy. Start \
+                        all voters. If their disks are lost, run `devts store recover`";
+            warn_throttled(cx, module_path!(), "abstaining", text);
+        }
+        let Some(leader) = leader.filter(|_| cx.now() >= abstention.next_request) else { return };
+        abstention.next_request = cx.now() + INTERVAL;
+        let handle = cx.handle();
+        let read_index = async move { handle.request(leader, Ask::Read).timeout(4 * INTERVAL).await };
+        cx.then(read_index, |server, _, answer| {
+            if let (Ok(Answer::Read(index)), Some(abstention)) = (answer, &mut server.rollback.abstention) {
+                abstention.target.get_or_insert(index);
+            }
+        });
+    }
+}

@@ -1,0 +1,44 @@
+//! Finds backup files that are near a store's data, but not where the store restores them from.
+
+use super::archive::{HEAD_LEN, has_head};
+use super::backup::{FILE, RECEIVED};
+use devts::rt::Disk;
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// Returns the backups in a store's own directory that have another name than the store looks for.
+pub(crate) fn under_another_name(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
+    let mut found = all_in(disk, directory);
+    found.retain(|path| !path.ends_with(FILE) && !path.to_string_lossy().contains(RECEIVED));
+    found
+}
+
+/// Returns the backups in a directory.
+pub(crate) fn all_in(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
+    let mut names = disk.list().unwrap_or_default();
+    // A simulated disk also lists the files of subdirectories.
+    names.retain(|name| !name.contains('/') && !is_of_journal(name) && is_backup(disk, directory, name));
+    names.sort();
+    names.into_iter().map(|name| directory.join(name)).collect()
+}
+
+fn is_of_journal(name: &str) -> bool {
+    let is_numbered = |prefix| name.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u64>().is_ok());
+    is_numbered("log-") || is_numbered("state-") || name.starts_with("replaced-") || name == "lock"
+}
+
+/// Returns whether a file starts like a backup.
+///
+/// A [`Disk`] can only read whole files, and an unrelated file can be huge. So this uses the file system
+/// directly if the file is there.
+pub(crate) fn is_backup(disk: &dyn Disk, directory: &Path, name: &str) -> bool {
+    let path = directory.join(name);
+    let Some(metadata) = fs::metadata(&path).ok().filter(|_| !directory.as_os_str().is_empty()) else {
+        return disk.read(name).is_ok_and(|content| has_head(&content));
+    };
+    let mut head = [0; HEAD_LEN];
+    metadata.is_file()
+        && fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok()
+        && has_head(&head)
+}
