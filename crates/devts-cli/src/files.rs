@@ -8,8 +8,8 @@ use std::time::UNIX_EPOCH;
 /// Linux follows this many symbolic links before it reports a loop.
 const MAX_LINKS: usize = 40;
 
-/// Creates or replaces a file atomically. A replaced file keeps its permissions, and symbolic links are
-/// followed, even if their target does not exist yet.
+/// Creates or replaces a file atomically. A new file is private, and a replaced one keeps its permissions.
+/// Symbolic links are followed, even if their target does not exist yet.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let existing = match fs::metadata(path) {
         Ok(existing) => Some(existing),
@@ -23,7 +23,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
         return fs::write(path, content);
     }
     let temporary = temporary_name(&target);
-    let mut file = create(&temporary, existing.as_ref())?;
+    let mut file = create(&temporary)?;
     let written = existing
         .map_or(Ok(()), |existing| copy_permissions(&existing, &file))
         .and_then(|()| file.write_all(content))
@@ -67,15 +67,13 @@ fn temporary_name(target: &Path) -> PathBuf {
     name.into()
 }
 
-/// Creates the temporary file. If it replaces a file, it starts out private: a reader that opened it before
-/// its permissions are set would keep access.
-fn create(path: &Path, replaces: Option<&Metadata>) -> io::Result<File> {
+/// Creates the temporary file. It starts out private even if it replaces a public file: a reader that opened
+/// it before its permissions are set would keep access.
+fn create(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create_new(true);
-    if replaces.is_some() {
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    }
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)
 }
 

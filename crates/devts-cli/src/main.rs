@@ -19,7 +19,9 @@ mod members;
 mod nodes;
 mod output;
 mod queue;
+mod restore;
 mod stats;
+mod store;
 mod table;
 mod terminal;
 mod top;
@@ -51,6 +53,8 @@ enum Command {
     Leases(leases::Leases),
     Queue(queue::Queue),
     Backup(backup::Backup),
+    Restore(restore::Restore),
+    Store(store::Store),
     Emit(call::Emit),
     Request(call::Request),
     Top(top::Top),
@@ -69,6 +73,8 @@ fn main() -> ExitCode {
         Command::Leases(leases) => block_on(leases.run()),
         Command::Queue(queue) => block_on(queue.run()),
         Command::Backup(backup) => block_on(backup.run()),
+        Command::Restore(restore) => block_on(restore.run()),
+        Command::Store(store) => block_on(store.run()),
         Command::Emit(emit) => block_on(emit.run()),
         Command::Request(request) => block_on(request.run()),
         Command::Top(top) => block_on(top.run()),

@@ -18,6 +18,7 @@ fn backup_keeps_permissions_and_symbolic_links() {
     symlink("monday", path("archive/current")).unwrap();
     text(&["backup", &port, &path("latest")]);
     assert!(fs::read(path("archive/monday")).unwrap().starts_with(b"devts store"));
+    assert_eq!(fs::metadata(path("archive/monday")).unwrap().permissions().mode() & 0o777, 0o600);
 
     for mode in [0o600, 0o664, 0o400] {
         fs::set_permissions(path("archive/monday"), Permissions::from_mode(mode)).unwrap();

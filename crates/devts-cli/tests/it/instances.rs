@@ -196,9 +196,9 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     text(&["backup", port, file]);
     assert!(std::fs::read(file).unwrap().windows(5).any(|bytes| bytes == b"limit"));
 
-    // With two stores at the address, a guess could back up the wrong one.
+    // With two stores at the address, a guess could read from the wrong one.
     first.add(process.join(Store::open(path("second")).unwrap()));
-    let (code, error) = failure(&["backup", port, file]);
+    let (code, error) = failure(&["kv", "get", port, "limit"]);
     assert_eq!((code, error.contains("`--via KIND`")), (1, true), "{error}");
     assert_eq!(text(&["kv", "get", port, "limit", "--via", "raft-store/bank"]), "10\n");
     let (code, error) = failure(&["leases", port, "--via", "quiet"]);

@@ -13,5 +13,6 @@ mod kv;
 mod leases;
 mod measure;
 mod queue;
+mod restore;
 #[cfg(unix)]
 mod terminal;

@@ -1,0 +1,53 @@
+//! `devts restore`: restores a backup file into a running cluster.
+
+use crate::access::{Access, Guest};
+use crate::backup::{backups, explain};
+use crate::failure::Failure;
+use crate::output::{json, line, note};
+use devts_nodes::backup::Backup;
+use serde_json::json;
+use std::path::PathBuf;
+
+/// Restore a file of `devts backup` into a running cluster
+///
+/// Start all instances first. They need not be ready. The command restores every node kind in the file, or
+/// only the kind given with `--via`, and returns once the stores can serve.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    access: Access,
+    /// The backup file
+    file: PathBuf,
+    /// Discard the current data of the stores, and overwrite the keys that the `Kv` already has
+    #[arg(long)]
+    replace: bool,
+}
+
+impl Restore {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let read = || Ok::<_, Failure>(Backup::from_bytes(std::fs::read(&self.file)?)?);
+        let backup =
+            read().map_err(|failure| failure.context(format!("cannot read {}", self.file.display())))?;
+        self.access.run_as_guest(async |guest| self.restore(&backup, guest).await).await
+    }
+
+    async fn restore(&self, backup: &Backup, guest: &Guest) -> Result<(), Failure> {
+        let backups = backups(guest, &self.access);
+        let restored =
+            if self.replace { backups.replace(backup).await } else { backups.restore(backup).await };
+        let restored = restored.map_err(|error| explain(error).context("cannot restore the backup"))?;
+        for omitted in backup.omitted() {
+            note(format!("the backup omits {}: {}", omitted.kind, omitted.reason));
+        }
+        if !self.access.json {
+            return restored.to_string().lines().try_for_each(line);
+        }
+        json(&json!({
+            "restored": restored.kinds,
+            "skipped": restored.skipped,
+            "keys": restored.keys,
+            "expired_keys": restored.expired_keys,
+            "kept_keys": restored.kept_keys,
+        }))
+    }
+}
