@@ -21,6 +21,9 @@ struct OneOwner;
 #[doc = include_str!("../../docs/store.md")]
 struct Store;
 
+#[doc = include_str!("../../docs/backups.md")]
+struct Backups;
+
 #[doc = include_str!("../../docs/deployment.md")]
 struct Deployment;
 
