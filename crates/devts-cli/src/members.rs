@@ -5,14 +5,17 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::instances::{Health, Instance};
 use crate::nodes::Nodes;
-use crate::output::{BAD, GOOD, Lines, WARNING, json, line};
+use crate::output::{BAD, GOOD, Lines, WARNING, json, line, note};
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
+use devts_nodes::store::{Status, status};
+use std::collections::BTreeMap;
 
 /// List the members and the nodes that are down
 ///
-/// Nodes that share an address are listed as one instance, with the worst of their states.
+/// Nodes that share an address are listed as one instance, with the worst of their states. A store that
+/// survives fewer failures than intended is reported on stderr.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
@@ -46,6 +49,7 @@ impl Members {
             let rows = instances.iter().map(|instance| instance_row(&known, instance));
             line(table(["instance", "kinds", "state"], rows))?;
         }
+        warn_of_fragile_stores(guest).await;
         if !self.watch {
             return Ok(());
         }
@@ -66,6 +70,28 @@ impl Members {
             !instance.nodes.is_empty()
         });
         instances
+    }
+}
+
+/// Reports each store that has a problem.
+async fn warn_of_fragile_stores(guest: &Guest) {
+    let view = guest.view();
+    let mut stores = BTreeMap::<&str, Vec<Status>>::new();
+    for (id, status) in status(guest).await {
+        if let Some((member, status)) = view.member(id).zip(status.ok()) {
+            stores.entry(&member.kind).or_default().push(status);
+        }
+    }
+    for (kind, statuses) in stores {
+        if statuses.iter().all(|status| status.voters == 0) {
+            note(format_args!("the store `{kind}` has not been created yet; the logs of its nodes say why"));
+        }
+        // The nodes can differ in what they see, for example if only one knows that its disk is full.
+        let reports = statuses.into_iter().filter_map(|status| status.availability);
+        let worst = reports.filter_map(|report| Some((report.failures_tolerated, report.problem?))).min();
+        if let Some((_, problem)) = worst {
+            note(format_args!("the store `{kind}` is less available than intended: {problem}"));
+        }
     }
 }
 

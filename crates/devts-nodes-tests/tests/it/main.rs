@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod convergence;
 mod countdowns;
+mod deployment;
 mod digests;
 mod everywhere;
 mod expiry;
