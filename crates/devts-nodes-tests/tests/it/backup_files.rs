@@ -4,6 +4,7 @@ use crate::logs;
 use devts::sim::{Machine, World};
 use devts::{Process, Result, Runtime};
 use devts_nodes::Services;
+use devts_nodes::backup::{Backup, Backups};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -83,6 +84,25 @@ fn backup_under_another_name_does_not_prevent_joining_an_existing_store() {
         place(&hosts[0], "new", "monday.bak", backup)?;
         assert_eq!(start(&hosts[0], "new").await?.get("key").await?, None);
         assert_eq!(logs::count("not restoring the backup"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_is_restored_over_the_network_on_nodes_that_must_not_bootstrap() {
+    after_a_mistake(async |world, hosts, backup| {
+        let surplus = world.machine("n4");
+        let start = async |host: &Machine| {
+            let store = Store::on(Runtime::disk(host, "new".as_ref())?);
+            let node = devts::join("n1:4000,n2:4000,n3:4000", store).runtime(host.clone()).bind(4000);
+            Result::Ok(StoreHandle::from(node.expect(3).bootstrap(false).await?))
+        };
+        let stores = try_join_all(hosts.iter().chain([&surplus]).map(start)).await?;
+        assert!(stores[0].get("key").await.is_err());
+        Backups::new(stores[1].node()).restore(&Backup::from_bytes(backup.to_vec())?).await?;
+        for store in stores {
+            assert!(store.get("key").await?.is_some());
+        }
         Ok(())
     });
 }

@@ -5,7 +5,7 @@ use crate::store::{completes_within, leader, start, store_on};
 use devts::sim::{Disk, Faults, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
 use devts_nodes::backup::Backups;
-use devts_nodes::store::{RemoteStore, Store, StoreHandle};
+use devts_nodes::store::{RemoteStore, Store, StoreHandle, status};
 use std::time::Duration;
 
 /// A disk image: the names and contents of a host's files.
@@ -147,6 +147,9 @@ fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
             run.sleep(Duration::from_secs(10)).await;
             assert!(get(&run, lagging).await.is_err(), "a leader without the last write was elected");
             assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 0]);
+            let node = run.node(restored).expect("the node is running");
+            let voters = status(&node).await.into_iter().filter(|(_, status)| status.as_ref().unwrap().votes);
+            assert_eq!(voters.count(), 1);
             run.start(leads);
             run.sleep(Duration::from_secs(10)).await;
             assert_eq!(get(&run, restored).await?, "newest");

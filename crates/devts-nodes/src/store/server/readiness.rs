@@ -53,8 +53,10 @@ impl Server {
         // the last replica.
         let is_missing_data = !cx.may_bootstrap() && self.replica.is_none();
         let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
+        // An old copy of a disk can look current, because it has an entry of the leader's term.
+        let may_be_current = has_quorum && !self.is_abstaining();
         let readiness = &mut self.readiness;
-        readiness.has_caught_up = has_quorum && (readiness.has_caught_up || is_current);
+        readiness.has_caught_up = may_be_current && (readiness.has_caught_up || is_current);
         let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
         readiness.waits_since = Some(since);
         readiness.has_started |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;

@@ -67,7 +67,7 @@ impl Server {
         Status {
             // No follower starts an election within the minimum election timeout.
             leads: is_ready && self.leads_quorum(now, ELECTION),
-            votes: voters.voters.contains(&self.me),
+            votes: voters.voters.contains(&self.me) && !self.is_abstaining(),
             voters: voters.voters.len() as u64,
             term: self.replica.as_ref().map_or(0, Replica::term),
             applied: self.applied(),
