@@ -155,6 +155,24 @@ fn recovery_needs_the_expected_number_of_nodes() {
     });
 }
 
+#[test]
+fn restore_succeeds_while_an_empty_store_is_starting() {
+    for step in 0..12 {
+        with_hosts(step.into(), async |world, hosts| {
+            let old = start_all::<Queues>(&hosts[..3]).await?;
+            old[0].put("key", "value").await?;
+            let backup = Backups::new(old[0].node()).take().await?;
+            kill(world, &hosts[..3])?;
+            hosts[2].disk().list().iter().try_for_each(|name| hosts[2].disk().remove(name))?;
+            let new = start_all::<Queues>(&[hosts[2].start(), hosts[3].clone(), hosts[4].clone()]).await?;
+            world.sleep(step * Duration::from_millis(10)).await;
+            Backups::new(new[0].node()).restore(&backup).await?;
+            assert_eq!(new[1].get("key").await?.unwrap().value, "value");
+            Ok(())
+        });
+    }
+}
+
 /// The new instances were started before the survivor, and took that for a first start.
 #[test]
 fn recovery_replaces_an_empty_store_that_has_started_next_to_the_survivor() {

@@ -17,6 +17,22 @@ const PIECE: usize = 1 << 20;
 /// The time that each step gets on top of the request timeout, since nodes decode the whole state in it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The replacement of one store.
+struct Replacement<'a> {
+    client: &'a Backups,
+    kind: &'a str,
+    file: &'a Bytes,
+    /// See [`Replace::abandoned`].
+    abandoned: BTreeSet<Founders>,
+    /// The stores without a quorum. If one regains it, the replacement fails instead of overwriting it.
+    lost: BTreeSet<Founders>,
+    /// The disks that have started with the backup.
+    new_disks: BTreeSet<u64>,
+}
+
+/// The disks that have founded a store, which identify it.
+type Founders = BTreeSet<u64>;
+
 impl Backups {
     /// Replaces a store with `file`, and waits until the new store has a leader.
     pub(super) async fn replace_store(
@@ -26,6 +42,19 @@ impl Backups {
         file: &Bytes,
         condition: impl Fn(&Survey) -> Condition,
     ) -> Result<(), BackupError> {
+        let founders = |is_lost| {
+            let has_no_quorum = |node: &&Surveyed| matches!(condition(&node.survey), Condition::EndsAt(_));
+            let selected = nodes.iter().filter(|node| has_no_quorum(node) == is_lost);
+            selected.map(|node| node.survey.founders.clone()).collect()
+        };
+        let mut replacement = Replacement {
+            client: self,
+            kind,
+            file,
+            abandoned: founders(false),
+            lost: founders(true),
+            new_disks: BTreeSet::new(),
+        };
         // A blank node joins the new store by itself.
         let is_blank = |node: &&Surveyed| node.survey.founders.is_empty() && node.survey.backup.is_none();
         let mut targets: Vec<&Surveyed> = nodes.iter().filter(|node| !is_blank(node)).collect();
@@ -34,52 +63,75 @@ impl Backups {
         }
         // The first start follows the last replica at once, and by then no earlier backup may be left.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
-        let surveys = nodes.iter().map(|node| &node.survey);
-        let running = surveys.filter(|survey| !matches!(condition(survey), Condition::EndsAt(_)));
-        let abandoned: BTreeSet<_> = running.map(|survey| survey.founders.clone()).collect();
-        let mut new_disks = Vec::new();
-        for Surveyed { member, survey } in targets {
-            let disk = survey.disk.expect("the survey has waited for open disks");
-            let replace = Replace { disk, condition: condition(survey), abandoned: abandoned.clone() };
-            self.upload(member.id, file, replace).await.map_err(BackupError::request(kind))?;
-            let has_reopened = |now: &Survey| now.disk.is_some() && now.disk != survey.disk;
-            new_disks.extend(self.wait_for(kind, Some(member.id), has_reopened).await?.disk);
+        for node in targets {
+            replacement.replace(node, condition(&node.survey)).await?;
         }
-        let is_restored =
-            |survey: &Survey| survey.founders.first().is_some_and(|disk| new_disks.contains(disk));
-        self.wait_for(kind, None, |survey| survey.leads && is_restored(survey)).await.map(drop)
+        replacement.wait_for_leader().await
+    }
+}
+
+impl Replacement<'_> {
+    fn step_timeout(&self) -> Duration {
+        self.client.timeout.saturating_add(STEP_TIMEOUT)
     }
 
-    async fn upload(&self, node: NodeId, file: &Bytes, replace: Replace) -> Result<(), RequestError> {
-        for (number, piece) in file.chunks(PIECE).enumerate() {
-            let upload = Upload { offset: number * PIECE, bytes: file.slice_ref(piece) };
-            self.cluster.request(node, upload).timeout(self.timeout).await?;
-        }
-        self.cluster.request(node, replace).timeout(self.timeout.saturating_add(STEP_TIMEOUT)).await
+    fn not_started(&self) -> BackupError {
+        BackupError::NotStarted { kind: self.kind.into() }
     }
 
-    /// Waits until the given node, or else any node of the store, reports a survey that satisfies `is_done`.
-    async fn wait_for(
-        &self,
-        kind: &str,
-        node: Option<NodeId>,
-        is_done: impl Fn(&Survey) -> bool,
-    ) -> Result<Survey, BackupError> {
-        let deadline = self.cluster.now().saturating_add(self.timeout).saturating_add(STEP_TIMEOUT);
-        while self.cluster.now() < deadline {
-            let mut members = self.members(kind);
-            members.retain(|member| node.is_none_or(|node| node == member.id));
-            if members.is_empty() {
-                break;
+    /// Replaces the replica of one node, and waits until the node has reopened its directory.
+    async fn replace(&mut self, node: &Surveyed, condition: Condition) -> Result<(), BackupError> {
+        let cluster = &self.client.cluster;
+        let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
+        let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
+        self.upload(node.member.id, replace).await.map_err(BackupError::request(self.kind))?;
+        let deadline = cluster.now().saturating_add(self.step_timeout());
+        while cluster.now() < deadline {
+            let survey = cluster.request(node.member.id, AskSurvey {}).timeout(self.client.timeout).await;
+            if let Some(new) =
+                survey.map_err(BackupError::request(self.kind))?.disk.filter(|new| *new != disk)
+            {
+                self.new_disks.insert(new);
+                return Ok(());
             }
-            for member in members {
-                let survey = self.cluster.request(member.id, AskSurvey {}).timeout(self.timeout).await;
-                if let Some(survey) = survey.ok().filter(&is_done) {
-                    return Ok(survey);
-                }
-            }
-            self.cluster.sleep(POLL).await;
+            cluster.sleep(POLL).await;
         }
-        Err(BackupError::NotStarted { kind: kind.into() })
+        Err(self.not_started())
+    }
+
+    async fn upload(&self, node: NodeId, replace: Replace) -> Result<(), RequestError> {
+        let cluster = &self.client.cluster;
+        for (number, piece) in self.file.chunks(PIECE).enumerate() {
+            let upload = Upload { offset: number * PIECE, bytes: self.file.slice_ref(piece) };
+            cluster.request(node, upload).timeout(self.client.timeout).await?;
+        }
+        cluster.request(node, replace).timeout(self.step_timeout()).await
+    }
+
+    /// Waits until the restored store has a leader.
+    ///
+    /// Nodes that were blank in the survey may have started or joined an empty store since. They would block
+    /// the first start, so they are replaced too.
+    async fn wait_for_leader(&mut self) -> Result<(), BackupError> {
+        let cluster = &self.client.cluster;
+        let deadline = cluster.now().saturating_add(self.step_timeout());
+        while cluster.now() < deadline {
+            // A node that does not respond may be restarting, and the store can start after that.
+            let mut nodes = self.client.survey(self.kind).await.unwrap_or_default();
+            let is_restored =
+                |survey: &Survey| survey.founders.first().is_some_and(|disk| self.new_disks.contains(disk));
+            if nodes.iter().any(|node| node.survey.leads && is_restored(&node.survey)) {
+                return Ok(());
+            }
+            nodes.retain(|Surveyed { survey, .. }| {
+                !survey.founders.is_empty() && !is_restored(survey) && !self.lost.contains(&survey.founders)
+            });
+            self.abandoned.extend(nodes.iter().map(|node| node.survey.founders.clone()));
+            for node in &nodes {
+                self.replace(node, Condition::NoData).await?;
+            }
+            cluster.sleep(POLL).await;
+        }
+        Err(self.not_started())
     }
 }
