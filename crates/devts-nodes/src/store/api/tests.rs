@@ -48,7 +48,7 @@ async fn leader(run: &Run<Store<Counts>>) -> (usize, u64) {
         for at in 0..run.len() {
             let Some(node) = run.node(at) else { continue };
             let status =
-                |store: &mut Store<Counts>, cx: &mut Context<Store<Counts>>| store.server().status(cx.now());
+                |store: &mut Store<Counts>, cx: &mut Context<Store<Counts>>| store.server().status(cx);
             match node.with(status).await {
                 Ok(status) if status.leads => return (at, status.term),
                 _ => run.sleep(SECOND / 10).await,
