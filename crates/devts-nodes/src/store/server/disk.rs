@@ -98,6 +98,7 @@ impl Server {
         self.backup = None;
         self.backup_index = backup_index;
         self.replacement.has_received = has_received;
+        self.replacement.is_in_progress = false;
         match contents? {
             Contents::Nothing => {}
             Contents::Backup { saved, loaded, .. } => self.backup = Some((*saved, loaded)),
@@ -175,6 +176,7 @@ impl Server {
             Err(error) => {
                 let text = format!("cannot reopen the store's disk, retrying: {error}");
                 warn_throttled(cx, module_path!(), "open", text);
+                server.replacement.is_in_progress = false;
                 server.reopen_after(DISK_RETRY, cx);
             }
         });

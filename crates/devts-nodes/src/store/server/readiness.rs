@@ -32,7 +32,7 @@ impl Server {
         if self.journal.is_full() {
             return cx.mark_not_ready("the store's disk is full");
         }
-        if self.journal.get().is_none() {
+        if self.journal.get().is_none() && !self.replacement.is_in_progress {
             return cx.mark_not_ready("the store's disk has failed");
         }
         match self.unavailability(cx) {
@@ -66,6 +66,8 @@ impl Server {
     fn unavailability(&self, cx: &Cx) -> Option<String> {
         Some(if self.readiness.has_caught_up {
             return None;
+        } else if self.replacement.is_in_progress {
+            "the store is being restored".into()
         } else if self.has_quorum() {
             "the store is electing a leader or catching up with it".into()
         } else if self.replica.is_some() {

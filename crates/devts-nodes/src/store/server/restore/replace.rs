@@ -76,6 +76,8 @@ pub(crate) struct Replacement {
     abandoned: BTreeSet<BTreeSet<DiskId>>,
     /// Whether the directory holds an uploaded backup.
     pub(in crate::store::server) has_received: bool,
+    /// Whether the journal is closed for a replacement, rather than after a disk error.
+    pub(in crate::store::server) is_in_progress: bool,
 }
 
 impl Server {
@@ -126,6 +128,7 @@ impl Server {
         let text = "replacing this node's replica with a backup. Its files are kept as `replaced-*`";
         log_line(cx, Level::Warn, module_path!(), text);
         self.close(cx);
+        self.replacement.is_in_progress = true;
         // Leases and commands in progress refer to the old Raft log, and mean nothing in the new one.
         let held = self.ownerships.iter().filter(|ownership| !ownership.has_ended());
         held.for_each(|ownership| ownership.give_up());
