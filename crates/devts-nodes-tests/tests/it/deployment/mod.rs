@@ -6,4 +6,5 @@ mod bootstrap;
 mod fleet;
 mod probes;
 mod replacement;
+mod reports;
 mod stopping;
