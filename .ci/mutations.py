@@ -531,7 +531,7 @@ TESTED = [
      "`devts members` hides a node that is missing from a running instance",
      "-p devts-cli --test it members_and_why_follow_an_instance_through_failure_and_restart"),
     ("unready-in-an-election", f"{STORE}/server/readiness.rs",
-     "has_quorum && (readiness.has_caught_up || is_current)", "has_quorum && is_current",
+     "may_be_current && (readiness.has_caught_up || is_current)", "may_be_current && is_current",
      "all instances leave the load balancer while their store elects a leader",
      "-p devts-nodes-tests --test it instances_stay_ready_during_an_election"),
     ("lease-work-outlives-its-process", f"{STORE}/lease/renew.rs",

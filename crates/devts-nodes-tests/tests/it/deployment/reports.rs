@@ -278,8 +278,16 @@ fn interrupt_first_start(keeps_disk: bool) {
         fleet.world.sleep(SECOND).await;
         let machine = if keeps_disk { lost.machine } else { fleet.new_machine() };
         instances.push(fleet.start_on(machine, Settings::THREE).await);
-        become_ready(fleet, &instances).await?;
-        Ok(true)
+        // Only the founder has the initial state. If its disk is lost before it has replicated that, the store
+        // has no data yet, and the other voters must tell the operator to start over.
+        let names_founder = |instance: &Instance| {
+            instance
+                .process
+                .ready()
+                .is_err_and(|reason| reason.to_string().contains("waiting for its founder"))
+        };
+        let are_ready = become_ready(fleet, &instances).await.is_ok();
+        Ok(are_ready || (!keeps_disk && instances[..2].iter().all(names_founder)))
     });
 }
 

@@ -62,7 +62,7 @@ pub(crate) struct Exchange {
     pub(crate) reports: Vec<Report>,
     /// The worker claims due jobs until it holds this many.
     pub(crate) limit: u64,
-    /// Whether the worker's node is draining. See `Holder::is_stopping`.
+    /// Whether the worker's node is draining.
     pub(crate) is_stopping: bool,
 }
 

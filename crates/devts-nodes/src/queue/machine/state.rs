@@ -30,7 +30,7 @@ pub(crate) struct Holder {
     pub(crate) node: u64,
     /// The log index of its last command. Other workers watch it change, so no wall clock is involved.
     pub(crate) renewed: u64,
-    /// Whether its node is stopping. Only nodes of the previous release read it, to stay up for the quorum.
+    /// Whether its node has received a stop signal, so that a kill says nothing about its jobs.
     pub(crate) is_stopping: bool,
 }
 

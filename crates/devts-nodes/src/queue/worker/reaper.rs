@@ -60,8 +60,12 @@ async fn other_holders(context: &Context, me: u64) -> Result<BTreeMap<u64, Holde
 
 /// A failure needs no handling, because the next read shows the same silent worker again.
 async fn expire(context: &Context, worker: u64, holder: Holder) {
-    let expiry =
+    let mut expiry =
         Expiry { worker, renewed: holder.renewed, max_losses: MAX_LOSSES, backoff: LOSS_BACKOFF_MILLIS };
+    if holder.is_stopping {
+        // The supervisor has killed the worker during its grace period, which is not the fault of its jobs.
+        expiry = Expiry { max_losses: u32::MAX, backoff: 0, ..expiry };
+    }
     let command = Command(Operation::Expire { queue: context.queue.clone(), expiry });
     if let Ok(Reply(Response::Count(jobs @ 1..))) = context.store.apply(command).await {
         let node = NodeId::new(holder.node).map(|node| node.to_string()).unwrap_or_default();

@@ -310,6 +310,11 @@ impl Replica {
         majority(&config.voters).min(majority(&config.new_voters)).min(self.round)
     }
 
+    /// Returns whether a follower has echoed `round` or a later one in this term.
+    pub(super) fn has_echoed(&self, disk: DiskId, round: u64) -> bool {
+        self.confirmed.get(&disk).is_some_and(|echoed| *echoed >= Round { term: self.term(), number: round })
+    }
+
     /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.
     pub(crate) fn on_timeout(&mut self) {
         self.drain();

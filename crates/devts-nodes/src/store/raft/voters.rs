@@ -9,7 +9,9 @@ use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A voter that has been absent for this long is replaced by any spare.
+/// A voter that has been absent for this long is replaced by a spare. If it returns, so does its vote.
+const ABSENT: Duration = Duration::from_secs(1);
+/// A disk that has been absent for this long is removed, unless it is a voter that is still expected.
 const LOST: Duration = Duration::from_secs(10);
 
 /// The fewest voters that survive a failure. A store grows to this many if it has the nodes, whatever
@@ -31,10 +33,15 @@ pub(crate) struct Votes {
     /// The commit index at the previous review. A spare that has reached it counts as caught up, because
     /// under continuous writes it never has the latest entries.
     committed: Option<u64>,
+    /// The heartbeat round that a spare must echo before it is promoted. It starts when a promotion is due.
+    ///
+    /// A spare that has just died still looks caught up. In a store with one or two voters, the joint
+    /// configuration could not be committed without it, and would stop the store for good.
+    probe: Option<u64>,
 }
 
 /// A vote that has to move because nodes are stopping.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
     /// The voter to demote next.
     pub(crate) voter: DiskId,
@@ -74,11 +81,21 @@ impl Votes {
         }
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
-        let spares = others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
-        let step = self.next_step(replica, members, spares, shortage, node);
+        let mut spares: Vec<DiskId> =
+            others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
+        let mut step = self.next_step(replica, members, spares.clone(), shortage, node);
+        if step.promote.is_none() {
+            self.probe = None;
+        } else {
+            spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
+            step = self.next_step(replica, members, spares, shortage, node);
+            if self.probe.is_none() || step.promote.is_some() {
+                self.probe = Some(replica.begin_round().0);
+            }
+        }
 
         let mut change = Voters { voters: voters.clone(), next: BTreeSet::new(), others: others.clone() };
-        change.others.retain(|disk| !self.is_lost(*disk, node.now()));
+        change.others.retain(|disk| !self.is_absent_for(*disk, LOST, node.now()));
         change.others.extend(present.difference(&voters));
         if step.demote.or(step.promote).is_some() {
             let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
@@ -102,20 +119,12 @@ impl Votes {
         self.present_since = present.iter().map(|disk| since(&self.present_since, disk)).collect();
     }
 
-    fn is_lost(&self, disk: DiskId, now: Duration) -> bool {
-        self.absent_since.get(&disk).is_some_and(|since| now >= *since + LOST)
+    fn is_absent_for(&self, disk: DiskId, time: Duration, now: Duration) -> bool {
+        self.absent_since.get(&disk).is_some_and(|since| now >= *since + time)
     }
 
     fn is_established(&self, disk: DiskId, now: Duration) -> bool {
         self.present_since.get(&disk).is_some_and(|since| now >= *since + ESTABLISHED)
-    }
-
-    /// Returns whether `spare` has arrived while `voter` was absent, so that it is probably its replacement.
-    fn is_successor(&self, spare: DiskId, voter: DiskId) -> bool {
-        self.absent_since
-            .get(&voter)
-            .zip(self.present_since.get(&spare))
-            .is_some_and(|(gone, came)| came > gone)
     }
 
     /// Chooses the voter to demote, and the one of the caught-up `spares` to promote.
@@ -134,13 +143,14 @@ impl Votes {
         spares.sort_by_key(rank);
         let spare = spares.first().copied();
         let last = voters.iter().copied().filter(|disk| *disk != replica.me()).max_by_key(rank);
-        let lost = voters.iter().copied().find(|disk| self.is_lost(*disk, node.now()));
+        let absent_for =
+            |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
 
         if let Some(shortage) = shortage.filter(|shortage| spare.is_some() || !shortage.has_spare) {
             return Step { demote: Some(shortage.voter), promote: spare };
         }
         // With more voters than expected, one that is gone needs no replacement.
-        let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(lost);
+        let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(absent_for(LOST));
         if gone.is_some() && voters.len() > node.expected() {
             return Step { demote: gone, promote: None };
         }
@@ -149,8 +159,7 @@ impl Votes {
             return Step { demote: last, promote: None };
         }
         let Some(spare) = spare else { return Step::default() };
-        let has_successor = |voter: &DiskId| spares.iter().any(|spare| self.is_successor(*spare, *voter));
-        if let Some(gone) = lost.or(voters.iter().copied().find(has_successor)) {
+        if let Some(gone) = absent_for(ABSENT) {
             return Step { demote: Some(gone), promote: Some(spare) };
         }
         // An even number of voters tolerates no more failures than one voter fewer.

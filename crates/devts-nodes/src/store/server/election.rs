@@ -68,23 +68,16 @@ impl Server {
     pub(crate) fn on_timeout(&mut self, cx: &mut Cx) {
         let leader = self.leader(cx.id());
         let sees_quorum = self.sees_quorum();
+        let awaited_founder = self.awaited_founder();
         let may_campaign = self.replica.as_ref().is_some_and(|replica| self.may_support(replica.last()));
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
             return replica.on_timeout();
         }
-        // Only the founder has the initial state or the backup, so no other node may lead before it has
-        // replicated entries.
-        let may_lead = replica.last().index > 0 || replica.founders().first() == Some(&self.me);
         if !sees_quorum {
             return;
         }
-        if !may_lead {
-            let founder = replica.founders().first().map(|disk| self.members.name(*disk)).unwrap_or_default();
-            let text = format!(
-                "the store is waiting for its founder, {founder}, which has the initial state. If that node's \
-                 directory is lost, restart all nodes with empty directories"
-            );
+        if let Some(text) = awaited_founder {
             return warn_throttled(cx, module_path!(), "founder", text);
         }
         if !may_campaign {
@@ -113,6 +106,19 @@ impl Server {
                 server.advance(cx);
             }
         });
+    }
+
+    /// Describes the wait for the founder, if this node may not lead yet. Only the founder has the initial state
+    /// or the backup, so no other voter may lead before it has replicated entries.
+    pub(super) fn awaited_founder(&self) -> Option<String> {
+        let is_empty_voter = |replica: &&Replica| replica.last().index == 0 && replica.is_voter(self.me);
+        let replica = self.replica.as_ref().filter(is_empty_voter)?;
+        let founder = replica.founders().first().filter(|founder| **founder != self.me)?;
+        Some(format!(
+            "the store is waiting for its founder, {}, which has the initial state. If that node's directory is \
+             lost, restart all nodes with empty directories",
+            self.members.name(*founder)
+        ))
     }
 
     /// Becomes the leader without waiting for the election timeout, if this node is a quorum by itself.

@@ -69,7 +69,10 @@ impl Server {
         } else if self.replacement.is_in_progress {
             "the store is being restored".into()
         } else if self.has_quorum() {
-            "the store is electing a leader or catching up with it".into()
+            let stuck = self
+                .awaited_founder()
+                .filter(|_| self.readiness.is_startup_over && self.leader(cx.id()).is_none());
+            stuck.unwrap_or_else(|| "the store is electing a leader or catching up with it".into())
         } else if self.replica.is_some() {
             "the store has no quorum".into()
         } else {
