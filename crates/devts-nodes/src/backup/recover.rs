@@ -49,14 +49,15 @@ impl Recovery {
 
     /// Returns whether a node belongs to a store that must not be replaced while it has a leader: that of the
     /// source, or another one that has data.
-    fn matters(&self, survey: &Survey) -> bool {
+    fn is_worth_keeping(&self, survey: &Survey) -> bool {
         survey.has_data || !survey.founders.is_empty() && survey.founders == self.source.survey.founders
     }
 
     /// Returns whether the store of the source has a leader. Fails if only a second store with data has one.
     fn has_leader(&self) -> Result<bool, BackupError> {
-        let has_leader = self.any(|survey| survey.leads && survey.founders == self.source.survey.founders);
-        if has_leader || !self.any(|survey| survey.leads) {
+        let has_leader =
+            self.any_worth_keeping(|survey| survey.leads && survey.founders == self.source.survey.founders);
+        if has_leader || !self.any_worth_keeping(|survey| survey.leads) {
             return Ok(has_leader);
         }
         let why = format!(
@@ -67,8 +68,8 @@ impl Recovery {
         Err(BackupError::Refused { why })
     }
 
-    fn any(&self, is: impl Fn(&Survey) -> bool) -> bool {
-        self.nodes.iter().any(|node| self.matters(&node.survey) && is(&node.survey))
+    fn any_worth_keeping(&self, is: impl Fn(&Survey) -> bool) -> bool {
+        self.nodes.iter().any(|node| self.is_worth_keeping(&node.survey) && is(&node.survey))
     }
 }
 
@@ -120,7 +121,8 @@ impl Backups {
                 return Ok(None);
             }
             // A store that is electing its leader, or starting from a backup, needs no recovery.
-            let may_start = plan.any(|survey| survey.sees_quorum) || plan.source.survey.backup.is_some();
+            let may_start =
+                plan.any_worth_keeping(|survey| survey.sees_quorum) || plan.source.survey.backup.is_some();
             if !may_start || self.cluster.now() >= deadline {
                 break;
             }
@@ -150,7 +152,7 @@ impl Backups {
     pub async fn recover(&self, plan: &Recovery) -> Result<(), BackupError> {
         let source = RemoteStore::new(&self.cluster, plan.source.member.id).within(self.timeout);
         let file = source.stale_backup().await.map_err(BackupError::request(&plan.kind))?;
-        let condition = |survey: &Survey| match plan.matters(survey) || !survey.sees_quorum {
+        let condition = |survey: &Survey| match plan.is_worth_keeping(survey) || !survey.sees_quorum {
             true => Condition::EndsAt(survey.last),
             false => Condition::NoData,
         };

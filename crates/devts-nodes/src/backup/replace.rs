@@ -42,17 +42,17 @@ impl Backups {
         file: &Bytes,
         condition: impl Fn(&Survey) -> Condition,
     ) -> Result<(), BackupError> {
-        let founders = |is_lost| {
-            let has_no_quorum = |node: &&Surveyed| matches!(condition(&node.survey), Condition::EndsAt(_));
-            let selected = nodes.iter().filter(|node| has_no_quorum(node) == is_lost);
-            selected.map(|node| node.survey.founders.clone()).collect()
-        };
+        // Only a store without a quorum stands still, so only its log can be required to end at a position.
+        let is_lost = |node: &&Surveyed| matches!(condition(&node.survey), Condition::EndsAt(_));
+        let (lost, running): (Vec<_>, Vec<_>) = nodes.iter().partition(is_lost);
+        let founders =
+            |nodes: Vec<&Surveyed>| nodes.iter().map(|node| node.survey.founders.clone()).collect();
         let mut replacement = Replacement {
             client: self,
             kind,
             file,
-            abandoned: founders(false),
-            lost: founders(true),
+            abandoned: founders(running),
+            lost: founders(lost),
             new_disks: BTreeSet::new(),
         };
         // A blank node joins the new store by itself.
@@ -61,7 +61,8 @@ impl Backups {
         if targets.is_empty() {
             targets.extend(nodes.first());
         }
-        // The first start follows the last replica at once, and by then no earlier backup may be left.
+        // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as the
+        // last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
         for node in targets {
             replacement.replace(node, condition(&node.survey)).await?;

@@ -4,6 +4,7 @@
 mod availability;
 mod bootstrap;
 mod fleet;
+mod old_copies;
 mod probes;
 mod replacement;
 mod reports;

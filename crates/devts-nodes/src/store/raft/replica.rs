@@ -43,7 +43,7 @@ pub(crate) struct Output {
     pub(crate) packets: Vec<(DiskId, Packet)>,
     /// The followers that need a snapshot.
     pub(crate) snapshots: BTreeSet<DiskId>,
-    /// The followers that have lost acknowledged entries and are being repaired. Only used for logging.
+    /// The followers that have lost acknowledged entries and are being repaired.
     pub(crate) lost_data: BTreeSet<DiskId>,
     /// Entries up to this index can be applied once the records are stored.
     pub(crate) commit: u64,

@@ -63,8 +63,8 @@ impl Server {
         })
     }
 
-    /// Adds advice to a storage error. Unlike other nodes, a store must not be restored from a copy of its
-    /// directory, since it could then vote twice.
+    /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes
+    /// and writes that the node has acknowledged.
     fn explain(&self, source: DataError) -> devts::Error {
         let directory = self.directory.clone();
         let what = match &source {
@@ -78,7 +78,7 @@ impl Server {
         };
         devts::Error::msg(format!(
             "data in {}: {what}. Start this node with an empty directory, and it will get the data from the \
-             other nodes. Never restore a copy of the directory, because the node could then vote twice",
+             other nodes",
             directory.display()
         ))
     }

@@ -244,6 +244,11 @@ impl Server {
 
     /// Describes what a node without a replica is waiting for.
     pub(super) fn why_without_store(&self, cx: &Cx) -> String {
+        if self.members.knows_store() && self.replacement.has_abandoned_store() {
+            return "a restore has replaced the data of this node, but not yet of all others. If it was \
+                    interrupted, repeat it with `--replace`, or restart this instance to keep the current data"
+                .into();
+        }
         if self.members.knows_store() {
             return "the existing store has no quorum, so this node cannot join it yet".into();
         }

@@ -79,7 +79,7 @@ struct Abstention {
 pub(crate) struct Rollback {
     /// What the disk held when it was opened. `None` for a new disk, which has nothing to lose.
     opened_with: Option<Progress>,
-    /// The part of `opened_with` that was committed, which is all that may be reported.
+    /// The part of `opened_with` that was committed, which the first report to each peer contains.
     first_report: Progress,
     durable: Progress,
     exchanges: BTreeMap<DiskId, Exchange>,
@@ -105,6 +105,19 @@ impl Rollback {
             peers,
             ..Rollback::default()
         };
+    }
+
+    /// Forgets the peers that have left the store.
+    ///
+    /// Such a peer may return, and is then asked again. It remembers what this process has reported since it
+    /// opened the disk, so from now on the answers are compared with the current progress.
+    fn retain_exchanges(&mut self, is_relevant: impl Fn(&DiskId) -> bool) {
+        let before = self.exchanges.len();
+        self.exchanges.retain(|disk, _| is_relevant(disk));
+        if self.exchanges.len() < before {
+            self.opened_with = self.opened_with.map(|held| held.merged(self.durable));
+            self.first_report = self.durable;
+        }
     }
 
     fn has_asked(&self, peer: DiskId) -> bool {
@@ -135,7 +148,11 @@ impl Server {
             let theirs = self.rollback.exchanges.get(disk).and_then(|exchange| exchange.last);
             *disk == self.me || present.contains(disk) && theirs.is_some_and(|theirs| theirs <= last)
         };
-        voters.voters.union(&voters.next).all(is_covered)
+        // The configuration is as old as the disk, so any node that is present may have become a voter since.
+        let is_ahead = |disk: &DiskId| {
+            self.rollback.exchanges.get(disk).is_some_and(|exchange| exchange.last > Some(last))
+        };
+        voters.voters.union(&voters.next).all(is_covered) && !present.iter().any(is_ahead)
     }
 
     /// Returns a Raft message if the replica may handle it now.
@@ -163,10 +180,10 @@ impl Server {
         let is_relevant =
             |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.others.contains(disk);
         self.rollback.peers.retain(|disk, _| is_relevant(disk));
-        self.rollback.exchanges.retain(|disk, exchange| {
+        self.rollback.retain_exchanges(is_relevant);
+        for (disk, exchange) in &mut self.rollback.exchanges {
             exchange.last.take_if(|_| !present.contains(disk)); // its log may grow while it is out of sight
-            is_relevant(disk)
-        });
+        }
         for disk in &present {
             self.report_to(*disk, is_voter(&self.me), cx);
         }
@@ -272,7 +289,7 @@ impl Server {
         }
         if cx.now() >= abstention.since + WARN_AFTER {
             let text = "the store has no leader, and this node cannot vote because its disk is an old copy. Start \
-                        all voters. If their disks are lost, run `devts store recover`";
+                        all voters. If that does not help, run `devts store recover`";
             warn_throttled(cx, module_path!(), "abstaining", text);
         }
         let Some(leader) = leader.filter(|_| cx.now() >= abstention.next_request) else { return };

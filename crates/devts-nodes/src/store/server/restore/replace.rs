@@ -80,6 +80,13 @@ pub(crate) struct Replacement {
     pub(in crate::store::server) is_in_progress: bool,
 }
 
+impl Replacement {
+    /// Returns whether this node has given up a store that still had a quorum.
+    pub(in crate::store::server) fn has_abandoned_store(&self) -> bool {
+        self.abandoned.iter().any(|founders| !founders.is_empty())
+    }
+}
+
 impl Server {
     pub(crate) fn on_upload(&mut self, Upload { offset, bytes }: Upload, cx: &Cx) -> devts::Result {
         let mut file = if offset == 0 { Vec::new() } else { self.take_upload(cx)? };
