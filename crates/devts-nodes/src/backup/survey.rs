@@ -48,7 +48,7 @@ impl Backups {
                 (Some(expected), _) if nodes.len() < expected => BackupError::Refused {
                     why: format!(
                         "only {} of the {expected} expected nodes of `{kind}` are running: start the missing \
-                         instances with empty data directories, and retry",
+                         instances, with empty data directories if theirs are lost, and retry",
                         nodes.len()
                     ),
                 },

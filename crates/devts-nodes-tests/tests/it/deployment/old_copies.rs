@@ -2,13 +2,72 @@
 
 use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
 use crate::logs;
-use devts::Runtime;
+use devts::{Result, Runtime};
+use devts_nodes::store::status;
 use futures_util::future::join_all;
 
 const NOTICED: &str = "holds less than it had acknowledged";
 
 async fn restart(fleet: &Fleet, instances: &[Instance], settings: Settings) -> Vec<Instance> {
     join_all(instances.iter().map(|old| fleet.start_on(old.machine.clone(), settings))).await
+}
+
+/// The names and contents of the files of a store.
+type Image = Vec<(String, Vec<u8>)>;
+
+fn save(instance: &Instance) -> Result<Image> {
+    let disk = instance.process.disk("queues")?;
+    disk.list()?.into_iter().map(|name| Ok((name.clone(), disk.read(&name)?))).collect()
+}
+
+fn roll_back(killed: &Instance, image: Image) -> Result {
+    let disk = Runtime::disk(&killed.machine.start(), "data/queues".as_ref())?;
+    for (name, bytes) in image {
+        disk.remove(&name)?;
+        disk.open(&name)?.write_at(0, &bytes)?;
+    }
+    Ok(())
+}
+
+/// Returns the problem that the store of an instance reports.
+async fn problem(instance: &Instance) -> String {
+    let node = instance.services.store().node();
+    let (_, status) = status(node).await.into_iter().find(|(id, _)| *id == node.id()).unwrap();
+    status.unwrap().availability.unwrap().problem.unwrap_or_default()
+}
+
+#[test]
+fn voter_on_an_old_copy_does_not_count_towards_the_readiness_of_its_peer() {
+    with_fleet(3, async |fleet| {
+        let first = fleet.deploy(3, Settings::THREE).await;
+        let image = save(&first[2])?;
+        first[0].services.store().put("key", "value").await?;
+        fleet.world.sleep(2 * SECOND).await;
+        first.iter().for_each(|instance| fleet.kill(instance));
+        roll_back(&first[2], image)?;
+        let restarted = restart(fleet, &first[1..], Settings::THREE).await;
+        fleet.world.sleep(5 * SECOND).await;
+        assert!(fleet.throughout(5 * SECOND, || restarted[0].process.ready().is_err()).await);
+        assert!(problem(&restarted[0]).await.contains("1 of 3 voters work, so it has no quorum"));
+        Ok(())
+    });
+}
+
+#[test]
+fn voters_that_return_after_a_recovery_get_no_requests() {
+    with_fleet(4, async |fleet| {
+        let first = fleet.deploy(3, Settings::THREE).await;
+        first[1..].iter().for_each(|instance| fleet.kill(instance));
+        join_all([Settings::THREE; 2].map(|settings| fleet.start(settings))).await;
+        let backups = first[0].services.backups();
+        backups.recover(&backups.plan_recovery().await?[0]).await?;
+        let returned = restart(fleet, &first[1..], Settings::THREE).await;
+        fleet.world.sleep(5 * SECOND).await;
+        assert!(returned[0].process.can_serve().unwrap_err().to_string().contains("superseded"));
+        assert!(problem(&returned[0]).await.contains("superseded"));
+        assert_eq!(problem(&first[0]).await, "");
+        Ok(())
+    });
 }
 
 #[test]
@@ -37,18 +96,12 @@ fn old_copy_of_the_only_voter_does_not_lead_beside_a_newer_spare() {
         let voter = fleet.deploy(1, ONE).await;
         let spare = fleet.deploy(1, ONE).await.remove(0);
         voter[0].services.store().put("key", "old").await?;
-        let disk = voter[0].process.disk("queues")?;
-        let read = |name: String| disk.read(&name).map(|bytes| (name, bytes));
-        let image = disk.list()?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let image = save(&voter[0])?;
         voter[0].services.store().put("key", "new").await?;
         fleet.world.sleep(2 * SECOND).await;
 
         fleet.kill(&voter[0]);
-        let disk = Runtime::disk(&voter[0].machine.start(), "data/queues".as_ref())?;
-        for (name, bytes) in image {
-            disk.remove(&name)?;
-            disk.open(&name)?.write_at(0, &bytes)?;
-        }
+        roll_back(&voter[0], image)?;
         let restored = restart(fleet, &voter, ONE).await.remove(0);
         assert!(restored.services.store().get("key").await.is_err(), "the old copy leads");
         assert_eq!(logs::count(NOTICED), 1);

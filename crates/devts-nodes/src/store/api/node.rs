@@ -300,8 +300,8 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn progress(&mut self, report: Report) -> Option<Remembered> {
-        self.server().on_report(report)
+    fn progress(&mut self, report: Report, cx: &mut Context<Self>) -> Option<Remembered> {
+        self.server().on_report(report, cx.now())
     }
 
     #[on]

@@ -136,7 +136,8 @@ impl Members {
     pub(crate) fn retain_disks(&mut self, config: &Voters) {
         let Voters { voters, next, others } = config;
         let is_of_store = |disk: &DiskId| [voters, next, others].iter().any(|disks| disks.contains(disk));
-        self.last.retain(|disk, _| is_of_store(disk));
+        // A new disk is known before it is part of the configuration.
+        self.last.retain(|disk, member| is_of_store(disk) || self.known.contains_key(&member.id));
         self.left.retain(is_of_store);
     }
 

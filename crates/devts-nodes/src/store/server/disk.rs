@@ -131,7 +131,11 @@ impl Server {
                 cx,
                 Level::Info,
                 "devts",
-                format_args!("data in {}: {summary}", self.directory.display()),
+                format_args!(
+                    "data in {}: {summary}, on the disk {:016x}",
+                    self.directory.display(),
+                    journal.identity().disk
+                ),
             );
         }
     }

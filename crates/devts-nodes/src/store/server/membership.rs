@@ -135,8 +135,9 @@ impl Server {
         let Some(replica) = &self.replica else { return };
         if let Some(other) = self.members.compare_stores(replica.applied(), replica.founders()) {
             let text = format!(
-                "node {} belongs to a second store with a longer log, so this store refuses all calls. Decide \
-                 which store to keep, then restart the nodes of the other one with empty directories",
+                "node {} belongs to a second store with a longer log, as it does after a restore or a recovery, \
+                 so this store refuses all calls. To keep that node's store, restart this instance without its \
+                 store's directory. To keep this one, do the same to the instances of that store instead",
                 short(other)
             );
             log_line(cx, Level::Error, module_path!(), text);
@@ -187,7 +188,7 @@ impl Server {
         (!self.sees_quorum()).then(|| {
             format!(
                 "the store has no quorum: it needs more than half of its {} voters, and these are missing: {}. \
-                 Restart these nodes with their existing directories",
+                 Restart these nodes with their existing directories. If those are lost, run `devts store recover`",
                 voters.voters.len(),
                 missing.join(", ")
             )
@@ -250,7 +251,8 @@ impl Server {
                 .into();
         }
         if self.members.knows_store() {
-            return "the existing store has no quorum, so this node cannot join it yet".into();
+            return "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
+                    lost, run `devts store recover`".into();
         }
         if self.is_bootstrap_forbidden(cx) {
             return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \

@@ -35,6 +35,9 @@ impl Server {
         if self.journal.get().is_none() && !self.replacement.is_in_progress {
             return cx.mark_not_ready("the store's disk has failed");
         }
+        if self.members.is_behind() {
+            return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
+        }
         match self.unavailability(cx) {
             None => cx.mark_ready(),
             Some(reason) if self.readiness.is_startup_over => cx.mark_degraded(reason),
@@ -42,12 +45,15 @@ impl Server {
         }
     }
 
-    fn has_quorum(&self) -> bool {
-        self.has_joined_store && self.is_serving()
+    /// Returns whether the voters that are present, and whose votes are not suspended, form a quorum.
+    fn has_quorum(&self, cx: &Cx) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.has_joined_store) else { return false };
+        let may_vote = |disk| disk == self.me || self.members.may_vote(disk, replica.founders());
+        replica.is_quorum(|disk| may_vote(disk) && !self.abstains(disk, cx.now()))
     }
 
     fn track_readiness(&mut self, cx: &Cx) {
-        let has_quorum = self.has_quorum();
+        let has_quorum = self.has_quorum(cx);
         let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its data
         // could destroy the last replica.
@@ -68,7 +74,9 @@ impl Server {
             return None;
         } else if self.replacement.is_in_progress {
             "the store is being restored".into()
-        } else if self.has_quorum() {
+        } else if self.is_abstaining() {
+            "the store's disk is an old copy, and has not caught up with a leader".into()
+        } else if self.has_quorum(cx) {
             let stuck = self
                 .awaited_founder()
                 .filter(|_| self.readiness.is_startup_over && self.leader(cx.id()).is_none());

@@ -32,6 +32,7 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Report {
     disk: DiskId,
     progress: Progress,
+    is_abstaining: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +61,8 @@ struct Exchange {
     /// The peer's last log position.
     last: Option<Position>,
     next_report: Duration,
+    /// Until when the peer counts as abstaining. It repeats its report for as long as it does.
+    abstains_until: Duration,
     /// The node with this disk, if it runs an older release.
     older_release: Option<NodeId>,
 }
@@ -133,6 +136,14 @@ impl Server {
     /// Returns whether this node's vote is suspended, because its disk was rolled back.
     pub(crate) fn is_abstaining(&self) -> bool {
         self.rollback.abstention.is_some()
+    }
+
+    /// Returns whether the vote of a disk, which may be this node's, is known to be suspended.
+    pub(super) fn abstains(&self, disk: DiskId, now: Duration) -> bool {
+        match disk == self.me {
+            true => self.is_abstaining(),
+            false => self.rollback.exchanges.get(&disk).is_some_and(|exchange| now < exchange.abstains_until),
+        }
     }
 
     /// Returns whether this node may support a candidate, or be one, whose log ends at `last`.
@@ -214,7 +225,8 @@ impl Server {
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
         let disk = self.me;
-        let response = async move { handle.request(node, Report { disk, progress }).timeout(INTERVAL).await };
+        let report = Report { disk, progress, is_abstaining: rollback.abstention.is_some() };
+        let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         let opened_with = rollback.opened_with.filter(|_| is_check);
         cx.then(response, move |server, cx, response| {
             let is_same_disk = server.me == disk;
@@ -240,8 +252,12 @@ impl Server {
     }
 
     /// Records a peer's report. Returns `None` while the disk is closed, so that the peer retries.
-    pub(crate) fn on_report(&mut self, Report { disk, progress }: Report) -> Option<Remembered> {
+    pub(crate) fn on_report(&mut self, report: Report, now: Duration) -> Option<Remembered> {
+        let Report { disk, progress, is_abstaining } = report;
         let replica = self.replica.as_ref()?;
+        if let Some(exchange) = self.rollback.exchanges.get_mut(&disk) {
+            exchange.abstains_until = if is_abstaining { now + 3 * INTERVAL } else { Duration::ZERO };
+        }
         let known = self.rollback.peers.entry(disk).or_default();
         let before = std::mem::replace(known, known.merged(progress));
         self.rollback.has_unsaved_peers |= *known != before;

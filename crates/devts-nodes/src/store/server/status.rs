@@ -57,7 +57,7 @@ impl Server {
                 runs: None,
             })
         });
-        let availability = self.availability(cx.expected());
+        let availability = self.availability(cx);
         Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
     }
 

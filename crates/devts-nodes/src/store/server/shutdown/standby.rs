@@ -31,16 +31,17 @@ const LATE_NOTICE: Duration = Duration::from_secs(6);
 #[event("raft-store.activity", codec = "cbor", reply = Activity)]
 pub(crate) struct AskActivity {}
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Activity {
     /// Whether a scheduled job is running.
     is_running: bool,
     #[serde(rename = "is_stopping")]
     is_draining: bool,
     /// Whether the node's process has finished its requests and its work. `None` from the previous release.
+    #[serde(default)]
     has_finished: Option<bool>,
     /// How long after its signal the node may need for its work, if it has any.
+    #[serde(default)]
     time_to_finish: Option<Duration>,
 }
 
