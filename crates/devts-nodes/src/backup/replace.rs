@@ -61,8 +61,8 @@ impl Backups {
         if targets.is_empty() {
             targets.extend(nodes.first());
         }
-        // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as the
-        // last replica is gone.
+        // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as
+        // the last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
         for node in targets {
             replacement.replace(node, condition(&node.survey)).await?;

@@ -33,7 +33,8 @@ impl Cluster {
     ///
     /// In the meantime the node works normally: it handles events, responds to requests and runs its tasks.
     /// Use this for work that should finish before a deployment replaces the process, such as the follow-up
-    /// of a request. For work that another instance can take instead, use [`start_work`](Cluster::start_work).
+    /// of a request. For work that another instance can take instead, use
+    /// [`start_work`](Cluster::start_work).
     ///
     /// Guards are ignored when the node fails, and so are guards created by the task that requests the stop.
     ///
@@ -62,8 +63,8 @@ impl Cluster {
     /// Like [`delay_stop`](Cluster::delay_stop), for background work that should not start after the stop
     /// signal.
     ///
-    /// Returns `None` once the node is [draining](Cluster::draining), and `grace` counts from that moment. The
-    /// work therefore overlaps with the last requests of the process, instead of adding to their time.
+    /// Returns `None` once the node is [draining](Cluster::draining), and `grace` counts from that moment.
+    /// The work therefore overlaps with the last requests of the process, instead of adding to their time.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Logs membership changes.
 //!
 //! Every node sees every other node come and go, so the lines of a `Process` would grow with the square of
-//! its nodes. Its oldest node therefore logs one line per instance, and the lines about nodes are at the debug
-//! level. A node without a process logs those at the info level.
+//! its nodes. Its oldest node therefore logs one line per instance, and the lines about nodes are at the
+//! debug level. A node without a process logs those at the info level.
 
 use super::Driver;
 use super::outputs::one_line;

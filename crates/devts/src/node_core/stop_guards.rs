@@ -79,8 +79,8 @@ impl Core {
         self.change_grace(|grace| grace.remove(id))
     }
 
-    /// Returns how long after the signal this node and its draining process may need, if the stop is requested
-    /// after `drain`. Returns `None` if they have nothing to finish.
+    /// Returns how long after the signal this node and its draining process may need, if the stop is
+    /// requested after `drain`. Returns `None` if they have nothing to finish.
     pub(crate) fn time_to_finish(&self, drain: Duration) -> Option<Duration> {
         let grace = &lock(&self.lifecycle).grace;
         grace.time_to_finish(drain).max(grace.process_time_to_finish)

@@ -45,10 +45,10 @@ impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Resul
 impl Process {
     /// Runs `server` until it completes or a node stops, then [stops](Process::stop) all nodes.
     ///
-    /// In a process created by [`Process::from_env`], ctrl-c and `SIGTERM` [drain](Process::drain) the process:
-    /// it takes no new background work, but the nodes and `server` keep running until `server` completes or
-    /// the [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move traffic away.
-    /// A second signal exits immediately.
+    /// In a process created by [`Process::from_env`], ctrl-c and `SIGTERM` [drain](Process::drain) the
+    /// process: it takes no new background work, but the nodes and `server` keep running until `server`
+    /// completes or the [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move
+    /// traffic away. A second signal exits immediately.
     ///
     /// To finish the requests that are in flight by then, give the server [`Process::shutdown_signal`].
     ///
@@ -97,11 +97,12 @@ impl Process {
         served.and(self.stop().await)
     }
 
-    /// Starts a graceful stop, as ctrl-c or `SIGTERM` does. Use it in tests, or if you handle signals yourself.
+    /// Starts a graceful stop, as ctrl-c or `SIGTERM` does. Use it in tests, or if you handle signals
+    /// yourself.
     ///
     /// From now on [`Process::can_serve`] fails, and all nodes are [draining](Cluster::draining): they start
-    /// no further jobs, and a store hands its vote to another instance. [`Process::run_until`] stops the nodes
-    /// after the drain timeout. Without `run_until`, they run until you call [`Process::stop`].
+    /// no further jobs, and a store hands its vote to another instance. [`Process::run_until`] stops the
+    /// nodes after the drain timeout. Without `run_until`, they run until you call [`Process::stop`].
     ///
     /// ```
     /// # struct Shop;

@@ -43,8 +43,8 @@ pub async fn work_finished(cluster: &Cluster) {
     cluster.core.wait_for_phase(Phase::Standby).await;
 }
 
-/// Returns how long after its stop signal the node may need before [`work_finished`] completes, or `None` if it
-/// has no work. Peers can use it to limit their wait.
+/// Returns how long after its stop signal the node may need before [`work_finished`] completes, or `None` if
+/// it has no work. Peers can use it to limit their wait.
 ///
 /// This covers the node's guards from [`Cluster::start_work`] and [`Cluster::delay_stop`]. Once its process
 /// drains, it also covers the last requests and the guards of the other nodes.

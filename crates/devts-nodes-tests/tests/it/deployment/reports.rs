@@ -278,8 +278,8 @@ fn interrupt_first_start(keeps_disk: bool) {
         fleet.world.sleep(SECOND).await;
         let machine = if keeps_disk { lost.machine } else { fleet.new_machine() };
         instances.push(fleet.start_on(machine, Settings::THREE).await);
-        // Only the founder has the initial state. If its disk is lost before it has replicated that, the store
-        // has no data yet, and the other voters must tell the operator to start over.
+        // Only the founder has the initial state. If its disk is lost before it has replicated that, the
+        // store has no data yet, and the other voters must tell the operator to start over.
         let names_founder = |instance: &Instance| {
             instance
                 .process

@@ -34,8 +34,8 @@ impl Context {
         self.draining().now_or_never().is_some()
     }
 
-    /// Waits until a stop of this worker or its node is waiting for the worker. While the process still serves
-    /// its last requests, the worker can keep trying to report its outcomes.
+    /// Waits until a stop of this worker or its node is waiting for the worker. While the process still
+    /// serves its last requests, the worker can keep trying to report its outcomes.
     pub(super) async fn stop_requested(&self) {
         first(self.stopped_by_handle(), self.node().stop_requested()).await;
     }

@@ -46,7 +46,8 @@ pub(crate) struct Compaction {
     planned: Option<Sampling>,
     next_sample: Duration,
     /// The number of samples since the running state was last encoded. Replays agree with each other even if
-    /// they all differ from the running state, so they alone would never reveal a field that is not serialized.
+    /// they all differ from the running state, so they alone would never reveal a field that is not
+    /// serialized.
     replayed_samples: usize,
     /// The last command, and when to sample the state after it if no other command follows.
     idle: (u64, Option<Duration>),

@@ -154,7 +154,8 @@ impl Votes {
         if gone.is_some() && voters.len() > node.expected() {
             return Step { demote: gone, promote: None };
         }
-        // Two voters are both needed. Without a third node, the single one that is expected is more available.
+        // Two voters are both needed. Without a third node, the single one that is expected is more
+        // available.
         if voters.len() == 2 && node.expected() == 1 && others.is_empty() {
             return Step { demote: last, promote: None };
         }

@@ -38,7 +38,8 @@ impl Server {
     }
 
     /// Brings the next election forward if the leader has handed its vote over. It steps down as soon as that
-    /// change is committed, but remains a member, so nothing else would reveal it before the election timeout.
+    /// change is committed, but remains a member, so nothing else would reveal it before the election
+    /// timeout.
     pub(super) fn campaign_if_leader_is_demoted(&mut self, cx: &Cx) {
         let Some(replica) = self.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
         let demoted = replica.leader().filter(|leader| !replica.is_voter(*leader));
@@ -108,8 +109,8 @@ impl Server {
         });
     }
 
-    /// Describes the wait for the founder, if this node may not lead yet. Only the founder has the initial state
-    /// or the backup, so no other voter may lead before it has replicated entries.
+    /// Describes the wait for the founder, if this node may not lead yet. Only the founder has the initial
+    /// state or the backup, so no other voter may lead before it has replicated entries.
     pub(super) fn awaited_founder(&self) -> Option<String> {
         let is_empty_voter = |replica: &&Replica| replica.last().index == 0 && replica.is_voter(self.me);
         let replica = self.replica.as_ref().filter(is_empty_voter)?;

@@ -1,7 +1,7 @@
 //! Reports to the process whether the store works, and whether the instance should get requests anyway.
 //!
-//! A problem that all instances share, such as a lost quorum, only degrades the node. Otherwise they would all
-//! leave the load balancer, although most requests need no store. A problem of this node alone makes the
+//! A problem that all instances share, such as a lost quorum, only degrades the node. Otherwise they would
+//! all leave the load balancer, although most requests need no store. A problem of this node alone makes the
 //! instance unable to serve, so that requests go to the others.
 
 use super::Server;
@@ -55,8 +55,8 @@ impl Server {
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum(cx);
         let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
-        // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its data
-        // could destroy the last replica.
+        // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
+        // data could destroy the last replica.
         let is_missing_data = !cx.may_bootstrap() && self.applied() == 0;
         let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.

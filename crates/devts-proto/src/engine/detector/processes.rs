@@ -53,7 +53,8 @@ impl Detector {
         if excused.is_empty() {
             return Vec::new();
         }
-        // One broken connection between two machines must not remove a member that a third machine still hears.
+        // One broken connection between two machines must not remove a member that a third machine still
+        // hears.
         let observing: BTreeSet<SocketAddr> = awaited.iter().map(|observer| observer.address).collect();
         let mut members = env.members.others().chain([env.members.me()]).filter(|member| !member.is_guest());
         let is_no_third = |member: &Claim| has_crashed(member) || observing.contains(&member.address);

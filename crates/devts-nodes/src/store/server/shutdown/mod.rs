@@ -1,5 +1,5 @@
-//! Graceful shutdown. A stopping node hands over its vote at the stop signal, stays while other stopping nodes
-//! need it for their quorum, and finally releases its leases.
+//! Graceful shutdown. A stopping node hands over its vote at the stop signal, stays while other stopping
+//! nodes need it for their quorum, and finally releases its leases.
 
 pub(crate) mod handover;
 mod leases;

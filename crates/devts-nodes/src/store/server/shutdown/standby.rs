@@ -1,7 +1,8 @@
 //! Keeps a stopping voter up while other nodes need its vote to finish their work.
 //!
 //! When all instances stop at once, the idle ones would otherwise leave first. The others could then neither
-//! serve their last requests nor record the outcomes of their jobs, which would run again as if after a crash.
+//! serve their last requests nor record the outcomes of their jobs, which would run again as if after a
+//! crash.
 //!
 //! A node reports that it has finished before it queries its peers. So two nodes cannot both leave on the
 //! assumption that the other one stays, and two finished nodes never wait for each other.
@@ -18,8 +19,8 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long after its own signal a node waits for a stopping peer, unless the peer reports that it needs more.
-/// It covers the default grace period of a job, and recording the outcome.
+/// How long after its own signal a node waits for a stopping peer, unless the peer reports that it needs
+/// more. It covers the default grace period of a job, and recording the outcome.
 const DEFAULT_GRACE: Duration = Duration::from_secs(22);
 /// How long after its own stop request a node waits for a working peer that may be about to get its signal.
 const NOTICE: Duration = Duration::from_secs(2);
@@ -69,7 +70,8 @@ impl Activity {
     }
 }
 
-/// Returns once no peer has work for which it needs this node's vote, or the deadline of that work has passed.
+/// Returns once no peer has work for which it needs this node's vote, or the deadline of that work has
+/// passed.
 pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, requested_at: Duration) {
     // A peer that is too busy to respond in time is judged by its last response.
     let mut activities = BTreeMap::<NodeId, Activity>::new();
