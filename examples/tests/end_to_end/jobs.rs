@@ -81,8 +81,8 @@ impl Pods {
 fn first_start_warns_while_only_two_of_three_nodes_are_up() {
     let mut pods = Pods::start("first-start", 2);
     let warning = pods.processes[0].wait_log("the first start of a store waits");
-    assert!(warning.contains("WARN") && warning.contains("exactly 3 nodes"), "{warning}");
-    assert!(warning.contains("2 are there"), "{warning}");
+    assert!(warning.contains("WARN") && warning.contains("waits for 3 nodes"), "{warning}");
+    assert!(warning.contains("has found 2"), "{warning}");
     pods.processes.push(pods.process(2));
     pods.owner(0);
 }

@@ -44,7 +44,10 @@ fn writes_update_the_digest_without_a_membership_event() {
                 assert_eq!(view.member(id).unwrap().info(), Ok(expected));
             }
         }
-        assert!(streams.iter_mut().all(|stream| stream.next().now_or_never().is_none()));
+        for stream in &mut streams {
+            let event = stream.next().now_or_never();
+            assert!(event.is_none(), "{event:?}");
+        }
         assert_eq!(observer.with(|observer, _| observer.0).await?, 0);
         assert_eq!(observer.view().version(), version);
 

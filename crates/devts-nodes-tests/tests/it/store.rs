@@ -299,7 +299,7 @@ fn promotion_to_voter_is_logged_only_once_it_is_committed() {
             run.kill(1);
             disks.with(|disks| disks[1] += 1);
             run.start(1);
-            run.sleep(Duration::from_secs(9)).await;
+            run.sleep(Duration::from_millis(900)).await; // just before the new disk is promoted
             let other = (leader(&run).await + 1) % 3;
             let other = if other == 1 { 2 } else { other };
             run.kill(other);

@@ -80,9 +80,6 @@ impl Engine {
         }
         self.env.members.change_me(|me| me.ready = true);
         gossip::announce_self(&mut self.env);
-        // A snapshot request must not overtake the claim. Its receiver would conclude that this node has no
-        // state either, and could start with an empty one.
-        gossip::flush(&mut self.env);
     }
 
     /// Declares that this node can restore snapshots.
@@ -268,6 +265,11 @@ impl Engine {
     /// Origins that departed more than `forget_after` ago are removed from `vector`, since a donor that
     /// joined later may not know them.
     pub fn ask_state(&mut self, donor: NodeId, ask: u64, vector: Vector, merge: bool) {
+        // The request must not overtake the claim that this node is ready. The donor would conclude that this
+        // node has no state either, and could start with an empty one.
+        if self.env.members.me().ready {
+            gossip::flush(&mut self.env);
+        }
         rpc::ask_state(&mut self.env, &mut self.events, donor, ask, vector, merge);
     }
 

@@ -1,6 +1,6 @@
 //! Membership changes: the leader decides which disks vote and which only replicate.
 
-use super::members::Members;
+use super::members::{Members, short};
 use super::replica::Replica;
 use crate::store::storage::record::{DiskId, Voters};
 use devts::Cluster;
@@ -76,8 +76,10 @@ impl Votes {
         if !replica.is_ready() || !replica.is_steady() {
             return;
         }
-        for disk in voters.difference(&std::mem::replace(before, voters.clone())) {
-            log_line(node, Level::Info, module_path!(), format!("promoted {} to voter", members.name(*disk)));
+        let before = std::mem::replace(before, voters.clone());
+        for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
+            let text = format!("promoted node {} to voter", short(peer));
+            log_line(node, Level::Info, module_path!(), text);
         }
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
