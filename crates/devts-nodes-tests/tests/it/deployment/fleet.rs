@@ -46,7 +46,7 @@ impl Settings {
 pub(super) struct Fleet {
     pub(super) world: World,
     machines: Shared<usize>,
-    /// The addresses to which the seed name resolves.
+    /// The addresses of the running instances, which the seed name is about to list.
     listed: Shared<Vec<IpAddr>>,
 }
 
@@ -90,13 +90,13 @@ impl Fleet {
     }
 
     fn set_listed(&self, address: IpAddr, is_listed: bool) {
+        self.listed.with(|listed| {
+            listed.retain(|other| *other != address);
+            listed.extend(is_listed.then_some(address));
+        });
         let fleet = self.clone();
         self.world.spawn(async move {
             fleet.world.sleep(DNS_DELAY).await;
-            fleet.listed.with(|listed| {
-                listed.retain(|other| *other != address);
-                listed.extend(is_listed.then_some(address));
-            });
             fleet.world.set_name(NAME, fleet.listed.get());
         });
     }
