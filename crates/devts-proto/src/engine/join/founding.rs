@@ -64,9 +64,12 @@ pub(crate) struct Joiner {
 
 impl Join {
     /// Returns the election feature bits for this node's `Hello`.
+    ///
+    /// A majority is announced as soon as it is known, not only from the next round on. Otherwise joiners
+    /// with higher addresses could stand before they hear of this one, and a split vote lasts a whole term.
     pub(crate) fn founding_features(&self, env: &Env) -> u64 {
         match founds_by_majority(env) {
-            true if self.founding.sees_majority => FOUNDS_BY_MAJORITY | SEES_MAJORITY,
+            true if is_majority(env, self.founding.joiners.len()) => FOUNDS_BY_MAJORITY | SEES_MAJORITY,
             true => FOUNDS_BY_MAJORITY,
             false => 0,
         }
@@ -248,7 +251,7 @@ impl Join {
         let is_lower = |(at, joiner): (&SocketAddr, &Joiner)| {
             joiner.sees_majority && *at < address && now < joiner.met_at + PREFERRED
         };
-        let prefers_itself = founding.sees_majority && me.address < address;
+        let prefers_itself = is_majority(env, founding.joiners.len()) && me.address < address;
         is_free && !prefers_itself && !founding.joiners.iter().any(is_lower) && self.seeds_are_tried(env)
     }
 }
