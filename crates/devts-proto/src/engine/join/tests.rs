@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::Config;
-use crate::engine::env::linked::{claim, life};
+use crate::engine::env::linked::life;
 use crate::wire::{Decoder, FOUNDS_BY_MAJORITY, Frame, Hello, VOTE};
 
 /// Creates a joiner with one seed address.
@@ -43,7 +43,8 @@ fn a_joiner_votes_for_one_candidate_at_a_time() {
     let mut ask = |env: &mut Env, candidate: u64| {
         let id = env.open_link(None, Phase::Handshake).id;
         let features = FOUNDS_BY_MAJORITY | VOTE;
-        let address = claim(candidate).address;
+        // Lower than the address of the voter, which would otherwise prefer itself.
+        let address = ([0, 0, 0, candidate as u8], 1).into();
         let hello = Hello { life: life(candidate), features, address, ..join.own_hello(env, None, 1, 0) };
         join.meet_joiner(env, id, &hello);
         let mut decoder = Decoder::new(env.config.checksum);
