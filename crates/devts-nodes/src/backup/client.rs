@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which an operation checks whether what it waits for has happened.
+/// The interval at which an operation polls the nodes while it waits for them.
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
 /// A client that backs up, restores and recovers the data of a cluster. It works on any node, including a

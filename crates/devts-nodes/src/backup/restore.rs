@@ -58,7 +58,7 @@ impl Backups {
 
     /// Restores a backup over the current data of a running cluster.
     ///
-    /// Each store loses all writes since the backup, and its leases are acquired anew with greater fencing
+    /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
     /// tokens. In the `Kv`, the keys of the backup are overwritten and all other keys stay.
     ///
     /// # Errors

@@ -54,7 +54,7 @@ fn guarded_instances_join_an_existing_store() {
     });
 }
 
-/// A platform would go on to terminate the instance that has the last replica.
+/// Otherwise a platform would terminate the instance that has the last replica.
 #[test]
 fn guarded_instance_does_not_serve_beside_a_store_without_a_quorum() {
     with_fleet(4, async |fleet| {

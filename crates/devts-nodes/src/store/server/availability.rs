@@ -37,7 +37,7 @@ impl Server {
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let tolerated = working.len().checked_sub(voters.len() / 2 + 1);
-        // Whoever runs a second instance expects to survive the failure of one.
+        // An operator who runs a second instance expects the store to survive one failure.
         let is_single = present.len().max(cx.expected()) == 1;
         let intended_voters = if is_single { 1 } else { cx.expected().max(MIN_RESILIENT) };
         let intended = (intended_voters - 1) / 2;
