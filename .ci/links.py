@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that every relative link and anchor of the Markdown pages leads somewhere, and that each test named in PROMISES.md exists.
+"""Checks that every relative link and anchor of the Markdown pages leads somewhere, and that each test named in promises.md exists.
 Knows nothing of the web."""
 import pathlib
 import re
@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 root = pathlib.Path(__file__).resolve().parent.parent
-promises = "crates/devts-tests/tests/PROMISES.md"
+promises = "docs/internals/promises.md"
 
 
 def files(pattern):

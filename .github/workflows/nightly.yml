@@ -13,17 +13,17 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: ten thousand seeds of 5 to 20 nodes
-        run: cargo run --release -p devts-scenarios --example soak -- 10000
+        run: cargo run --release -p devts-rigs --bin soak -- 10000
       - name: twenty seeds of 64 nodes
-        run: cargo run --release -p devts-scenarios --example soak -- 20 large
+        run: cargo run --release -p devts-rigs --bin soak -- 20 large
       - name: every scenario test from a hundred seeds
-        run: DEVTS_SEEDS=100 cargo test --release -p devts-scenarios --test it scenarios::
+        run: DEVTS_SEEDS=100 cargo test --release -p devts --test it scenarios::
       - name: a hundred seeds of crashes, partitions and data on disk
         run: >-
-          DEVTS_SEEDS=100 cargo test --release -p devts-tests --test it --
+          DEVTS_SEEDS=100 cargo test --release -p devts --test it --
           data:: days:: formation lost_states partition reactions restarts runtime_shutdown smoke stored_states
       - name: a thousand seeds of the store and of its Raft core
-        run: DEVTS_SEEDS=1000 cargo test --release -p devts-nodes-tests --test unit --test it -- store raft_core simulated on_disk
+        run: DEVTS_SEEDS=1000 cargo test --release -p devts-nodes --lib --test it -- store raft_core simulated on_disk
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 180
@@ -53,7 +53,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: the rules of membership in every order, three and four nodes
-        run: cargo test --release -p devts-model -- --ignored --nocapture
+        run: cargo test --release -p devts-proto --test model -- --ignored --nocapture
   fuzz:
     runs-on: ubuntu-latest
     timeout-minutes: 60

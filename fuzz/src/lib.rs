@@ -1,7 +1,7 @@
 //! The bodies of the fuzz targets. They are shared with the crates' tests, which replay the inputs that the
 //! fuzzer has found.
 
-#[path = "../../crates/devts-tests/tests/it/fuzzed.rs"]
+#[path = "../../crates/devts/tests/it/fuzzed.rs"]
 pub mod files;
 #[path = "../../crates/devts-proto/tests/it/fuzzed/mod.rs"]
 pub mod fuzzed;

@@ -1,5 +1,5 @@
 //! Tests of the macros that do not invoke the compiler. The error messages are checked in
-//! `devts-compile-tests`.
+//! `devts-macros`.
 
 use crate::{event, node};
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};

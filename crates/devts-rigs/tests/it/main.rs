@@ -4,6 +4,7 @@
 
 mod killed;
 #[cfg(target_os = "linux")]
+mod soak;
 mod transfer;
 
 use std::process::Command;

@@ -4,7 +4,7 @@
 //! It checks that all replicas apply the same writes, that each term has at most one leader, and that a read
 //! reflects every write that was acknowledged before it.
 //!
-//! After changing `replica`, run more seeds: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes-tests
+//! After changing `replica`, run more seeds: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes
 //! --test unit replicas_agree`.
 
 use super::message::Packet;
@@ -262,7 +262,7 @@ impl World {
 fn replicas_agree() {
     let mut entries = 0;
     let mut reads = 0;
-    let seeds = from_seeds("cargo test -p devts-nodes-tests --test unit replicas_agree", |seed| {
+    let seeds = from_seeds("cargo test -p devts-nodes --lib replicas_agree", |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         entries += world.history.acknowledged;

@@ -1,0 +1,91 @@
+//! Compile-time assertions of the auto traits of public types and futures.
+//!
+//! Auto traits are part of the API although no signature names them: a new private field, or a variable that
+//! is held across an `.await`, can remove one. `cargo semver-checks` does not check futures for them.
+
+#![allow(dead_code, reason = "the functions only have to compile")]
+
+use devts::{data, remote, stats, why, *};
+use serde::{Deserialize, Serialize};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::time::Duration;
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("ping", reply = u8)]
+struct Ping;
+
+struct Quiet;
+
+#[devts::node("quiet")]
+impl Node for Quiet {}
+
+const fn is_plain<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+const fn is_shared<T: Send + Sync + Unpin>() {}
+const fn is_sendable<T: Send + Unpin>() {}
+
+macro_rules! assert_types {
+    ($check:ident: $($ty:ty),+ $(,)?) => { $(const _: () = $check::<$ty>();)+ };
+}
+
+assert_types! { is_plain:
+    Answer<u8>, AppNode<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError, Counted,
+    DecodeError, Deferred<u8>, EmitError<Ping>, Fed<u8>, Gap, Incompatible, InfoError, Member, Membership,
+    MembershipEvent, Named<u8>, NewApp, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
+    Security, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
+    View, Why, WhyError,
+    data::Belongs, data::Found, data::Identity, data::Owner,
+    remote::FactText, remote::HandledEvent, remote::KnownNode, remote::Name, remote::Names, remote::NodeState,
+    remote::PeerFigures, remote::QueueFigures, remote::StatsFrom, remote::WhyFrom,
+    stats::Arriving, stats::Gauge, stats::LabeledGauge,
+    why::Cause, why::Fact, why::Rule, why::Sight, why::Standing, why::Votes, why::What,
+}
+
+assert_types! { is_shared:
+    App<u8>, Certificates, CertificateError, Channel<u8, u8>, Cluster, Context<Quiet>, Cx, Delivered<'_, Ping>,
+    Error, Events<Quiet>, Feed<u8>, JoinError, KeyError, Keyring, NoRuntime, NodeHandle<Quiet>,
+    Open<'_, Ping, u8, u8>, Protection, Rejected, Reply<u8>, SendEvent<'_, Ping>, StopGuard, Task,
+    data::Checkpoint, data::DataError, data::Journal,
+}
+
+assert_types! { is_sendable: Builder<Quiet>, Emit<'_, Ping>, Request<'_, Ping> }
+
+/// Asserts only `Send`, for futures that hold a timer or a boxed future and are therefore not `Sync`.
+fn send(_: impl IntoFuture<IntoFuture: Send>) {}
+fn send_sync(_: impl IntoFuture<IntoFuture: Send + Sync>) {}
+
+fn futures_of_a_node(node: &NodeHandle<Quiet>, id: NodeId) {
+    send(devts::ctrl_c());
+    send(devts::join((), Quiet));
+    send_sync(devts::run_until(async {}, [node]));
+    send_sync(node.with(|_, _| 1));
+    send_sync(node.call(|_, _| Box::pin(async { 1 })));
+    send_sync(node.stop());
+    send_sync(node.stopped());
+    send_sync(node.run_until(async {}));
+    send(node.sleep(Duration::ZERO));
+    send_sync(node.why(id));
+    send_sync(node.stats());
+    send_sync(node.membership().next());
+    send_sync(node.follow::<Ping>().next());
+    send(node.nodes_of(id));
+    send(node.why_from(id, id));
+    send(node.stats_of(id));
+    send(node.events_of(id));
+    send(node.echo(id, Bytes::default()));
+}
+
+fn futures_of_a_turn(cx: &Context<Quiet>, app: &Cx, channel: &Channel<u8, u8>) {
+    send(cx.unblock(|| 1));
+    send(app.unblock(|| 1));
+    send_sync(channel.send(1));
+    send_sync(channel.recv());
+}
+
+/// The previous names of renamed types still work in paths, patterns and glob imports.
+fn previous_names_are_the_same_types(item: FeedItem<u8>, counters: stats::NodeCounters) {
+    use devts::Fed::*;
+
+    let (Item(_) | Fed::Lagged(_)) = item;
+    let _: [Counted; 2] = [counters, stats::Counted::default()];
+    let _: security::NoSecurity = Security::plaintext_i_accept_the_risk();
+}

@@ -1,0 +1,105 @@
+//! Enforces the module layering of `devts/src`: a file may only import from its own layer and lower ones.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The top-level modules of `src`, lowest layer first.
+const LAYERS: [&str; 31] = [
+    "macros",
+    "address",
+    "text",
+    "date",
+    "sync",
+    "event_set",
+    "data",
+    "encode",
+    "event",
+    "schema",
+    "error",
+    "runtimes",
+    "config",
+    "traces",
+    "message",
+    "members",
+    "diagnostics",
+    "joining",
+    "logging",
+    "queues",
+    "node_core",
+    "secure",
+    "api",
+    "driver",
+    "dispatch",
+    "journal_writer",
+    "start",
+    "process",
+    "toolkit",
+    "testing",
+    "sim",
+];
+
+fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        match path.extension() {
+            _ if path.is_dir() => sources(&path, found),
+            Some(end) if end == "rs" && !path.ends_with("tests.rs") => found.push(path),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the source of a file without comments and unit tests.
+fn code(path: &Path) -> String {
+    let text = fs::read_to_string(path).unwrap();
+    let code = text.split("#[cfg(test)]").next().unwrap();
+    code.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n")
+}
+
+fn first_word(text: &str) -> &str {
+    text.trim_start().split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap()
+}
+
+/// Returns the identifier after each occurrence of `path`, expanding lists in braces.
+fn names_after<'a>(code: &'a str, path: &str) -> Vec<&'a str> {
+    let after = code.split(path).skip(1);
+    let names = after.flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => list.split('}').next().unwrap().split(',').map(first_word).collect(),
+        None => vec![first_word(rest)],
+    });
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+#[test]
+fn no_file_uses_a_layer_above_it() {
+    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = code(&src.join("lib.rs"));
+    let mut files = Vec::new();
+    // Files also import through the crate root, so map each name that `lib.rs` re-exports to its layer.
+    let mut layers: BTreeMap<&str, usize> = LAYERS.iter().enumerate().map(|(at, name)| (*name, at)).collect();
+    for export in root.split("pub use ").skip(1) {
+        let path = export.split(';').next().unwrap();
+        let Some(layer) = layers.get(first_word(path)).copied() else { continue };
+        let names = path.rsplit_once("::").unwrap().1.trim_matches(['{', '}', '\n', ' ']);
+        names.split(',').map(first_word).for_each(|name| _ = layers.entry(name).or_insert(layer));
+    }
+    sources(&src, &mut files);
+    let mut seen = 0;
+    for path in files.iter().filter(|path| !path.ends_with("src/lib.rs")) {
+        let file = path.strip_prefix(&src).unwrap().with_extension("");
+        let own_layer = file.iter().next().unwrap().to_str().unwrap();
+        let own_layer =
+            *layers.get(own_layer).unwrap_or_else(|| panic!("`{own_layer}` has no place in `LAYERS`"));
+        for name in names_after(&code(path), "crate::") {
+            let Some(layer) = layers.get(name) else { continue };
+            seen += 1;
+            assert!(
+                *layer <= own_layer,
+                "{} uses `{name}` of `{}`, which is above it",
+                file.display(),
+                LAYERS[*layer]
+            );
+        }
+    }
+    assert!(seen > 300, "the imports were not found");
+}
