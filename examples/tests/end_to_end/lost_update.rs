@@ -26,7 +26,7 @@ fn fixed_store_keeps_acknowledged_writes() {
 /// Runs a binary with an optional random seed. Returns whether it succeeded, and its output.
 fn run(program: &Path, arguments: &[&str], directory: &Path, seed: Option<&str>) -> (bool, String) {
     let mut command = Command::new(program);
-    command.args(arguments).current_dir(directory).env_remove("DEVTS_SEED").env_remove("DEVTS_SEEDS");
+    command.args(arguments).current_dir(directory).env_remove("DEVTS_SEED").env_remove("DEVTS_SIM_RUNS");
     seed.map(|seed| command.env("DEVTS_SEED", seed));
     let output = command.output().unwrap();
     let text =

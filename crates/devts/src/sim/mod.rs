@@ -99,7 +99,7 @@
 //! | environment variable | effect |
 //! |---|---|
 //! | `DEVTS_SEED=77` | runs only seed 77 |
-//! | `DEVTS_SEEDS=1000` | runs this many seeds in each test |
+//! | `DEVTS_SIM_RUNS=1000` | runs this many seeds in each test |
 //!
 //! # Lower layers
 //!
@@ -171,6 +171,7 @@ mod recorder;
 mod replay;
 mod run;
 mod scenario;
+mod seed_choice;
 mod seeds;
 mod settle;
 mod shared;

@@ -1,45 +1,8 @@
-//! Reads the seed selection from environment variables, and builds the command that reproduces a failing run.
+//! Builds the command that reproduces a failing run, and the path of its timeline.
 
+use super::seed_choice::SEED;
 use std::env;
 use std::path::{Path, PathBuf};
-
-/// The environment variable that selects a single random seed.
-const SEED: &str = "DEVTS_SEED";
-/// The environment variable that overrides the number of random seeds.
-const SEEDS: &str = "DEVTS_SEEDS";
-
-/// The random seeds to run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SeedChoice {
-    /// The seeds `0..count`.
-    Count(u64),
-    /// A single seed.
-    One(u64),
-}
-
-/// Returns the seeds that the environment selects, falling back to the test's own `count`.
-pub(crate) fn from_env(count: u64) -> Result<SeedChoice, String> {
-    let read = |name| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-    parse_choice(count, read(SEED).as_deref(), read(SEEDS).as_deref())
-}
-
-fn parse_choice(count: u64, seed: Option<&str>, seeds: Option<&str>) -> Result<SeedChoice, String> {
-    if let Some(seed) = seed {
-        return number(SEED, "77 runs seed 77 and no other", seed).map(SeedChoice::One);
-    }
-    // `Process::from_env` reads the same variable as a list of addresses.
-    match seeds.filter(|value| !value.contains([':', ','])) {
-        Some(seeds) => match number(SEEDS, "1000 runs the seeds 0 to 999", seeds)? {
-            0 => Err(format!("{SEEDS} is 0, so nothing would be tested: set it to at least 1")),
-            count => Ok(SeedChoice::Count(count)),
-        },
-        None => Ok(SeedChoice::Count(count)),
-    }
-}
-
-fn number(name: &str, example: &str, value: &str) -> Result<u64, String> {
-    value.trim().parse().map_err(|_| format!("{name} is {value:?}, which is not a number: {name}={example}"))
-}
 
 /// Identifies the running test, in order to build its replay command and timeline path.
 #[derive(Clone, Debug)]
@@ -120,29 +83,7 @@ fn quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{SeedChoice, TestLocation, parse_choice};
-
-    #[test]
-    fn the_environment_selects_the_seeds() {
-        assert_eq!(parse_choice(50, None, None), Ok(SeedChoice::Count(50)));
-        assert_eq!(parse_choice(50, None, Some("1000")), Ok(SeedChoice::Count(1000)));
-        assert_eq!(parse_choice(50, Some(" 77"), Some("x")), Ok(SeedChoice::One(77)));
-    }
-
-    #[test]
-    fn invalid_numbers_are_reported() {
-        let error = parse_choice(50, Some("7x"), None).unwrap_err();
-        assert_eq!(
-            error,
-            "DEVTS_SEED is \"7x\", which is not a number: DEVTS_SEED=77 runs seed 77 and no other"
-        );
-        assert!(
-            parse_choice(50, None, Some("-1"))
-                .unwrap_err()
-                .starts_with("DEVTS_SEEDS is \"-1\", which is not a number")
-        );
-        assert!(parse_choice(50, None, Some("0")).unwrap_err().contains("nothing would be tested"));
-    }
+    use super::TestLocation;
 
     fn place(test: Option<&str>, exe: &str) -> TestLocation {
         TestLocation {

@@ -3,8 +3,9 @@
 use super::examine::{Case, as_found, examine};
 use super::execution::{Outcome, RunConfig, RunResult, execute};
 use super::failure::{Broken, Failure};
-use super::replay::{SeedChoice, TestLocation, from_env};
+use super::replay::TestLocation;
 use super::scenario::Sim;
+use super::seed_choice::{SeedChoice, from_env};
 use super::summary::{Progress, Summary};
 use crate::Node;
 use devts_sim::{Mode, Settings, Trace};

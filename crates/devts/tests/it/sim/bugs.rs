@@ -94,7 +94,7 @@ fn fails_with_the_planted_bug() {
 
 #[test]
 fn replay_command_reproduces_the_failure() {
-    let (passed, first) = child::run("sim::bugs::fails_with_the_planted_bug", ("DEVTS_SEEDS", "50"));
+    let (passed, first) = child::run("sim::bugs::fails_with_the_planted_bug", ("DEVTS_SIM_RUNS", "50"));
     assert!(!passed, "{first}");
     // The rest of the report can differ, because a slow machine shrinks the fault plan less.
     let seed_and_invariant = |text: &str| {
