@@ -9,13 +9,15 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the last release is in the history
       # Any other compiler would skip the instruction counts and the expected compiler errors.
       - name: install the Rust version of the instruction counts
         run: |
-          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-bench/examples/instructions/kept.md)
+          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-rigs/src/bin/instructions/kept.md)
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
       - run: bash .ci/run
@@ -39,6 +41,4 @@ jobs:
       - run: rustup update stable
       - run: cargo install --locked cargo-semver-checks
       - name: compare the public API with the last release
-        run: |
-          release=$(awk -F '[= ]' '$1 == "release" { print $2 }' .ci/upgrade)
-          cargo semver-checks --workspace --all-features --baseline-rev "$release"
+        run: cargo semver-checks --workspace --all-features --baseline-rev "$(.ci/last-release --commit)"

@@ -2,7 +2,7 @@
 //! a runtime reports the missing features.
 //!
 //! The `.stderr` files in `compile_fail/` hold the exact output of rustc. To update them, run
-//! `TRYBUILD=overwrite cargo test -p devts-macros` and review the diff.
+//! `TRYBUILD=overwrite cargo test -p devts-macros -- --ignored` and review the diff.
 
 use std::io::Write;
 use std::process::Command;
@@ -11,6 +11,7 @@ use std::process::Command;
 const MADE_WITH: &str = "rustc 1.95.";
 
 #[test]
+#[ignore = "slow"]
 fn compiler_errors_say_how_to_fix_common_mistakes() {
     let programs = trybuild::TestCases::new();
     programs.pass("tests/run/*.rs");

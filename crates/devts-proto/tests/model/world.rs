@@ -173,11 +173,6 @@ impl World {
         self.living().all(|(number, node)| node.view() == self.reach(number))
     }
 
-    /// Returns whether any running node has been restarted.
-    pub(crate) fn has_restarted(&self) -> bool {
-        self.living().any(|(_, node)| node.me().boot > 1)
-    }
-
     fn living(&self) -> impl Iterator<Item = (usize, &Arc<Node>)> {
         self.nodes.iter().enumerate().filter_map(|(number, node)| Some((number, node.as_ref()?)))
     }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 #[test]
 fn random_kills_cause_no_lost_or_duplicated_events() {
@@ -28,7 +27,7 @@ fn checker_finds_planted_errors(directory: &Path) {
 }
 
 fn run(arguments: &[&str], directory: &Path) -> (bool, String) {
-    crate::run(Command::new(env!("CARGO_BIN_EXE_killed")).args(arguments).current_dir(directory))
+    crate::run(crate::rig("killed").args(arguments).current_dir(directory))
 }
 
 fn survivor(directory: &Path) -> (PathBuf, String) {

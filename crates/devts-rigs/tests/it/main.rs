@@ -3,11 +3,20 @@
 #![allow(clippy::unwrap_used, reason = "panicking is how tests fail")]
 
 mod killed;
-#[cfg(target_os = "linux")]
 mod soak;
+#[cfg(target_os = "linux")]
 mod transfer;
 
+use std::path::Path;
 use std::process::Command;
+
+/// Returns a command that starts a rig.
+fn rig(name: &str) -> Command {
+    let test = std::env::current_exe().unwrap();
+    let program = test.parent().and_then(Path::parent).unwrap().join("examples").join(name);
+    assert!(program.exists(), "{program:?} is not built: run `cargo build -p devts-rigs --examples`");
+    Command::new(program)
+}
 
 /// Runs a rig to completion. Returns whether it succeeded, and its stdout followed by its stderr.
 fn run(rig: &mut Command) -> (bool, String) {

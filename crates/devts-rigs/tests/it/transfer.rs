@@ -1,14 +1,12 @@
 //! Checks the peak memory of the donor and the joiner during a large state transfer.
 
-use std::process::Command;
-
 /// The memory in MiB that a process may use in addition to the state, for event histories, buffers and code.
 const OVERHEAD: usize = 48;
 
 #[test]
 fn a_state_transfer_needs_memory_for_the_state_and_one_encoding() {
     for runtime in ["smol", "tokio"] {
-        let mut rig = Command::new(env!("CARGO_BIN_EXE_transfer"));
+        let mut rig = crate::rig("transfer");
         let (succeeded, text) = crate::run(rig.arg("96").env("DEVTS_RUNTIME", runtime));
         assert!(succeeded && text.contains(" events since then, 0 lost or duplicated"), "{runtime}: {text}");
         for process in ["joiner: ", "donor: "] {

@@ -36,39 +36,47 @@ const REAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Generates a simulator test from each `async fn(ArcRuntime)`. Use it for tests that depend on timing.
 #[macro_export]
 macro_rules! in_virtual_time {
-    ($($name:ident),+ $(,)?) => {
+    ($($(#[$attr:meta])* $name:ident),+ $(,)?) => {
         mod in_virtual_time {
-            $(#[test] fn $name() { $crate::common::simulation(|runtime| Box::pin(super::$name(runtime))); })+
+            $($crate::test_on!(simulation, $(#[$attr])* $name);)+
         }
     };
 }
 
 /// Generates one test per runtime from each `async fn(ArcRuntime)`. The functions after `not in a simulation`
-/// run only on real runtimes, and are ignored in the simulator with the given reason.
+/// run only on real runtimes, for the given reason.
 #[macro_export]
 macro_rules! on_every_runtime {
-    ($($name:ident,)+; not in a simulation: $($real:ident: $why:literal),+ $(,)?) => {
-        $crate::on_every_runtime!(@real $($name,)+ $($real,)+);
+    (
+        $($(#[$attr:meta])* $name:ident),+ $(,)?
+        $(; not in a simulation: $($(#[$real_attr:meta])* $real:ident: $why:literal),+ $(,)?)?
+    ) => {
+        $crate::on_every_runtime!(@real $($(#[$attr])* $name,)+ $($($(#[$real_attr])* $real,)+)?);
         mod in_simulation {
-            $(#[test] fn $name() { $crate::common::simulation(|runtime| Box::pin(super::$name(runtime))); })+
-            $(#[test] #[ignore = $why] fn $real() {})+
+            $($crate::test_on!(simulation, $(#[$attr])* $name);)+
         }
     };
-    ($($name:ident),+ $(,)?) => {
-        $crate::on_every_runtime!(@real $($name,)+);
-        mod in_simulation {
-            $(#[test] fn $name() { $crate::common::simulation(|runtime| Box::pin(super::$name(runtime))); })+
-        }
-    };
-    (@real $($name:ident,)+) => {
+    (@real $($(#[$attr:meta])* $name:ident,)+) => {
         mod on_smol {
-            $(#[test] fn $name() { $crate::common::smol(|runtime| Box::pin(super::$name(runtime))); })+
+            $($crate::test_on!(smol, $(#[$attr])* $name);)+
         }
         mod on_tokio {
-            $(#[test] fn $name() { $crate::common::tokio(|runtime| Box::pin(super::$name(runtime))); })+
+            $($crate::test_on!(tokio, $(#[$attr])* $name);)+
         }
         mod on_tokio_current_thread {
-            $(#[test] fn $name() { $crate::common::tokio_current_thread(|runtime| Box::pin(super::$name(runtime))); })+
+            $($crate::test_on!(tokio_current_thread, $(#[$attr])* $name);)+
+        }
+    };
+}
+
+/// Generates a test that passes a function of the parent module to the harness of a runtime.
+#[macro_export]
+macro_rules! test_on {
+    ($harness:ident, $(#[$attr:meta])* $name:ident) => {
+        #[test]
+        $(#[$attr])*
+        fn $name() {
+            $crate::common::$harness(|runtime| Box::pin(super::$name(runtime)));
         }
     };
 }
@@ -99,9 +107,14 @@ pub fn with_day(day: Duration) -> Config {
     config
 }
 
-/// Returns the random seeds to test: three by default, or as many as `DEVTS_SEEDS` specifies.
+/// Returns `count` in the deep tier, which also runs the ignored tests, and 1 in an ordinary test run.
+pub fn seed_count(count: u64) -> u64 {
+    if std::env::args().any(|argument| argument.ends_with("-ignored")) { count } else { 1 }
+}
+
+/// Returns the random seeds to test: up to three, or as many as `DEVTS_SIM_RUNS` specifies.
 pub fn seeds() -> Range<u64> {
-    0..std::env::var("DEVTS_SEEDS").map_or(3, |count| count.parse().expect("a number"))
+    0..std::env::var("DEVTS_SIM_RUNS").map_or(seed_count(3), |count| count.parse().expect("a number"))
 }
 
 /// Runs a test on one simulated machine, once per random seed. Seed 0 runs twice and must produce the same

@@ -75,7 +75,7 @@ impl<N: Node> Scenario<N> {
         Scenario { seeds, ..self }
     }
 
-    /// Runs the first seed twice and compares the traces. Setting `DEVTS_SEEDS` enables this for every
+    /// Runs the first seed twice and compares the traces. Setting `DEVTS_SIM_RUNS` enables this for every
     /// scenario.
     fn twice(self) -> Self {
         Scenario { twice: true, ..self }
@@ -97,8 +97,10 @@ impl<N: Node> Scenario<N> {
     }
 
     fn run(&self, script: &Script<'_, N>) -> Result<Summary, Box<Failure>> {
-        let twice = self.twice || std::env::var_os("DEVTS_SEEDS").is_some();
-        let seeds = devts::sim::seeds(self.seeds).twice(twice.into()).settings(self.settings.clone());
+        let twice = self.twice || std::env::var_os("DEVTS_SIM_RUNS").is_some();
+        let seeds = devts::sim::seeds(crate::common::seed_count(self.seeds))
+            .twice(twice.into())
+            .settings(self.settings.clone());
         // Do not shrink, because a scenario's assertions depend on all of its faults.
         seeds.unshrunk().run(|sim| self.set_up(sim, script))
     }

@@ -5,7 +5,7 @@
 //! and the number of lost or duplicated events.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --bin transfer
+//! cargo run --release -p devts-rigs --example transfer
 //! ```
 
 use devts::{Bytes, Context, Error, Event, Gap, Node, Result, Runtime};

@@ -6,7 +6,7 @@
 //! write.
 //!
 //! ```sh
-//! cargo run -p devts-rigs --bin rolling   # this version with three ports stands in for the old binary
+//! cargo run -p devts-rigs --example rolling   # this version with three ports stands in for the old binary
 //! .ci/upgrade                             # the old binary is built from the last release
 //! ```
 

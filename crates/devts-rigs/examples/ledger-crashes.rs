@@ -5,10 +5,10 @@
 //! every acknowledged entry at the end.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --bin ledger-crashes 100
+//! cargo run --release -p devts-rigs --example ledger-crashes 100
 //! ```
 
-#[path = "../../../../examples/ledger.rs"]
+#[path = "../../../examples/ledger.rs"]
 mod ledger;
 
 use devts::{Builder, Node, NodeHandle, NodeId, Result};

@@ -4,13 +4,13 @@
 //! Two nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
 //! events, so that the difference excludes setup costs. The counts include the simulated network.
 //!
-//! `.ci/run` runs this after the tests, using the same build, because the counts depend on the profile, the
-//! features and the rustc version. They do not depend on the machine as long as it has AVX2, because valgrind
-//! emulates a fixed CPU. valgrind counts each byte of a long memory copy as one instruction.
+//! The counts depend on the profile, the features and the rustc version, so use exactly these commands. They
+//! do not depend on the machine as long as it has AVX2, because valgrind emulates a fixed CPU. valgrind counts
+//! each byte of a long memory copy as one instruction.
 //!
 //! ```sh
-//! target/debug/examples/instructions         # compare with the baseline
-//! target/debug/examples/instructions --write # update the baseline after an intended change or a new rustc
+//! cargo run --release -p devts-rigs --bin instructions            # compare with the baseline
+//! cargo run --release -p devts-rigs --bin instructions -- --write # update the baseline
 //! ```
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
@@ -25,7 +25,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The file with the counts of the last release and the current baseline.
-const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/instructions/kept.md");
+const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/instructions/kept.md");
 /// The factor by which a count may exceed its baseline.
 const TOLERANCE: f64 = 1.03;
 

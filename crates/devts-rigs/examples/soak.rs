@@ -1,6 +1,6 @@
 //! Runs the smoke test's scenario with any number of random seeds, and prints its progress.
 //!
-//! `cargo run --release -p devts-rigs --bin soak -- [SEEDS] [SIZE] [quick]`
+//! `cargo run --release -p devts-rigs --example soak -- [SEEDS] [SIZE] [quick]`
 //!
 //! | argument | meaning |
 //! |---|---|

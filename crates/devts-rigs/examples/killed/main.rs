@@ -5,19 +5,19 @@
 //! The exit code is 0 if no event was lost or handled twice, and every gap was reported.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --bin killed 5m
-//! cargo run --release -p devts-rigs --bin killed check DIRECTORY   # checks the records again
+//! cargo run --release -p devts-rigs --example killed 5m
+//! cargo run --release -p devts-rigs --example killed check DIRECTORY   # checks the records again
 //! .ci/upgrade 5m   # half of the processes run the last release
 //! ```
 
 // The member processes and the checker are shared with the `chaos` example.
-#[path = "../../../../../examples/chaos/check.rs"]
+#[path = "../../../../examples/chaos/check.rs"]
 mod check;
-#[path = "../../../../../examples/chaos/diary.rs"]
+#[path = "../../../../examples/chaos/diary.rs"]
 mod diary;
-#[path = "../../../../../examples/chaos/member.rs"]
+#[path = "../../../../examples/chaos/member.rs"]
 mod member;
-#[path = "../../../../../examples/chaos/process.rs"]
+#[path = "../../../../examples/chaos/process.rs"]
 mod process;
 mod storm;
 
