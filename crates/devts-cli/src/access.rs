@@ -214,16 +214,37 @@ impl Access {
         if let JoinError::Events(_) | JoinError::Config(_) = error {
             return Failure::other(error); // a local error: no cluster was contacted
         }
+        if let Some(advice) = missing_credentials(error) {
+            return Failure::no_cluster(format!("cannot join the cluster at {}: {advice}", self.address));
+        }
         let hint = match error {
             JoinError::Refused { .. } if self.cluster.is_none() && is_set(CLUSTER) => {
                 "; the cluster name was read from DEVTS_CLUSTER"
             }
             JoinError::Refused { refusal: Refusal::NotThatNode, .. } => {
-                "; use `--cluster NAME` for a named cluster, and `--key FILE` or `--certificates` for an encrypted one"
+                "; use `--cluster NAME` for a named cluster"
             }
             _ => "",
         };
         Failure::no_cluster(format!("cannot join the cluster at {}: {error}{hint}", self.address))
+    }
+}
+
+/// Returns what to tell the user if an encrypted cluster has refused a connection without TLS.
+///
+/// This refusal has no code of its own, so it is recognised by the member's text. That text is not shown,
+/// because it is written for the author of a service and names Rust functions.
+fn missing_credentials(error: &JoinError) -> Option<String> {
+    let JoinError::Refused { refusal: Refusal::NotThatNode, text } = error else { return None };
+    if text.contains("a cluster that needs a key") {
+        Some(format!("it requires a cluster key; pass `--key FILE`, or set {KEYS} or {KEY_FILE}"))
+    } else if text.contains("a cluster that needs certificates") {
+        Some(format!(
+            "it requires a certificate; pass `--certificates CA CERT CERT_KEY`, or set DEVTS_CA_FILE, \
+             {CERT_FILE} and DEVTS_CERT_KEY_FILE"
+        ))
+    } else {
+        None
     }
 }
 

@@ -312,6 +312,22 @@ fn encrypted_cluster_requires_key() {
     std::fs::remove_file(&file).unwrap();
 }
 
+#[test]
+fn missing_key_error_names_the_option_and_no_rust_api() {
+    let key: Keyring = Keyring::generate().unwrap().parse().unwrap();
+    let member = Member::of(devts::join((), Quiet).cluster("shop").security(key));
+    let expected = "it requires a cluster key; pass `--key FILE`, or set DEVTS_KEYS or DEVTS_KEY_FILE\n";
+    // The cluster name is correct in both cases, so the error must not blame its variable.
+    let with_option = command(&["members", &member.port(), "--cluster", "shop"]).output();
+    let with_variable = command(&["members", &member.port()]).env("DEVTS_CLUSTER", "shop").output();
+    for output in [with_option.unwrap(), with_variable.unwrap()] {
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(3), "{error}");
+        assert!(error.ends_with(expected), "{error}");
+        assert!(!error.contains("security") && !error.contains("Keyring"), "{error}");
+    }
+}
+
 /// The service in `examples/deploy` uses the same variables, so the command needs no options in its
 /// environment.
 #[test]
@@ -407,6 +423,7 @@ fn cluster_with_certificates_requires_client_certificate() {
     let member = Member::of(devts::join((), Quiet).security(loaded));
     let (code, error) = failure(&["members", &member.port()]);
     assert_eq!((code, error.contains("--certificates")), (3, true), "{error}");
+    assert!(!error.contains("security"), "the error must not name a Rust API: {error}");
     let [authority, certificate, key] = [&authority, &certificate, &key].map(|path| path.to_str().unwrap());
     let list = text(&["members", &member.port(), "--certificates", authority, certificate, key]);
     assert!(list.contains("quiet"), "{list}");
