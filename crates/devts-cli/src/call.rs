@@ -64,8 +64,7 @@ impl Emit {
 async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Failure> {
     let mut others = BTreeSet::new();
     for member in guest.view().iter().filter(|member| member.id != guest.id()) {
-        // Nodes that run an older release do not support this query, so assume that a node that fails to
-        // respond has a handler.
+        // A member that fails to respond may have a handler, so the event is emitted anyway.
         let Ok(events) = guest.events_of(member.id).await else { return Ok(()) };
         if events.iter().any(|event| event.takes_cbor(name, version)) {
             return Ok(());

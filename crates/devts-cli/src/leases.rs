@@ -3,7 +3,7 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::map::{Kind, explain, missing, store};
+use crate::map::{Kind, missing, store};
 use crate::nodes::Nodes;
 use crate::output::{BAD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
@@ -19,9 +19,6 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// `--forget` warns that it may take a while if the lease duration is longer than this.
 const WARN_ABOVE: Duration = Duration::from_secs(15);
-/// The minimum timeout for `--forget`, needed because a leader on an older release does not report the lease
-/// duration.
-const MIN_FORGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// List the leases of a cluster with `Store` nodes, their holders, and the outcomes of scheduled runs
 #[derive(clap::Args, Debug)]
@@ -108,17 +105,13 @@ impl Leases {
 
     async fn renumber(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         self.lease(guest, name).await?;
-        match store(guest, self.access.timeout()).await?.renumber_lease(name).await.map_err(explain)? {
-            true => Ok(()),
-            false => Err(Failure::other(
-                "cannot renumber the lease: the node runs an older release; connect to an upgraded node",
-            )),
-        }
+        store(guest, self.access.timeout()).await?.renumber_lease(name).await?;
+        Ok(())
     }
 
     async fn forget(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         let lease = self.lease(guest, name).await?;
-        let time = (lease.duration + lease.duration / 4).max(MIN_FORGET_TIMEOUT) + self.access.timeout();
+        let time = lease.duration + lease.duration / 4 + self.access.timeout();
         if lease.node.is_some() && lease.duration > WARN_ABOVE {
             let max_wait = format_duration(lease.duration.as_secs_f64());
             note(format!(
@@ -126,7 +119,7 @@ impl Leases {
             ));
         }
         let store = store(guest, self.access.timeout()).await?.within(time);
-        match store.forget_lease(name).await.map_err(explain)? {
+        match store.forget_lease(name).await? {
             true => Ok(()),
             false => Err(Failure::other(format!("cannot remove lease {name:?}: it is held by a node"))),
         }

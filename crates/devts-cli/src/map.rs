@@ -3,7 +3,7 @@
 use crate::access::Guest;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use devts::{ChannelError, Node, NodeId, RequestError};
+use devts::{ChannelError, Node, NodeId};
 use devts_nodes::store::{RemoteStore, Store, Versioned};
 use devts_nodes::{Kv, RemoteChanges, RemoteKv};
 use std::collections::BTreeSet;
@@ -127,19 +127,19 @@ impl Map {
 
     pub(crate) async fn get(&self, key: &str) -> Result<Option<Value>, Failure> {
         match self {
-            Map::Kv(kv) => Ok(kv.get(key).await.map_err(explain)?.map(|value| (value.into(), None))),
-            Map::Store(store) => Ok(store.get(key).await.map_err(explain)?.map(versioned)),
+            Map::Kv(kv) => Ok(kv.get(key).await?.map(|value| (value.into(), None))),
+            Map::Store(store) => Ok(store.get(key).await?.map(versioned)),
         }
     }
 
     pub(crate) async fn scan(&self, prefix: &str) -> Result<Vec<(String, Value)>, Failure> {
         match self {
             Map::Kv(kv) => {
-                let entries = kv.scan(prefix).await.map_err(explain)?;
+                let entries = kv.scan(prefix).await?;
                 Ok(entries.into_iter().map(|(key, value)| (key, (value.into(), None))).collect())
             }
             Map::Store(store) => {
-                let entries = store.scan(prefix).await.map_err(explain)?;
+                let entries = store.scan(prefix).await?;
                 Ok(entries.into_iter().map(|(key, found)| (key, versioned(found))).collect())
             }
         }
@@ -154,17 +154,15 @@ impl Map {
         match self {
             Map::Kv(kv) => {
                 reject_if_version(if_version)?;
-                kv.put(key, value).await.map_err(explain)
+                Ok(kv.put(key, value).await?)
             }
-            Map::Store(store) => {
-                changed(key, store.write(key, Some(value.into()), if_version).await.map_err(explain)?)
-            }
+            Map::Store(store) => changed(key, store.write(key, Some(value.into()), if_version).await?),
         }
     }
 
     pub(crate) async fn put_with_ttl(&self, key: &str, value: Vec<u8>, ttl: Duration) -> Result<(), Failure> {
         match self {
-            Map::Kv(kv) => kv.put_with_ttl(key, value, ttl).await.map_err(explain),
+            Map::Kv(kv) => Ok(kv.put_with_ttl(key, value, ttl).await?),
             Map::Store(_) => Err(Failure::other("nothing was written: `Store` nodes do not support `--ttl`")),
         }
     }
@@ -174,12 +172,12 @@ impl Map {
         match self {
             Map::Kv(kv) => {
                 reject_if_version(if_version)?;
-                kv.delete(key).await.map_err(explain)
+                Ok(kv.delete(key).await?)
             }
             Map::Store(store) => {
-                let exists = store.get(key).await.map_err(explain)?.is_some();
+                let exists = store.get(key).await?.is_some();
                 if exists || if_version.is_some_and(|version| version > 0) {
-                    changed(key, store.write(key, None, if_version).await.map_err(explain)?)?;
+                    changed(key, store.write(key, None, if_version).await?)?;
                 }
                 Ok(exists)
             }
@@ -231,16 +229,6 @@ fn changed(key: &str, version: Option<u64>) -> Result<(), Failure> {
             "nothing was written: the version of key {key:?} does not match `--if-version`. If an earlier \
              attempt got no response, it may have succeeded; check with `devts kv get --json`"
         ))),
-    }
-}
-
-/// Converts a request error. A missing handler means that the node runs an older release.
-pub(crate) fn explain(error: RequestError) -> Failure {
-    match error {
-        RequestError::NoHandler { to, .. } => Failure::other(format!(
-            "node {to} runs a release of devts-nodes that does not support this request; upgrade it or connect to an upgraded node"
-        )),
-        error => error.into(),
     }
 }
 

@@ -4,7 +4,7 @@ use crate::access::Guest;
 use crate::failure::Failure;
 use crate::instances::is_replaced;
 use crate::output::{format_duration, note};
-use devts::RequestError::{self, NoHandler, NotMember, PeerDown, Timeout, Unreachable};
+use devts::RequestError::{self, NotMember, PeerDown, Timeout, Unreachable};
 use devts::remote::{KnownNode, Name, Names, NodeState};
 use devts::{GUEST, NodeId, ToSeeds};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -40,10 +40,7 @@ impl Nodes {
                 Err(error) => last = Some(error),
             }
         }
-        let why = match last {
-            None | Some(NoHandler { .. }) => "the members run an older release of devts".into(),
-            Some(error) => guest.reason(&error),
-        };
+        let why = last.map_or("no member is connected".into(), |error| guest.reason(&error));
         note(format!("cannot fetch the nodes that are down, so only live members are shown: {why}"));
         Ok(Nodes::new(guest, guest.id(), guest.view().iter().map(KnownNode::from).collect()))
     }
