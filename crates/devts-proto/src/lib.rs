@@ -58,6 +58,7 @@ pub mod call;
 pub mod checksum;
 pub mod claim;
 pub mod codec;
+mod compat;
 pub mod config;
 pub mod engine;
 pub mod history;

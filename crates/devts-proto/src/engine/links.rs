@@ -372,7 +372,7 @@ impl Engine {
         for (of, shape) in &self.rpc.shapes {
             link.push_hint(&Hint::Shape { of: of.clone(), shape: shape.clone() });
         }
-        let persistent: Vec<NodeId> = self.env.members.keepers().collect();
+        let persistent: Vec<NodeId> = self.env.members.persistent_nodes().collect();
         if !persistent.is_empty() {
             link.push_hint(&Hint::KeepData(persistent));
         }

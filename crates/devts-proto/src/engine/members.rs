@@ -12,7 +12,7 @@ use super::join::{Welcome, handshake};
 use super::{ChangeKind, CloseReason, Engine, Refusal, Stage, Undeliverable};
 use crate::claim::Claim;
 use crate::id::{Life, LinkId, NodeId};
-use crate::member::{Health, Learnt, Rule, State, Tally, What};
+use crate::member::{ClaimEffect, Health, Rule, State, Tally, What};
 use crate::wire::Frame;
 use alloc::vec::Vec;
 
@@ -113,12 +113,11 @@ impl Engine {
 
     fn learn_claim(&mut self, via: Option<LinkId>, claim: &Claim, eager: bool) {
         let now = self.env.now;
-        let learnt = self.env.members.learn(claim, now);
-        match learnt {
-            Learnt::Old => {}
-            Learnt::Full => self.env.counters.refused += 1,
-            Learnt::Joined => self.member_joined(via, claim, eager),
-            Learnt::Replaced(old, state) => {
+        match self.env.members.merge(claim, now) {
+            ClaimEffect::Unchanged => {}
+            ClaimEffect::ClusterFull => self.env.counters.refused += 1,
+            ClaimEffect::Joined => self.member_joined(via, claim, eager),
+            ClaimEffect::Replaced(old, state) => {
                 self.life_replaced(&old, state == State::Alive);
                 // Add the new process first, so that events retained for the old one stay retained until the
                 // new one sends its positions.
@@ -128,36 +127,36 @@ impl Engine {
                     _ => self.events.successor_joined(&mut self.env, old.life),
                 }
             }
-            Learnt::Updated { seen, answered } => {
-                if seen {
+            ClaimEffect::Updated { is_visible, refuted } => {
+                if is_visible {
                     self.env.report_change(ChangeKind::Updated, claim.clone());
                 }
-                if answered {
+                if refuted {
                     self.detector.evidence.note(now, claim.life.node, What::Refuted(claim.incarnation));
                     if self.detector.evidence.is_accused(claim) {
                         // The member was accused again before its refutation arrived here.
                         self.detector.evaluate_by(claim.life.node, now);
                     }
                 }
-                match answered || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
+                match refuted || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
                     true => gossip::add_claim(&mut self.env, via, claim),
                     false => self.forward_to_disconnected(claim),
                 }
             }
-            Learnt::Left => {
+            ClaimEffect::Left => {
                 self.member_left(claim.clone());
                 gossip::add_claim(&mut self.env, via, claim);
             }
             // Stop dialling a member that turns out to have left.
-            Learnt::HadLeft => self.untrack(claim.life, Undeliverable::PeerDown),
-            Learnt::Refuted => {
+            ClaimEffect::LeftWhileDown => self.untrack(claim.life, Undeliverable::PeerDown),
+            ClaimEffect::RefutedRemoval => {
                 if self.detector.may_return_by_gossip(&self.env, claim.life.node) {
                     self.member_returned(claim.life);
                 }
                 gossip::add_claim(&mut self.env, via, claim);
             }
-            Learnt::OfMe(true) => self.join.on_newer_process(&mut self.env, claim.address),
-            Learnt::OfMe(false) => {
+            ClaimEffect::SelfSuperseded => self.join.on_newer_process(&mut self.env, claim.address),
+            ClaimEffect::SelfMustRefute => {
                 self.env.refute(claim.incarnation);
                 self.env.counters.refuted += 1;
                 gossip::announce_self(&mut self.env);

@@ -266,7 +266,7 @@ impl Engine {
     }
 
     /// Returns whether this node is still waiting for the member that admitted it to test its advertised
-    /// address. Members that run older versions do not perform this test.
+    /// address. A member that has called [`Engine::decline_dial_backs`] does not perform this test.
     pub fn awaits_dial_back(&self) -> bool {
         self.join.awaits_dial_back(&self.env)
     }

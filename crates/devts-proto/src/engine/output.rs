@@ -52,7 +52,7 @@ pub enum Output {
     /// A peer has tested this node's advertised address.
     DialledBack { by: NodeId, address: SocketAddr, result: DialBack },
     /// The schema of a named value of a peer, such as its snapshot. This output precedes the first such
-    /// value. Older versions do not send schemas.
+    /// value.
     Shape {
         by: Life,
         /// The name of the value, as passed to [`super::Engine::set_shape`].
@@ -60,8 +60,7 @@ pub enum Output {
         /// The schema, or an empty string if it is unknown.
         shape: String,
     },
-    /// The schema of a node's info. This output precedes the first membership claim with that info, unless a
-    /// node that runs an older version forwarded the claim.
+    /// The schema of a node's info. This output precedes the first membership claim with that info.
     Info {
         of: NodeId,
         /// The checksum of the info ([`crate::Config::checksum`]).

@@ -114,9 +114,9 @@ impl Engine {
             self.env.out.push_back(Output::Refused { refusal: Refusal::Superseded, text });
             return self.env.close(id, CloseReason::Refused(Refusal::Superseded));
         };
-        self.env.members.reboot(boot);
+        self.env.members.set_boot_number(boot);
         let life = self.env.own_life();
-        self.events.history.reboot(life);
+        self.events.history.set_local_process(life);
         if let Some(types) = self.events.types.remove(&old) {
             self.events.types.insert(life, types);
         }

@@ -165,7 +165,7 @@ impl History {
 
     /// Replaces the local process after a change of boot number. Only valid before the first event is
     /// emitted.
-    pub fn reboot(&mut self, me: Life) {
+    pub fn set_local_process(&mut self, me: Life) {
         debug_assert!(self.position(self.me) == 0, "cannot change the boot number after emitting events");
         self.logs.remove(&self.me);
         self.logs.insert(me, Log::at(0));

@@ -68,7 +68,7 @@ impl Members {
     /// node is newly recorded as failed and should be dialled.
     pub fn remember(&mut self, claim: &Claim, now: Instant, out_before: Duration) -> bool {
         let node = claim.life.node;
-        let full = self.known.len() >= self.max || self.absent().count() >= self.remembered();
+        let full = self.known.len() >= self.max || self.absent().count() >= self.max_former_members();
         if full || node == self.me.life.node || self.known.contains_key(&node) {
             return false;
         }
@@ -86,7 +86,7 @@ impl Members {
     }
 
     /// Returns the nodes that keep data on disk.
-    pub fn keepers(&self) -> impl Iterator<Item = NodeId> {
+    pub fn persistent_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.persistent_nodes.iter().copied()
     }
 
@@ -100,7 +100,7 @@ impl Members {
     ///
     /// This is the largest view size so far, since a partition cannot remove more members than that. It is at
     /// least 64.
-    pub fn remembered(&self) -> usize {
+    pub fn max_former_members(&self) -> usize {
         self.peak_size.max(MIN_REMEMBERED)
     }
 
@@ -111,7 +111,7 @@ impl Members {
     /// Removes the records of the nodes that failed or left more than `after` ago, and returns their
     /// processes.
     ///
-    /// If more than [`Members::remembered`] former members remain, this also removes those with the longest
+    /// If more than [`Members::max_former_members`] former members remain, this also removes those with the longest
     /// absence relative to their time as members. On a tie, the most recently started process is removed
     /// first.
     pub fn forget(&mut self, now: Instant, after: Duration) -> Vec<Life> {
@@ -123,7 +123,7 @@ impl Members {
             })
             .collect();
         absent.sort_unstable_by(|a, b| b.cmp(a));
-        let excess = absent.len().saturating_sub(self.remembered());
+        let excess = absent.len().saturating_sub(self.max_former_members());
         let forgotten =
             absent.into_iter().enumerate().filter(|(place, (expired, ..))| *expired || *place < excess);
         let forgotten: Vec<Life> = forgotten.map(|(_, (.., life))| life).collect();

@@ -10,6 +10,7 @@ mod liveness;
 pub mod rings;
 mod tally;
 
+pub use crate::compat::Learnt;
 pub use evidence::{Evaluation, Evidence, Fact, Novelty, Observers, What};
 pub use liveness::{Health, Liveness, Loss, RELAXED_FACTOR};
 pub use tally::{Rule, Tally, Thresholds};
@@ -61,9 +62,9 @@ impl Known {
 
 /// The effect of applying a received membership claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Learnt {
+pub enum ClaimEffect {
     /// The claim changed nothing.
-    Old,
+    Unchanged,
     /// A new process joined the view.
     Joined,
     /// A new process joined the view and replaced an older process of the same node, which had this claim and
@@ -72,21 +73,22 @@ pub enum Learnt {
     /// A member has changed its membership claim.
     Updated {
         /// The address, info or readiness changed, which is visible to users.
-        seen: bool,
+        is_visible: bool,
         /// The incarnation number changed, meaning that the member refuted an accusation.
-        answered: bool,
+        refuted: bool,
     },
     /// The member left the view.
     Left,
     /// A member that was considered failed turned out to have left.
-    HadLeft,
+    LeftWhileDown,
     /// A removed process has refuted its removal, so it is alive and should be dialled.
-    Refuted,
-    /// The claim is about this node. If `true`, a newer process has this node's id. If `false`, this node
-    /// must refute the claim.
-    OfMe(bool),
+    RefutedRemoval,
+    /// A newer process has this node's id.
+    SelfSuperseded,
+    /// The claim is about this process and has a higher incarnation number, so this node must refute it.
+    SelfMustRefute,
     /// The cluster is full.
-    Full,
+    ClusterFull,
 }
 
 /// The membership table: this node and all current and former members that it knows.
@@ -149,7 +151,7 @@ impl Members {
     }
 
     /// Changes this node's boot number. Only valid before it has joined a cluster.
-    pub fn reboot(&mut self, boot: u64) {
+    pub fn set_boot_number(&mut self, boot: u64) {
         self.me.life.boot = boot;
     }
 
@@ -246,9 +248,9 @@ impl Members {
     }
 
     /// Merges a membership claim received from any peer into the table.
-    pub fn learn(&mut self, claim: &Claim, now: Instant) -> Learnt {
+    pub fn merge(&mut self, claim: &Claim, now: Instant) -> ClaimEffect {
         if claim.life.node == self.me.life.node {
-            return self.learn_of_me(claim);
+            return self.merge_claim_about_self(claim);
         }
         // Boot numbers order the processes of a node. Incarnation number and revision only order claims about
         // the same process.
@@ -258,7 +260,7 @@ impl Members {
                 let old = (known.claim.clone(), known.state);
                 self.admit(claim, Some(old), now)
             }
-            Some(known) if claim.life.boot < known.claim.life.boot => Learnt::Old,
+            Some(known) if claim.life.boot < known.claim.life.boot => ClaimEffect::Unchanged,
             Some(_) => self.refresh(claim, now),
         }
     }
@@ -272,25 +274,25 @@ impl Members {
         }
     }
 
-    fn learn_of_me(&self, claim: &Claim) -> Learnt {
+    fn merge_claim_about_self(&self, claim: &Claim) -> ClaimEffect {
         if claim.life.boot > self.me.life.boot {
-            Learnt::OfMe(true)
+            ClaimEffect::SelfSuperseded
         } else if claim.life == self.me.life && claim.incarnation > self.me.incarnation {
-            Learnt::OfMe(false)
+            ClaimEffect::SelfMustRefute
         } else {
-            Learnt::Old
+            ClaimEffect::Unchanged
         }
     }
 
     /// Adds a process that was unknown, replacing `old` if the node had an older one.
-    fn admit(&mut self, claim: &Claim, old: Option<(Claim, State)>, now: Instant) -> Learnt {
+    fn admit(&mut self, claim: &Claim, old: Option<(Claim, State)>, now: Instant) -> ClaimEffect {
         if claim.left {
-            return Learnt::Old;
+            return ClaimEffect::Unchanged;
         }
         let was_alive = old.as_ref().is_some_and(|(_, state)| *state == State::Alive);
         // A restarted member takes over its own slot, even in a full cluster.
         if !was_alive && !self.has_room() {
-            return Learnt::Full;
+            return ClaimEffect::ClusterFull;
         }
         self.enter(claim);
         let evicted = matches!(&old, Some((old, State::Alive)) if old.address != claim.address);
@@ -304,8 +306,8 @@ impl Members {
         };
         self.known.insert(claim.life.node, known);
         match old {
-            Some((old, state)) => Learnt::Replaced(old, state),
-            None => Learnt::Joined,
+            Some((old, state)) => ClaimEffect::Replaced(old, state),
+            None => ClaimEffect::Joined,
         }
     }
 
@@ -319,38 +321,38 @@ impl Members {
     }
 
     /// Merges a membership claim about a known process.
-    fn refresh(&mut self, claim: &Claim, now: Instant) -> Learnt {
+    fn refresh(&mut self, claim: &Claim, now: Instant) -> ClaimEffect {
         let known =
             self.known.get_mut(&claim.life.node).expect("the caller has checked that the entry exists");
         let newer = (claim.incarnation, claim.revision) > (known.claim.incarnation, known.claim.revision);
         let raised = claim.incarnation > known.claim.incarnation;
         match known.state {
             // Leaving is final for a process.
-            State::Left(_) => Learnt::Old,
+            State::Left(_) => ClaimEffect::Unchanged,
             State::Alive if claim.left => {
                 known.state = State::Left(now);
                 self.rings.remove(claim.life.node);
                 self.version += 1;
-                Learnt::Left
+                ClaimEffect::Left
             }
             State::Down(_) if claim.left => {
                 known.state = State::Left(now);
-                Learnt::HadLeft
+                ClaimEffect::LeftWhileDown
             }
             State::Alive if newer => {
-                let seen = known.claim.revision != claim.revision;
+                let is_visible = known.claim.revision != claim.revision;
                 known.claim = claim.clone();
                 // A refutation alone is invisible to users, so it does not create a new view.
-                self.version += u64::from(seen);
-                Learnt::Updated { seen, answered: raised }
+                self.version += u64::from(is_visible);
+                ClaimEffect::Updated { is_visible, refuted: raised }
             }
             State::Down(_) if newer => {
                 known.claim = claim.clone();
                 // Only a higher incarnation number proves that the member was alive after its removal. A
                 // higher revision may be old gossip.
-                if raised { Learnt::Refuted } else { Learnt::Old }
+                if raised { ClaimEffect::RefutedRemoval } else { ClaimEffect::Unchanged }
             }
-            _ => Learnt::Old,
+            _ => ClaimEffect::Unchanged,
         }
     }
 

@@ -28,11 +28,11 @@ fn members() -> Members {
 #[test]
 fn higher_boot_number_replaces_the_older_process() {
     let mut members = members();
-    assert_eq!(members.learn(&claim(1, 5, 0, 0), Instant::ZERO), Learnt::Joined);
-    assert_eq!(members.learn(&claim(1, 4, 9, 9), Instant::ZERO), Learnt::Old);
+    assert_eq!(members.merge(&claim(1, 5, 0, 0), Instant::ZERO), ClaimEffect::Joined);
+    assert_eq!(members.merge(&claim(1, 4, 9, 9), Instant::ZERO), ClaimEffect::Unchanged);
     assert_eq!(
-        members.learn(&claim(1, 6, 0, 0), Instant::ZERO),
-        Learnt::Replaced(claim(1, 5, 0, 0), State::Alive)
+        members.merge(&claim(1, 6, 0, 0), Instant::ZERO),
+        ClaimEffect::Replaced(claim(1, 5, 0, 0), State::Alive)
     );
     assert_eq!(members.count(), 2);
 }
@@ -40,12 +40,12 @@ fn higher_boot_number_replaces_the_older_process() {
 #[test]
 fn failed_process_can_rejoin() {
     let mut members = members();
-    members.learn(&claim(1, 5, 0, 0), Instant::ZERO);
+    members.merge(&claim(1, 5, 0, 0), Instant::ZERO);
     assert!(members.fail(claim(1, 5, 0, 0).life.node, Instant::ZERO).is_some());
     assert_eq!(members.count(), 1);
     // Only a higher incarnation number proves that the member is alive.
-    assert_eq!(members.learn(&claim(1, 5, 0, 1), Instant::ZERO), Learnt::Old);
-    assert_eq!(members.learn(&claim(1, 5, 1, 1), Instant::ZERO), Learnt::Refuted);
+    assert_eq!(members.merge(&claim(1, 5, 0, 1), Instant::ZERO), ClaimEffect::Unchanged);
+    assert_eq!(members.merge(&claim(1, 5, 1, 1), Instant::ZERO), ClaimEffect::RefutedRemoval);
     assert!(members.rejoin(claim(1, 5, 0, 0).life).is_some());
     assert_eq!(members.count(), 2);
 }
@@ -54,12 +54,12 @@ fn failed_process_can_rejoin() {
 fn full_cluster_accepts_only_restarts_of_its_members() {
     let mut members = members();
     for node in 1..=3 {
-        assert_eq!(members.learn(&claim(node, 1, 0, 0), Instant::ZERO), Learnt::Joined);
+        assert_eq!(members.merge(&claim(node, 1, 0, 0), Instant::ZERO), ClaimEffect::Joined);
     }
-    assert_eq!(members.learn(&claim(4, 1, 0, 0), Instant::ZERO), Learnt::Full);
+    assert_eq!(members.merge(&claim(4, 1, 0, 0), Instant::ZERO), ClaimEffect::ClusterFull);
     assert_eq!(
-        members.learn(&claim(3, 2, u32::MAX, 0), Instant::ZERO),
-        Learnt::Replaced(claim(3, 1, 0, 0), State::Alive)
+        members.merge(&claim(3, 2, u32::MAX, 0), Instant::ZERO),
+        ClaimEffect::Replaced(claim(3, 1, 0, 0), State::Alive)
     );
     assert!(members.refute(u32::MAX));
     // The incarnation number saturates instead of wrapping.
@@ -80,7 +80,7 @@ fn short_lived_members_are_forgotten_before_members_that_failed_before_the_join(
     assert!(members.remember(&cut_off, at(0), Duration::ZERO));
     for node in 101..400 {
         let worker = claim(node, 2000, 0, 0);
-        members.learn(&worker, at(node));
+        members.merge(&worker, at(node));
         members.fail(worker.life.node, at(node + 1));
         members.forget(at(node + 2), Duration::from_secs(24 * 3600));
     }
@@ -94,7 +94,7 @@ proptest! {
         let learn = |numbers: &[(u64, u64, u32, u32)]| {
             let mut members = members();
             for &(node, boot, incarnation, revision) in numbers {
-                members.learn(&claim(node, boot, incarnation, revision), Instant::ZERO);
+                members.merge(&claim(node, boot, incarnation, revision), Instant::ZERO);
             }
             members.others().cloned().collect::<Vec<_>>()
         };

@@ -21,8 +21,7 @@ const READY: u8 = 2;
 /// The bits of [`Hello::features`] that hold [`cluster_hash`].
 const CLUSTER: u64 = !0xFFFF;
 
-/// Hashes a cluster name into the upper 48 bits. The empty name hashes to zero, which is also what older
-/// versions send.
+/// Hashes a cluster name into the upper 48 bits. The empty name hashes to zero.
 pub fn cluster_hash(name: &str) -> u64 {
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, fnv);
@@ -46,8 +45,7 @@ pub const SEES_MAJORITY: u64 = 16;
 /// Bit of [`Hello::features`]: the dialling node sets it to request a vote, and the accepting node sets it to
 /// grant the vote.
 pub const VOTE: u64 = 32;
-/// Bit of [`Hello::features`]: the sender understands the refusal code `NotAdmitted`.
-pub const KNOWS_NOT_ADMITTED: u64 = 64;
+// The bit 64 is `KNOWS_NOT_ADMITTED` in `compat`.
 
 /// Bit of [`Hello::features`]: all of the sender's links are encrypted. If both ends set it, frame checksums
 /// are not verified and may be zero.

@@ -1,4 +1,4 @@
-//! Hints: optional frames that older versions skip, so no guarantee may depend on a hint alone.
+//! Hints: optional frames that a receiver skips if it does not know their type.
 //!
 //! The decoder returns a hint as [`Frame::Skipped`], after which [`Decoder::take_hint`] yields its content.
 //!

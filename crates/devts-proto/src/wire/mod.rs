@@ -16,12 +16,13 @@ mod outgoing;
 mod parts;
 mod route;
 
+pub use crate::compat::KNOWS_NOT_ADMITTED;
 pub use decoder::Decoder;
 pub use encode::{OpenFrame, OpenRun, begin_data, begin_fragment, begin_run};
 pub use encode::{encode_data, encode_fragment, encode_run, put_fragment, put_run};
 pub use error::DecodeError;
 pub use frame::{Frame, LANES, RefuseCode};
-pub use hello::{ASKS_FOR_DIAL_BACK, DIALS_BACK, ENCRYPTED, ID_IS_FREE, KNOWS_NOT_ADMITTED};
+pub use hello::{ASKS_FOR_DIAL_BACK, DIALS_BACK, ENCRYPTED, ID_IS_FREE};
 pub use hello::{FOUNDS_BY_MAJORITY, Hello, SEES_MAJORITY, VOTE, cluster_hash};
 pub use hint::{DialBack, Hint};
 pub use lists::{encode_have, encode_types, encode_welcome};

@@ -126,31 +126,27 @@ fn admission_rule_is_skipped_for_relayed_links() {
 }
 
 #[test]
-fn older_nodes_receive_backward_compatible_refusal_code() {
-    for (features, expected) in [(0, RefuseCode::ClusterFull), (KNOWS_NOT_ADMITTED, RefuseCode::NotAdmitted)]
-    {
-        let mut local = LocalNode::new();
-        local.engine.admit_by(|_, _| Err("rejected".into()));
-        let link = local.accept();
-        let [Frame::Hello(mut hello), claim, _] = handshake_frames(2) else { unreachable!() };
-        hello.features = features;
-        let bytes = [encoded(&Frame::Hello(hello)), encoded(&claim)].concat();
-        local.engine.handle_received(local.now, link, Bytes::from(bytes));
-        let last = loop {
-            match local.engine.poll_output(local.now) {
-                Output::Close { last, .. } => break last,
-                Output::Wait(_) => panic!("the link was not closed"),
-                _ => {}
-            }
-        };
-        let mut decoder = Decoder::new(crc32c);
-        decoder.greeted();
-        decoder.push(last.into());
-        let mut frames = std::iter::from_fn(|| decoder.next().unwrap());
-        let refuse = frames.find_map(|frame| match frame {
-            Frame::Refuse { reason, text, .. } => Some((reason, text)),
-            _ => None,
-        });
-        assert_eq!(refuse, Some((expected, "rejected".into())));
-    }
+fn refusal_carries_the_text_of_the_admission_rule() {
+    let mut local = LocalNode::new();
+    local.engine.admit_by(|_, _| Err("rejected".into()));
+    let link = local.accept();
+    let [hello, claim, _] = handshake_frames(2);
+    let bytes = [encoded(&hello), encoded(&claim)].concat();
+    local.engine.handle_received(local.now, link, Bytes::from(bytes));
+    let last = loop {
+        match local.engine.poll_output(local.now) {
+            Output::Close { last, .. } => break last,
+            Output::Wait(_) => panic!("the link was not closed"),
+            _ => {}
+        }
+    };
+    let mut decoder = Decoder::new(crc32c);
+    decoder.greeted();
+    decoder.push(last.into());
+    let frames: Vec<Frame> = std::iter::from_fn(|| decoder.next().unwrap()).collect();
+    let [Frame::Hello(hello), .., Frame::Refuse { reason, text, .. }] = &frames[..] else {
+        panic!("expected a Hello and a refusal: {frames:?}");
+    };
+    assert_eq!((*reason, text.as_str()), (RefuseCode::NotAdmitted, "rejected"));
+    assert_ne!(hello.features & KNOWS_NOT_ADMITTED, 0, "nodes of the previous release expect this bit");
 }

@@ -11,6 +11,7 @@ mod certificates;
 mod churn;
 mod cluster;
 mod cluster_names;
+mod compat;
 mod dial_back;
 mod duplicate_ids;
 mod encrypted;

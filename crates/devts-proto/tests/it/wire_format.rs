@@ -106,7 +106,7 @@ fn assert_golden_hint(hint: Hint, number: u8, golden: Vec<u8>) {
     assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(number))), Some(hint)));
 }
 
-/// This is a hint, which older nodes skip, so it is not part of `GOLDEN`.
+/// This is a hint, so it is not part of `GOLDEN`.
 #[test]
 fn dial_back_hint_matches_golden_bytes() {
     let golden = bytes("0d000000 c1 047f000001581b 03 4e92ff31");

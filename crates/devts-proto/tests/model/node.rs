@@ -5,7 +5,7 @@ use bytes::Bytes;
 use devts_proto::claim::{Claim, Report, Sight};
 use devts_proto::config::Config;
 use devts_proto::member::{
-    Evaluation, Evidence, Health, Learnt, Liveness, Members, Novelty, Rule, State, What,
+    ClaimEffect, Evaluation, Evidence, Health, Liveness, Members, Novelty, Rule, State, What,
 };
 use devts_proto::{Instant, Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,19 +185,23 @@ impl Node {
     }
 
     fn learn_claim(&mut self, now: Instant, via: Option<NodeId>, claim: &Claim) {
-        match self.members.learn(claim, now) {
-            Learnt::Old | Learnt::Full | Learnt::Left | Learnt::HadLeft | Learnt::OfMe(true) => return,
-            Learnt::Joined => self.joined(now, claim),
-            Learnt::Replaced(old, state) => {
+        match self.members.merge(claim, now) {
+            ClaimEffect::Unchanged
+            | ClaimEffect::ClusterFull
+            | ClaimEffect::Left
+            | ClaimEffect::LeftWhileDown
+            | ClaimEffect::SelfSuperseded => return,
+            ClaimEffect::Joined => self.joined(now, claim),
+            ClaimEffect::Replaced(old, state) => {
                 self.life_replaced(&old, state == State::Alive);
                 self.joined(now, claim);
             }
-            Learnt::Updated { answered: true, .. } => {
+            ClaimEffect::Updated { refuted: true, .. } => {
                 self.evidence.note(now, claim.life.node, What::Refuted(claim.incarnation));
             }
-            Learnt::Updated { .. } => {}
-            Learnt::Refuted => self.member_returned(now, claim.life),
-            Learnt::OfMe(false) => {
+            ClaimEffect::Updated { .. } => {}
+            ClaimEffect::RefutedRemoval => self.member_returned(now, claim.life),
+            ClaimEffect::SelfMustRefute => {
                 self.members.refute(claim.incarnation);
                 return self.announce_self();
             }

@@ -37,7 +37,7 @@ impl Env {
         let mut env = Env::new(now, config, claim(1), 0);
         env.stage = Stage::Member;
         for other in (2..).take(others as usize).map(claim) {
-            env.members.learn(&other, now);
+            env.members.merge(&other, now);
             track(&mut env, &other, now);
             let link = env.open_link(None, Phase::Active(other.life));
             link.flow.synced = true;

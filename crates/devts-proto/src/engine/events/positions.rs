@@ -136,7 +136,7 @@ impl EventDelivery {
             .map(|(origin, until)| (self.holds_events(*origin), *until, origin.boot, *origin))
             .collect();
         ended.sort_unstable();
-        ended.truncate(ended.len().saturating_sub(env.members.remembered()));
+        ended.truncate(ended.len().saturating_sub(env.members.max_former_members()));
         for (holds_events, .., origin) in ended {
             if self.types.remove(&origin).is_some() || holds_events {
                 self.history.drop_events(origin);

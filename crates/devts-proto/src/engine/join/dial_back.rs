@@ -4,13 +4,12 @@
 //! succeeded, but cannot tell what caused a failure.
 
 use super::Join;
+use crate::compat;
 use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, DialFailure, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
-use crate::wire::{
-    ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, KNOWS_NOT_ADMITTED, cluster_hash,
-};
+use crate::wire::{ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, cluster_hash};
 use core::net::SocketAddr;
 
 /// Number of attempts before an address counts as unresponsive, to tolerate packet loss.
@@ -22,7 +21,7 @@ impl Join {
         let asks = if self.asks_for_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
-        cluster_hash(&env.config.cluster) | dials_back | KNOWS_NOT_ADMITTED | asks | encrypted
+        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | compat::ALWAYS_ANNOUNCED
     }
 
     /// Returns whether this node is still waiting for the dial-back result from its sponsor, the member that

@@ -2,10 +2,10 @@
 //!
 //! Before a node joins, it looks for a *duplicate*, another process with the same id, and waits for as long
 //! as that process responds. Two such processes can still both become members, when clusters merge or when
-//! the joiner runs an older version. The newer process then wins.
+//! the joiner cannot reach the other process. The newer process then wins.
 //!
-//! The lookup is a `Hello` with boot number 0. It works with all versions of devts, because they refuse a
-//! boot number below the highest known one and include the newer process's address in the refusal.
+//! The lookup is a `Hello` with boot number 0. The peer refuses a boot number below the highest known one,
+//! and includes the newer process's address in the refusal.
 
 use super::{Join, NOTICE_INTERVAL, handshake};
 use crate::claim::Claim;
@@ -279,8 +279,7 @@ pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> 
 
 /// Returns whether a joiner would displace a live process that has itself recently displaced another one.
 ///
-/// This happens if the two processes cannot reach each other, or run older versions that do not look for
-/// duplicates.
+/// This happens if the two processes cannot reach each other.
 pub(crate) fn would_displace_protected(env: &Env, hello: &Hello) -> bool {
     let evictor = env.members.get(hello.life.node).filter(|known| {
         known.evicted

@@ -10,7 +10,7 @@ use crate::engine::rpc::Rpc;
 use crate::engine::{CloseReason, Output, Refusal, Stage, Undeliverable, rpc};
 use crate::id::{Life, LinkId, NodeId};
 use crate::session::{Resume, Resumed};
-use crate::wire::{ENCRYPTED, Frame, Hello, KNOWS_NOT_ADMITTED, MAX_VERSION, MIN_VERSION, VOTE};
+use crate::wire::{ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, VOTE};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -230,14 +230,7 @@ pub(crate) fn refuse_with_address(env: &mut Env, link: LinkId, refusal: Refusal,
 
 /// Sends a refusal with a custom explanation and closes the link.
 pub(crate) fn explain_refusal(env: &mut Env, link: LinkId, refusal: Refusal, text: String) {
-    let features = env.links.get(&link).map_or(0, |link| link.features);
-    let reason = match refusal {
-        // Older versions do not know `NotAdmitted`. `ClusterFull` also makes them stop joining and display
-        // the text.
-        Refusal::NotAdmitted if features & KNOWS_NOT_ADMITTED == 0 => Refusal::ClusterFull,
-        refusal => refusal,
-    };
-    send_refusal(env, link, reason, text.clone(), None);
+    send_refusal(env, link, refusal, text.clone(), None);
     env.close(link, CloseReason::Unwelcome(refusal, text));
 }
 
