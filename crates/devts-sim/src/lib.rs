@@ -9,6 +9,7 @@
 //! each with a [`Disk`], and a [`Plan`] schedules [`Fault`]s.
 
 pub mod check;
+mod compat;
 mod disk;
 mod fault;
 mod generate;
@@ -18,14 +19,14 @@ mod plan;
 mod rng;
 mod shared;
 mod shrink;
-#[deprecated(note = "write the scenario as a test on `devts::sim`, with its faults in a `Plan`")]
-pub mod story;
 mod task;
 mod time;
 pub mod timeline;
 mod trace;
 mod world;
 
+#[expect(deprecated, reason = "the deprecated parser is still public")]
+pub use compat::story;
 pub use disk::{Disk, DiskCounts, File};
 pub use fault::{Fault, FaultError, MachineId, Nodes};
 pub use generate::Faults;

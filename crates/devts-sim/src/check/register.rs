@@ -11,6 +11,5 @@ mod window;
 pub use history::{Comparing, History, Reading, Writing};
 pub use verdict::{Action, Linearizability, Operation, Outcome, Violation};
 
-/// The former name of [`Linearizability`].
-#[deprecated(note = "renamed to `Linearizability`")]
-pub type Verdict = Linearizability;
+#[expect(deprecated, reason = "the former name is still public")]
+pub use crate::compat::Verdict;

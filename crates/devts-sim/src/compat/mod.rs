@@ -1,0 +1,8 @@
+//! What exists only for programs that were written against earlier releases.
+
+mod names;
+#[deprecated(note = "write the scenario as a test on `devts::sim`, with its faults in a `Plan`")]
+pub mod story;
+
+#[expect(deprecated, reason = "the former name is still public")]
+pub use names::Verdict;
