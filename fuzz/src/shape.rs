@@ -13,8 +13,8 @@ use layout::Layout;
 /// Parses the first line and the rest of the input as two schemas, and compares them.
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let (given, taken) = text.split_once('\n').unwrap_or((&text, "{a:u8,b:(str,?i64),c:[<A|B:u8>]}"));
-    let given = Layout::of(given);
-    assert_eq!(given.misread_as(&given), None, "{text}");
-    _ = given.misread_as(&Layout::of(taken));
+    let (written, expected) = text.split_once('\n').unwrap_or((&text, "{a:u8,b:(str,?i64),c:[<A|B:u8>]}"));
+    let written = Layout::of(written);
+    assert_eq!(written.misread_as(&written), None, "{text}");
+    _ = written.misread_as(&Layout::of(expected));
 }

@@ -37,7 +37,7 @@ fn seconds(text: &str) -> Result<f64, String> {
 
 /// The result for one member.
 #[derive(Serialize)]
-struct Measured {
+struct Measurement {
     node: String,
     #[serde(skip)]
     name: String,
@@ -48,12 +48,12 @@ struct Measured {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Outcome {
-    Done(Figures),
+    Done(Statistics),
     Failed { error: String },
 }
 
 #[derive(Serialize)]
-struct Figures {
+struct Statistics {
     round_trips: usize,
     median_us: f64,
     p99_us: f64,
@@ -78,17 +78,17 @@ impl Bench {
                 Ok(figures) => Outcome::Done(figures),
                 Err(error) if self.node.is_some() => {
                     progress("");
-                    return Err(guest.unanswered(error));
+                    return Err(guest.query_failure(error));
                 }
                 Err(error) => Outcome::Failed { error: guest.reason(&error) },
             };
-            measured.push(Measured { node: member.to_string(), name: nodes.name(*member), result });
+            measured.push(Measurement { node: member.to_string(), name: nodes.name(*member), result });
         }
         progress("");
         if self.access.json {
             return json(&measured);
         }
-        let row = |entry: &Measured| -> [Cell; 4] {
+        let row = |entry: &Measurement| -> [Cell; 4] {
             let time = |us: f64| Cell::from(format!("{us:.0} µs"));
             let [median, p99, rate] = match &entry.result {
                 Outcome::Done(figures) => {
@@ -103,7 +103,7 @@ impl Bench {
     }
 
     /// Measures latency for the first half of the configured time, and throughput for the second half.
-    async fn measure(&self, guest: &Guest, to: NodeId) -> Result<Figures, RequestError> {
+    async fn measure(&self, guest: &Guest, to: NodeId) -> Result<Statistics, RequestError> {
         let half = Duration::from_secs_f64(self.seconds.clamp(0.02, 3600.0) / 2.0);
         let start = Instant::now();
         let mut times = Vec::new();
@@ -124,7 +124,7 @@ impl Bench {
             Ok::<_, RequestError>(sent)
         };
         let sent: usize = try_join_all((0..PARALLEL).map(|_| sender())).await?.into_iter().sum();
-        Ok(Figures {
+        Ok(Statistics {
             round_trips: times.len(),
             median_us: times[times.len() / 2],
             p99_us: times[times.len() * 99 / 100],

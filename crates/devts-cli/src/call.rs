@@ -128,7 +128,7 @@ async fn select_target(guest: &Guest, nodes: &[KnownNode], name: &str) -> Result
     }
     let mut handlers = Vec::new();
     for node in nodes {
-        let events = guest.events_of(node.id).await.map_err(|error| guest.unanswered(error))?;
+        let events = guest.events_of(node.id).await.map_err(|error| guest.query_failure(error))?;
         if events.iter().any(|event| event.name == name) {
             handlers.push(node);
         }

@@ -20,18 +20,18 @@ impl Serialize for JsonValue {
 
 impl<'de> Deserialize<'de> for JsonValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<JsonValue, D::Error> {
-        deserializer.deserialize_any(Reader).map(JsonValue)
+        deserializer.deserialize_any(JsonVisitor).map(JsonValue)
     }
 }
 
-struct Reader;
+struct JsonVisitor;
 
 /// Converts a number to JSON, falling back to a string if JSON cannot represent it.
 fn number<N: fmt::Display + Copy>(value: N, as_json: impl FnOnce(N) -> Option<Number>) -> Value {
     as_json(value).map_or_else(|| value.to_string().into(), Value::Number)
 }
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for JsonVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,7 +67,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_bytes<E: Error>(self, value: &[u8]) -> Result<Value, E> {
-        Ok(digits(value).into())
+        Ok(to_hex(value).into())
     }
 
     fn visit_unit<E: Error>(self) -> Result<Value, E> {
@@ -93,6 +93,6 @@ impl<'de> Visitor<'de> for Reader {
 }
 
 /// Encodes bytes as lowercase hex.
-pub(crate) fn digits(bytes: &[u8]) -> String {
+pub(crate) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

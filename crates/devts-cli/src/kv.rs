@@ -2,7 +2,7 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::json_value::digits;
+use crate::json_value::to_hex;
 use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
 use clap::Subcommand;
@@ -14,7 +14,7 @@ use std::io::{IsTerminal, Read, Write};
 use std::time::Duration;
 
 /// The delay between attempts to resume a watch on another node.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Read and write the key-value map of a cluster with `Kv` or `Store` nodes
 #[derive(clap::Args, Debug)]
@@ -54,7 +54,7 @@ enum Verb {
         if_version: Option<u64>,
         /// Expire the key after this time: a number followed by `s`, `m`, `h` or `d`, for example 30m. `Kv`
         /// only
-        #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "if_version")]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "if_version")]
         ttl: Option<Duration>,
     },
     /// Delete a key
@@ -101,7 +101,7 @@ struct Entry {
 impl Entry {
     fn new(key: String, value: Option<&[u8]>, version: Option<u64>) -> Entry {
         let text = value.and_then(|value| std::str::from_utf8(value).ok()).map(str::to_owned);
-        Entry { key, bytes: value.filter(|_| text.is_none()).map(digits), value: text, version }
+        Entry { key, bytes: value.filter(|_| text.is_none()).map(to_hex), value: text, version }
     }
 }
 
@@ -114,7 +114,7 @@ impl fmt::Display for Entry {
                 write!(f, "{key}\t{}{}", text[..1].escape_unicode(), &text[1..])
             }
             (Some(text), _) => write!(f, "{key}\t{}", line(text)),
-            (None, Some(digits)) => write!(f, "{key}\tbytes {digits}"),
+            (None, Some(hex)) => write!(f, "{key}\tbytes {hex}"),
             (None, None) => write!(f, "{key}\tdeleted"),
         }
     }
@@ -127,7 +127,7 @@ fn is_ambiguous(text: &str) -> bool {
 }
 
 /// Parses a duration such as `30m`.
-fn time(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).unwrap_or_default();
     let seconds = match unit {
         "s" => 1,
@@ -136,9 +136,10 @@ fn time(text: &str) -> Result<Duration, String> {
         "d" => 24 * 3600,
         _ => 0,
     };
-    let time =
-        number.parse().ok().and_then(|number: u64| number.checked_mul(seconds)).filter(|time| *time > 0);
-    time.map(Duration::from_secs)
+    let total =
+        number.parse().ok().and_then(|number: u64| number.checked_mul(seconds)).filter(|total| *total > 0);
+    total
+        .map(Duration::from_secs)
         .ok_or("expected a positive number followed by `s`, `m`, `h` or `d`, such as 30m".into())
 }
 
@@ -268,7 +269,7 @@ async fn watch(
         // The only node with the map may be restarting, so keep retrying. If all members are gone,
         // `Guest::until_stopped` cancels this loop.
         map = loop {
-            guest.sleep(RETRY).await;
+            guest.sleep(RETRY_DELAY).await;
             if let Ok(found) = find().await {
                 break found;
             }

@@ -3,19 +3,19 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::map::{Kind, missing, store};
+use crate::map::{Kind, no_nodes_error, store};
 use crate::nodes::Nodes;
 use crate::output::{BAD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
 use devts_nodes::Stamp;
 use devts_nodes::store::{
-    CurrentRun, LeaseInfo, Leases as Known, RunOutcome, RunRecord, Runs, StoreError, leases_of,
+    CurrentRun, LeaseInfo, Leases as LeaseList, RunOutcome, RunRecord, Runs, StoreError, leases_of,
 };
 use serde::Serialize;
 use std::time::Duration;
 
 /// The delay before retrying while the store has no leader.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// `--forget` warns that it may take a while if the lease duration is longer than this.
 const WARN_ABOVE: Duration = Duration::from_secs(15);
@@ -232,9 +232,9 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
     let kind = Kind::Store.target_kind(guest).await?;
     loop {
         match leases_of(guest, &kind).await {
-            Ok(Some(Known::Current(leases))) => return Ok(leases),
-            Ok(None) => return Err(missing(true)),
-            Ok(Some(Known::LastKnown(_))) | Err(_) => {}
+            Ok(Some(LeaseList::Current(leases))) => return Ok(leases),
+            Ok(None) => return Err(no_nodes_error(true)),
+            Ok(Some(LeaseList::LastKnown(_))) | Err(_) => {}
         }
         if guest.now() > until {
             return Err(Failure::other(format!(
@@ -242,7 +242,7 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
                 StoreError::NoMajority
             )));
         }
-        guest.sleep(RETRY).await;
+        guest.sleep(RETRY_DELAY).await;
     }
 }
 

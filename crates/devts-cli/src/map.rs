@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The polling interval while waiting for a node to become ready.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The type of node that serves a map. A cluster can contain both types, and their maps are independent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +25,13 @@ impl Kind {
     pub(crate) async fn of(guest: &Guest, wants_store: bool) -> Result<Kind, Failure> {
         let wants_store = wants_store || guest.via.as_deref().is_some_and(Store::is_kind);
         let nodes = Nodes::of(guest).await?;
-        let has = |kind: &Kind| nodes.list.iter().any(|node| kind.has(&node.kind));
+        let has = |kind: &Kind| nodes.list.iter().any(|node| kind.is_served_by(&node.kind));
         let kinds = if wants_store { &[Kind::Store][..] } else { &[Kind::Kv, Kind::Store] };
-        kinds.iter().copied().find(has).ok_or_else(|| missing(wants_store))
+        kinds.iter().copied().find(has).ok_or_else(|| no_nodes_error(wants_store))
     }
 
     /// Returns whether nodes of the kind `kind` serve this type of map.
-    fn has(self, kind: &str) -> bool {
+    fn is_served_by(self, kind: &str) -> bool {
         match self {
             Kind::Kv => kind == Kv::kind(),
             Kind::Store => Store::is_kind(kind),
@@ -57,8 +57,8 @@ impl Kind {
             let has_members = nodes.clone().next().is_some();
             match nodes.find(|node| node.ready) {
                 Some(node) => return Ok(node.id),
-                None if guest.now() > until => return Err(self.unready(&kind, has_members)),
-                None => guest.sleep(RETRY).await,
+                None if guest.now() > until => return Err(self.not_ready_error(&kind, has_members)),
+                None => guest.sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -66,17 +66,17 @@ impl Kind {
     /// Returns the node kind to send requests to, considering nodes that are down too. A cluster can contain
     /// several stores, each with its own kind.
     pub(crate) async fn target_kind(self, guest: &Guest) -> Result<String, Failure> {
-        if let Some(via) = guest.via.as_ref().filter(|via| !self.has(via)) {
+        if let Some(via) = guest.via.as_ref().filter(|via| !self.is_served_by(via)) {
             return Err(Failure::other(format!("cannot use `--via {via}`: that is not a `{self:?}` node")));
         }
         let nodes = Nodes::of(guest).await?;
-        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.has(kind));
-        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.has(kind));
+        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.is_served_by(kind));
+        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.is_served_by(kind));
         select_store(self.name(), at_address.collect(), kinds.collect()).map_err(Failure::other)
     }
 
     /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
-    fn unready(self, name: &str, has_members: bool) -> Failure {
+    fn not_ready_error(self, name: &str, has_members: bool) -> Failure {
         match self {
             _ if has_members => Failure::other(format!("no node of the kind `{name}` is ready yet")),
             Kind::Store => Failure::not_found(format!(
@@ -156,7 +156,9 @@ impl Map {
                 reject_if_version(if_version)?;
                 Ok(kv.put(key, value).await?)
             }
-            Map::Store(store) => changed(key, store.write(key, Some(value.into()), if_version).await?),
+            Map::Store(store) => {
+                check_version_matched(key, store.write(key, Some(value.into()), if_version).await?)
+            }
         }
     }
 
@@ -177,7 +179,7 @@ impl Map {
             Map::Store(store) => {
                 let exists = store.get(key).await?.is_some();
                 if exists || if_version.is_some_and(|version| version > 0) {
-                    changed(key, store.write(key, None, if_version).await?)?;
+                    check_version_matched(key, store.write(key, None, if_version).await?)?;
                 }
                 Ok(exists)
             }
@@ -198,7 +200,7 @@ pub(crate) async fn store(guest: &Guest, time: Duration) -> Result<RemoteStore, 
 }
 
 /// Returns the error for a cluster that has no node that serves the requested map.
-pub(crate) fn missing(wants_store: bool) -> Failure {
+pub(crate) fn no_nodes_error(wants_store: bool) -> Failure {
     let [kv, store] = [Kind::Kv, Kind::Store].map(Kind::name);
     Failure::not_found(match wants_store {
         true => format!("the cluster has no `Store` node: none of its members has the kind `{store}`"),
@@ -222,7 +224,7 @@ fn reject_if_version(if_version: Option<u64>) -> Result<(), Failure> {
 }
 
 /// Converts the result of a conditional write into an error if the version did not match.
-fn changed(key: &str, version: Option<u64>) -> Result<(), Failure> {
+fn check_version_matched(key: &str, version: Option<u64>) -> Result<(), Failure> {
     match version {
         Some(_) => Ok(()),
         None => Err(Failure::changed(format!(

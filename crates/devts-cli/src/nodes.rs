@@ -24,7 +24,7 @@ pub(crate) struct Nodes {
     pub(crate) list: Vec<KnownNode>,
     names: Names,
     /// The member that provided the list.
-    by: NodeId,
+    source: NodeId,
     /// The IP address by which the cluster knows this machine.
     local_ip: IpAddr,
 }
@@ -45,11 +45,11 @@ impl Nodes {
         Ok(Nodes::new(guest, guest.id(), guest.view().iter().map(KnownNode::from).collect()))
     }
 
-    fn new<S>(guest: &Guest<S>, by: NodeId, mut list: Vec<KnownNode>) -> Nodes {
+    fn new<S>(guest: &Guest<S>, source: NodeId, mut list: Vec<KnownNode>) -> Nodes {
         list.retain(|node| node.id != guest.id() && (node.kind != GUEST || node.state == NodeState::Member));
         list.sort_by_key(|node| node.id);
         let names = Names::among(list.iter().map(|node| node.id));
-        Nodes { list, names, by, local_ip: guest.local_ip }
+        Nodes { list, names, source, local_ip: guest.local_ip }
     }
 
     /// Returns the short name of a node, as it appears in logs.
@@ -61,7 +61,7 @@ impl Nodes {
     pub(crate) fn state(&self, node: &KnownNode) -> String {
         let gone = |what: &str| match node.gone_for {
             Some(time) => format!("{what} for {}", format_duration(time)),
-            None => format!("{what} since before {} joined", self.name(self.by)),
+            None => format!("{what} since before {} joined", self.name(self.source)),
         };
         match node.state {
             NodeState::Member if node.ready || node.kind == GUEST => "member".into(),
@@ -220,7 +220,7 @@ impl<S> Guest<S> {
     }
 
     /// Converts the error of a diagnostic query into a failure.
-    pub(crate) fn unanswered(&self, error: RequestError) -> Failure {
+    pub(crate) fn query_failure(&self, error: RequestError) -> Failure {
         match error {
             NotMember { to } => self.down(to),
             Timeout { .. } | Unreachable { .. } | PeerDown { .. } => {

@@ -60,9 +60,9 @@ impl Formatter for SafeIntegers {
 }
 
 /// A line queued for the printer thread.
-struct Item {
+struct QueuedLine {
     /// The number of lines dropped just before this one because the queue was full.
-    missing: u64,
+    dropped_before: u64,
     text: String,
     is_note: bool,
 }
@@ -73,7 +73,7 @@ struct Item {
 /// backpressure to the whole cluster.
 pub(crate) struct Lines {
     json: bool,
-    queue: SyncSender<Item>,
+    queue: SyncSender<QueuedLine>,
     /// The number of lines dropped since the last line was queued.
     skipped: Arc<Mutex<u64>>,
     /// The write error that stopped the printer thread.
@@ -86,20 +86,20 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Waits for the next line. If the queue is empty, first reports any lines that were dropped after the last
 /// one.
-fn next(items: &Receiver<Item>, skipped: &Mutex<u64>) -> Option<Item> {
+fn next(items: &Receiver<QueuedLine>, skipped: &Mutex<u64>) -> Option<QueuedLine> {
     let mut skipped = lock(skipped); // holding the lock keeps producers from adding lines
     if let Ok(item) = items.try_recv() {
         return Some(item);
     }
-    let missing = std::mem::take(&mut *skipped);
+    let dropped_before = std::mem::take(&mut *skipped);
     drop(skipped);
-    report_dropped(missing);
+    report_dropped(dropped_before);
     items.recv().ok()
 }
 
-fn report_dropped(missing: u64) {
-    if missing > 0 {
-        note(format!("{missing} lines were dropped because the output is being read too slowly"));
+fn report_dropped(count: u64) {
+    if count > 0 {
+        note(format!("{count} lines were dropped because the output is being read too slowly"));
     }
 }
 
@@ -108,11 +108,11 @@ impl Lines {
         let (queue, items) = sync_channel(QUEUE_CAPACITY);
         let skipped = Arc::new(Mutex::new(0));
         let failure = Arc::new(Mutex::new(None));
-        let missing = skipped.clone();
+        let dropped = skipped.clone();
         let why = failure.clone();
         thread::spawn(move || {
-            while let Some(item) = next(&items, &missing) {
-                report_dropped(item.missing);
+            while let Some(item) = next(&items, &dropped) {
+                report_dropped(item.dropped_before);
                 if item.is_note {
                     note(item.text);
                 } else if let Err(failure) = line(item.text) {
@@ -137,7 +137,7 @@ impl Lines {
 
     fn add(&self, text: String, is_note: bool) {
         let mut skipped = lock(&self.skipped);
-        match self.queue.try_send(Item { missing: *skipped, text, is_note }) {
+        match self.queue.try_send(QueuedLine { dropped_before: *skipped, text, is_note }) {
             Ok(()) => *skipped = 0,
             Err(_) => *skipped += 1,
         }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// The polling interval while waiting for a node to become ready.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The width at which the table cuts off a job. `--json` has all of it.
 const JOB_WIDTH: usize = 60;
 
@@ -170,7 +170,7 @@ async fn connect(guest: &Guest, time: Duration) -> Result<RemoteQueues, Failure>
                 "no node of the kind `{kind}` is ready; run `devts why` for details"
             )));
         }
-        guest.sleep(RETRY).await;
+        guest.sleep(RETRY_DELAY).await;
     }
 }
 

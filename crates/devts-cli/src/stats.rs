@@ -30,7 +30,7 @@ impl Stats {
         let mut separator = "";
         for (node, response) in nodes.iter().zip(responses) {
             match response {
-                Err(error) => result = result.and(Err(guest.unanswered(error))),
+                Err(error) => result = result.and(Err(guest.query_failure(error))),
                 Ok(stats) if self.access.json => json(&stats)?,
                 Ok(stats) if nodes.len() == 1 => line(printable(&stats.text))?,
                 Ok(stats) => {

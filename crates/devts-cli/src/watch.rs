@@ -3,7 +3,7 @@
 use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
-use crate::json_value::{JsonValue, digits};
+use crate::json_value::{JsonValue, to_hex};
 use crate::output::{Lines, one_line};
 use devts::remote::Names;
 use devts::{Bytes, Codec, Cx, State};
@@ -43,7 +43,7 @@ struct Emitted {
 impl Emitted {
     fn new(event: String, bytes: &[u8], cx: &Cx) -> Emitted {
         let value = if cx.codec() == Codec::Cbor { cx.codec().decode(bytes).ok() } else { None };
-        let bytes = value.is_none().then(|| digits(bytes));
+        let bytes = value.is_none().then(|| to_hex(bytes));
         let name = Names::among([cx.from()]).of(cx.from()).to_string();
         Emitted { event, from: cx.from().to_string(), value, bytes, name }
     }

@@ -217,7 +217,7 @@ impl Config {
     }
 
     /// Checks the durations. Their upper limits are low enough that sums of them cannot overflow.
-    fn periods(&self) -> [Rule; 9] {
+    fn periods(&self) -> [Constraint; 9] {
         let ms = Duration::from_millis(1);
         let hour = Duration::from_secs(3600);
         let (shortest, longest) = self.redial;
@@ -244,7 +244,7 @@ impl Config {
         ]
     }
 
-    fn sizes(&self) -> [Rule; 11] {
+    fn sizes(&self) -> [Constraint; 11] {
         [
             (self.cluster.len() <= MAX_NAME, "cluster", "at most 255 bytes"),
             ((2..=2000).contains(&self.max_members), "max_members", "2 to 2000"),
@@ -266,7 +266,7 @@ impl Config {
 }
 
 /// Whether a constraint holds, the name of the field, and a description of its valid range.
-type Rule = (bool, &'static str, &'static str);
+type Constraint = (bool, &'static str, &'static str);
 
 #[cfg(test)]
 mod tests {

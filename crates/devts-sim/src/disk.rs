@@ -27,7 +27,7 @@ const SYNC_COST: u64 = 4096;
 /// How much unsynced data a power loss destroys. Real disks often lose all of it or none, but partial loss
 /// exposes rarer bugs.
 #[derive(Clone, Copy)]
-enum Loss {
+enum PowerLossSeverity {
     Everything,
     Nothing,
     Some,
@@ -97,7 +97,7 @@ pub struct DiskCounts {
 #[derive(Clone, Default)]
 struct State {
     names: Names,
-    files: BTreeMap<u64, Stored>,
+    files: BTreeMap<u64, StoredFile>,
     next_file: u64,
     /// A generation number that increases when the process exits, invalidating its [`File`] handles.
     process: u64,
@@ -107,10 +107,10 @@ struct State {
     /// Whether a full disk reports `QuotaExceeded` instead of `StorageFull`.
     quota: bool,
     /// Whether running out of space is reported by the next fsync instead of by the write.
-    is_late: bool,
+    reports_full_at_sync: bool,
     fails_sync: bool,
     /// Whether the process has run out of file descriptors.
-    is_exhausted: bool,
+    is_out_of_descriptors: bool,
     /// The write throughput in bytes per second.
     speed: Option<u64>,
     /// The number of bytes written since the start of the current [`Disk::timed`] call.
@@ -121,7 +121,7 @@ struct State {
 }
 
 #[derive(Clone, Default)]
-struct Stored {
+struct StoredFile {
     content: Content,
     handles: usize,
 }
@@ -144,12 +144,12 @@ impl Disk {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "cannot open a file with an empty name"));
         }
         let mut state = self.lock();
-        if state.is_exhausted {
+        if state.is_out_of_descriptors {
             const EMFILE: i32 = 24;
             return Err(io::Error::from_raw_os_error(EMFILE));
         }
         let file = state.names.get(name).unwrap_or_else(|| state.create(name));
-        state.stored(file).handles += 1;
+        state.stored_file(file).handles += 1;
         let process = state.process;
         drop(state);
         Ok(File { disk: self.clone(), file, process })
@@ -201,7 +201,7 @@ impl Disk {
     /// Returns `EIO` after [`fail_next_sync`](Disk::fail_next_sync).
     pub fn sync(&self) -> io::Result<()> {
         let mut state = self.lock();
-        state.may_sync()?;
+        state.check_sync_failure()?;
         state.names.sync_all();
         state.collect();
         Ok(())
@@ -259,13 +259,13 @@ impl Disk {
     /// Sets whether a full disk accepts writes and reports the error at the next fsync, as NFS does. The data
     /// that did not fit is lost.
     pub fn set_late(&self, late: bool) {
-        self.lock().is_late = late;
+        self.lock().reports_full_at_sync = late;
     }
 
     /// Sets whether the process has run out of file descriptors. If so, opening a file fails, but files that
     /// are already open keep working.
     pub fn set_exhausted(&self, exhausted: bool) {
-        self.lock().is_exhausted = exhausted;
+        self.lock().is_out_of_descriptors = exhausted;
     }
 
     /// Returns the number of bytes in use.
@@ -301,12 +301,13 @@ impl Disk {
     pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.lock();
         let loss = match rng.below(4) {
-            0 => Loss::Everything,
-            1 => Loss::Nothing,
-            _ => Loss::Some,
+            0 => PowerLossSeverity::Everything,
+            1 => PowerLossSeverity::Nothing,
+            _ => PowerLossSeverity::Some,
         };
         state.names.crash(loss, rng);
-        let lost: u64 = state.files.values_mut().map(|stored| stored.content.crash(loss, rng)).sum();
+        let lost: u64 =
+            state.files.values_mut().map(|stored_file| stored_file.content.crash(loss, rng)).sum();
         state.counts.lost_bytes += lost;
         state.counts.crashes += 1;
         state.detach();
@@ -334,18 +335,21 @@ impl State {
     fn create(&mut self, name: &str) -> u64 {
         let file = self.next_file;
         self.next_file += 1;
-        self.files.insert(file, Stored::default());
+        self.files.insert(file, StoredFile::default());
         self.names.create(name, file);
         file
     }
 
-    fn stored(&mut self, file: u64) -> &mut Stored {
+    fn stored_file(&mut self, file: u64) -> &mut StoredFile {
         self.files.get_mut(&file).expect("files with a name or a handle are never freed")
     }
 
     fn used(&self) -> u64 {
-        let counted = self.files.iter().filter(|(file, stored)| stored.handles > 0 || self.names.has(**file));
-        counted.map(|(_, stored)| stored.content.len()).sum()
+        let counted = self
+            .files
+            .iter()
+            .filter(|(file, stored_file)| stored_file.handles > 0 || self.names.refers_to(**file));
+        counted.map(|(_, stored_file)| stored_file.content.len()).sum()
     }
 
     /// Returns the effective capacity in bytes.
@@ -354,20 +358,20 @@ impl State {
     }
 
     /// Returns the maximum length that a file of length `len` can grow to.
-    fn longest(&self, len: u64) -> u64 {
-        let limit = self.limit().filter(|_| !self.is_late);
+    fn max_len(&self, len: u64) -> u64 {
+        let limit = self.limit().filter(|_| !self.reports_full_at_sync);
         limit.map_or(MAX_FILE_LEN, |limit| len + limit.saturating_sub(self.used()))
     }
 
     fn write(&mut self, file: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let len = self.stored(file).content.len();
+        let len = self.stored_file(file).content.len();
         let end = offset.saturating_add(bytes.len() as u64);
         if end > MAX_FILE_LEN {
             return Err(too_long());
         }
-        let longest = if end > len { self.longest(len) } else { len };
-        let fits = longest.saturating_sub(offset).min(bytes.len() as u64);
-        self.stored(file).content.write(offset, &bytes[..fits as usize]);
+        let max_len = if end > len { self.max_len(len) } else { len };
+        let fits = max_len.saturating_sub(offset).min(bytes.len() as u64);
+        self.stored_file(file).content.write(offset, &bytes[..fits as usize]);
         if fits < bytes.len() as u64 {
             return Err(self.full());
         }
@@ -377,30 +381,30 @@ impl State {
     }
 
     fn set_len(&mut self, file: u64, len: u64) -> io::Result<()> {
-        let before = self.stored(file).content.len();
+        let before = self.stored_file(file).content.len();
         if len > MAX_FILE_LEN {
             return Err(too_long());
         }
-        if len > before && len > self.longest(before) {
+        if len > before && len > self.max_len(before) {
             return Err(self.full());
         }
-        self.stored(file).content.set_len(len);
+        self.stored_file(file).content.set_len(len);
         Ok(())
     }
 
     fn sync(&mut self, file: u64) -> io::Result<()> {
-        let is_full = self.is_late && self.limit().is_some_and(|limit| self.used() > limit);
-        if let Err(error) = if is_full { Err(self.full()) } else { self.may_sync() } {
-            self.stored(file).content.drop_changes();
+        let is_full = self.reports_full_at_sync && self.limit().is_some_and(|limit| self.used() > limit);
+        if let Err(error) = if is_full { Err(self.full()) } else { self.check_sync_failure() } {
+            self.stored_file(file).content.drop_changes();
             return Err(error);
         }
-        self.stored(file).content.sync();
+        self.stored_file(file).content.sync();
         self.names.sync(file);
         self.collect();
         Ok(())
     }
 
-    fn may_sync(&mut self) -> io::Result<()> {
+    fn check_sync_failure(&mut self) -> io::Result<()> {
         const EIO: i32 = 5;
         if std::mem::take(&mut self.fails_sync) {
             self.counts.failed_syncs += 1;
@@ -419,14 +423,14 @@ impl State {
     fn detach(&mut self) {
         self.process += 1;
         self.locked.clear();
-        self.files.values_mut().for_each(|stored| stored.handles = 0);
+        self.files.values_mut().for_each(|stored_file| stored_file.handles = 0);
         self.collect();
     }
 
     /// Frees files that have no open handle and no name, and cannot regain a name after a power loss.
     fn collect(&mut self) {
         let names = &self.names;
-        self.files.retain(|file, stored| stored.handles > 0 || names.may_have(*file));
+        self.files.retain(|file, stored_file| stored_file.handles > 0 || names.may_refer_to(*file));
     }
 }
 

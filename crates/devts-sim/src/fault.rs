@@ -6,7 +6,7 @@ mod nodes;
 use std::time::Duration;
 
 pub use check::FaultError;
-pub(crate) use check::{LONGEST, MAX_PER_MILLE};
+pub(crate) use check::{MAX_DURATION, MAX_PER_MILLE};
 pub use nodes::{MachineId, Nodes};
 
 /// A fault to inject, or the repair of one.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::plan::Plan;
-use draw::Draft;
+use draw::PlanGenerator;
 
 /// Selects the kinds of faults that randomly generated plans may contain.
 ///
@@ -190,7 +190,7 @@ impl Faults {
     /// clock drifts, and no disk is full. Only running machines are killed or paused. Network faults may
     /// overlap.
     pub fn plan(&self, seed: u64, machines: usize, during: Duration) -> Plan {
-        Draft::new(self, seed, machines, during).plan()
+        PlanGenerator::new(self, seed, machines, during).plan()
     }
 
     fn set(mut self, kinds: &[FaultKind], on: bool) -> Faults {

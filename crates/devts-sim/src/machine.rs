@@ -73,7 +73,7 @@ impl Machine {
 
     /// Returns `true` if the machine has not crashed since this handle was obtained.
     pub fn is_up(&self) -> bool {
-        self.shared.with(|state| state.lives(self.id, self.life))
+        self.shared.with(|state| state.is_running(self.id, self.life))
     }
 
     /// Returns a handle whose monotonic clock has a random offset of up to 30 days.
@@ -81,10 +81,10 @@ impl Machine {
     /// The monotonic clocks of real processes are unrelated, so this exposes code that compares their
     /// readings.
     pub fn with_own_clock(&self) -> Machine {
-        const LONGEST: Nanos = 30 * 24 * 3600 * 1_000_000_000;
+        const MAX_CLOCK_OFFSET: Nanos = 30 * 24 * 3600 * 1_000_000_000;
         // Draw from a clone of the RNG, so that calling this method does not change the rest of the run.
         let mut rng = self.shared.with(|state| state.machines[self.id].rng.clone());
-        Machine { clock: rng.below(LONGEST), ..self.clone() }
+        Machine { clock: rng.below(MAX_CLOCK_OFFSET), ..self.clone() }
     }
 
     /// Restarts the machine after a crash and returns a handle to the new boot. Has no effect on a running
@@ -107,7 +107,7 @@ pub(crate) fn spawn(
     future: BoxFuture<()>,
 ) -> Option<BoxFuture<()>> {
     let id = shared.with(|state| match machine {
-        Some((id, life)) if !state.lives(id, life) => None,
+        Some((id, life)) if !state.is_running(id, life) => None,
         _ => Some(state.tasks.next_id()),
     });
     let Some(id) = id else { return Some(future) };
@@ -155,7 +155,7 @@ impl Runtime for Machine {
     /// except for its writes to a [slow disk](Disk::set_speed).
     fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()> {
         self.check_thread("blocking work was started");
-        let done = Arc::new(Mutex::new(Done::default()));
+        let done = Arc::new(Mutex::new(BlockingResult::default()));
         let result = done.clone();
         let latency = self.shared.with(|state| state.rng.below(nanos(state.settings.tick) + 1));
         let sleep = self.sleep(Duration::from_nanos(latency));
@@ -219,7 +219,7 @@ impl Runtime for Machine {
 
 /// The result of blocking work.
 #[derive(Default)]
-struct Done {
+struct BlockingResult {
     ended: Option<Result<(), Box<dyn Any + Send>>>,
     waker: Option<Waker>,
 }
@@ -257,7 +257,7 @@ impl Future for Sleep {
                     }
                 }
                 None => {
-                    let at = machine.map_or(*until, |machine| machine.when(state.now, *until));
+                    let at = machine.map_or(*until, |machine| machine.virtual_time_at(state.now, *until));
                     let at = state.tick(at);
                     let tie = state.tie();
                     *armed = Some(state.events.arm(at, tie, cx.waker().clone()));

@@ -8,7 +8,7 @@ pub(crate) mod words;
 use std::fmt;
 use std::time::Duration;
 
-use crate::fault::{Fault, FaultError, LONGEST};
+use crate::fault::{Fault, FaultError, MAX_DURATION};
 
 pub use left::Left;
 pub use read::PlanError;
@@ -134,7 +134,7 @@ impl Plan {
             if step.at < before {
                 return Err(refused(Reason::Backwards { at: step.at, before }));
             }
-            if step.at > LONGEST {
+            if step.at > MAX_DURATION {
                 return Err(refused(Reason::Fault(FaultError::TooLong { what: "the time" })));
             }
             before = step.at;
@@ -213,7 +213,7 @@ mod tests {
         let mut unsorted = plan;
         unsorted.steps.swap(0, 1);
         assert!(matches!(unsorted.check(4).unwrap_err().reason, Reason::Backwards { .. }));
-        let late = Plan::new().at(LONGEST * 2, Fault::Heal);
+        let late = Plan::new().at(MAX_DURATION * 2, Fault::Heal);
         assert!(late.check(1).is_err());
     }
 }

@@ -6,8 +6,8 @@
 use crate::disk::Disk;
 use crate::net::Net;
 use crate::rng::Rng;
-use crate::task::{Ready, TaskId, Tasks};
-use crate::time::{Due, EventQueue, NEVER, Nanos};
+use crate::task::{RunQueue, TaskId, Tasks};
+use crate::time::{Event, EventQueue, NEVER, Nanos};
 use crate::trace::{Mode, Trace, What};
 use crate::world::Settings;
 use std::cell::Cell;
@@ -43,7 +43,7 @@ fn this_thread() -> u64 {
 pub(crate) struct Shared {
     thread: u64,
     state: Mutex<State>,
-    pub(crate) ready: Ready,
+    pub(crate) ready: RunQueue,
     /// Descriptions of calls from other threads.
     foreign: Mutex<Vec<String>>,
 }
@@ -60,7 +60,7 @@ impl Shared {
         Shared {
             thread: this_thread(),
             state: Mutex::new(state),
-            ready: Ready::default(),
+            ready: RunQueue::default(),
             foreign: Mutex::default(),
         }
     }
@@ -97,12 +97,12 @@ impl Shared {
     #[inline]
     pub(crate) fn check_thread(&self, what: &str, machine: Option<usize>) {
         if self.thread != this_thread() {
-            self.note_foreign(what, machine);
+            self.record_foreign_call(what, machine);
         }
     }
 
     #[cold]
-    fn note_foreign(&self, what: &str, machine: Option<usize>) {
+    fn record_foreign_call(&self, what: &str, machine: Option<usize>) {
         let thread = std::thread::current();
         let machine_name = machine.map_or_else(|| "no machine".into(), |id| format!("n{}", id + 1));
         let text =
@@ -113,7 +113,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn has_foreign(&self) -> bool {
+    pub(crate) fn has_foreign_calls(&self) -> bool {
         !lock(&self.foreign).is_empty()
     }
 
@@ -147,7 +147,7 @@ pub(crate) struct MachineState {
     /// The time at which CPU starvation stops, and the maximum scheduling delay until then.
     pub(crate) starved: (Nanos, Nanos),
     /// Starved tasks whose delay has elapsed.
-    fed: Vec<TaskId>,
+    may_poll: Vec<TaskId>,
 }
 
 impl MachineState {
@@ -166,7 +166,7 @@ impl MachineState {
             paused_until: 0,
             held: Vec::new(),
             starved: (0, 0),
-            fed: Vec::new(),
+            may_poll: Vec::new(),
         }
     }
 
@@ -182,7 +182,7 @@ impl MachineState {
     }
 
     /// Returns the virtual time at which the machine's monotonic clock will reach `local`.
-    pub(crate) fn when(&self, now: Nanos, local: Nanos) -> Nanos {
+    pub(crate) fn virtual_time_at(&self, now: Nanos, local: Nanos) -> Nanos {
         let left = local.saturating_sub(self.local(now));
         if self.per_mille == 0 {
             return now.saturating_add(left);
@@ -192,14 +192,14 @@ impl MachineState {
     }
 
     /// Allows a starved task to be polled once.
-    pub(crate) fn feed(&mut self, task: TaskId) {
-        self.fed.push(task);
+    pub(crate) fn allow_poll(&mut self, task: TaskId) {
+        self.may_poll.push(task);
     }
 
     /// Returns whether a starved task may be polled now, and consumes that permission.
-    pub(crate) fn fed(&mut self, task: TaskId) -> bool {
-        let place = self.fed.iter().position(|known| *known == task);
-        place.map(|place| self.fed.swap_remove(place)).is_some()
+    pub(crate) fn may_poll(&mut self, task: TaskId) -> bool {
+        let place = self.may_poll.iter().position(|known| *known == task);
+        place.map(|place| self.may_poll.swap_remove(place)).is_some()
     }
 
     /// Changes the drift of the machine's clock.
@@ -263,7 +263,7 @@ impl State {
     }
 
     /// Schedules an entry for `at`, rounded up to a tick.
-    pub(crate) fn put(&mut self, at: Nanos, due: Due) {
+    pub(crate) fn put(&mut self, at: Nanos, due: Event) {
         let at = self.tick(at);
         let tie = self.tie();
         if at < NEVER {
@@ -282,7 +282,7 @@ impl State {
     }
 
     /// Returns whether this incarnation of the machine is still running.
-    pub(crate) fn lives(&self, machine: usize, life: u32) -> bool {
+    pub(crate) fn is_running(&self, machine: usize, life: u32) -> bool {
         self.machines[machine].up && self.machines[machine].life == life
     }
 
@@ -332,7 +332,7 @@ mod tests {
         assert_eq!(machine.local(2_000), 2_010);
         machine.set_rate(2_000, -10);
         assert_eq!((machine.local(2_000), machine.local(3_000)), (2_010, 3_000));
-        let when = machine.when(3_000, 3_990);
+        let when = machine.virtual_time_at(3_000, 3_990);
         assert!(machine.local(when) >= 3_990 && when <= 4_001, "{when}");
     }
 }

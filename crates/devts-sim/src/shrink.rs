@@ -36,10 +36,10 @@ pub fn shrink(plan: &Plan, still_fails: impl FnMut(&Plan) -> bool, budget: usize
     let mut search = Search::new(plan, still_fails, budget);
     search.accepts(Plan::new());
     let (pairs, fixed) = units(&search.best);
-    search.leave_out(pairs, &fixed);
+    search.remove_units(pairs, &fixed);
     let singles = search.best.steps.iter().cloned().enumerate().map(|step| vec![step]).collect();
-    search.leave_out(singles, &[]);
-    search.make_milder();
+    search.remove_units(singles, &[]);
+    search.simplify_steps();
     search.best
 }
 
@@ -76,7 +76,7 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
 
     /// Removes units in ever smaller chunks until no single unit can be removed. The `fixed` steps are always
     /// kept.
-    fn leave_out(&mut self, mut units: Vec<Unit>, fixed: &[(usize, Step)]) {
+    fn remove_units(&mut self, mut units: Vec<Unit>, fixed: &[(usize, Step)]) {
         let mut size = units.len().div_ceil(2);
         while size > 0 && !units.is_empty() && self.budget > 0 {
             let left_out = self.sweep(&mut units, fixed, size);
@@ -101,7 +101,7 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
     }
 
     /// Simplifies individual steps until no further simplification still fails.
-    fn make_milder(&mut self) {
+    fn simplify_steps(&mut self) {
         let mut index = 0;
         let mut changed = false;
         while self.budget > 0 && !self.best.steps.is_empty() {

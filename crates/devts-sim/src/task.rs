@@ -53,11 +53,11 @@ impl Wake for TaskWaker {
 
 /// The run queue.
 #[derive(Debug, Default)]
-pub(crate) struct Ready {
+pub(crate) struct RunQueue {
     tasks: Mutex<Vec<TaskId>>,
 }
 
-impl Ready {
+impl RunQueue {
     pub(crate) fn push(&self, id: TaskId) {
         lock(&self.tasks).push(id);
     }

@@ -1,6 +1,6 @@
 //! Implements the simulator's event queue and timers.
 
-use crate::net::NetDue;
+use crate::net::NetEvent;
 use crate::task::TaskId;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,11 +14,11 @@ pub(crate) const NEVER: Nanos = u64::MAX;
 
 /// An entry in the event queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Due {
+pub(crate) enum Event {
     /// A timer fires, unless it has been cancelled.
     Timer { slot: u32, generation: u32 },
     /// A network event.
-    Net(NetDue),
+    Net(NetEvent),
     /// A starved task's delay has elapsed.
     Run(TaskId),
     /// A machine's pause expires, unless it has been extended.
@@ -39,7 +39,7 @@ struct Timer {
 pub(crate) struct EventQueue {
     /// A min-heap. The key packs the time, a random tiebreaker and an insertion counter into one integer, so
     /// that comparisons are cheap.
-    heap: BinaryHeap<Reverse<(u128, Due)>>,
+    heap: BinaryHeap<Reverse<(u128, Event)>>,
     count: u32,
     timers: Vec<Timer>,
     free: Vec<u32>,
@@ -47,7 +47,7 @@ pub(crate) struct EventQueue {
 
 impl EventQueue {
     /// Schedules an entry. `tie` orders entries with the same time.
-    pub(crate) fn put(&mut self, at: Nanos, tie: u32, due: Due) {
+    pub(crate) fn put(&mut self, at: Nanos, tie: u32, due: Event) {
         self.count = self.count.wrapping_add(1);
         let key = (u128::from(at) << 64) | (u128::from(tie) << 32) | u128::from(self.count);
         self.heap.push(Reverse((key, due)));
@@ -59,7 +59,7 @@ impl EventQueue {
     }
 
     /// Removes and returns the earliest entry if it is due at or before `by`.
-    pub(crate) fn pop(&mut self, by: Nanos) -> Option<Due> {
+    pub(crate) fn pop(&mut self, by: Nanos) -> Option<Event> {
         self.next_at().filter(|at| *at <= by)?;
         self.heap.pop().map(|Reverse((_, due))| due)
     }
@@ -74,7 +74,7 @@ impl EventQueue {
         timer.waker = Some(waker);
         let generation = timer.generation;
         if at < NEVER {
-            self.put(at, tie, Due::Timer { slot, generation });
+            self.put(at, tie, Event::Timer { slot, generation });
         }
         (slot, generation)
     }
@@ -108,18 +108,18 @@ impl EventQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::{Due, EventQueue};
+    use super::{Event, EventQueue};
     use std::task::Waker;
 
     #[test]
     fn entries_pop_in_order_of_time_then_tiebreaker() {
         let mut events = EventQueue::default();
         for (at, tie, machine) in [(7, 0, 0), (3, 9, 1), (3, 1, 2), (3, 1, 3)] {
-            events.put(at, tie, Due::Resume(machine));
+            events.put(at, tie, Event::Resume(machine));
         }
         assert_eq!(events.next_at(), Some(3));
         let mut order = Vec::new();
-        while let Some(Due::Resume(machine)) = events.pop(5) {
+        while let Some(Event::Resume(machine)) = events.pop(5) {
             order.push(machine);
         }
         assert_eq!(order, [2, 3, 1]);

@@ -11,7 +11,7 @@ mod tests;
 use std::sync::Arc;
 
 use compare::Comparison;
-use hash::Rolling;
+use hash::RollingHash;
 
 pub use compare::Difference;
 pub use hash::hash_bytes;
@@ -63,27 +63,27 @@ impl Mode {
 /// ```
 #[derive(Debug)]
 pub struct Trace {
-    hash: Rolling,
+    hash: RollingHash,
     len: u64,
-    keeping: Keeping,
+    storage: Storage,
 }
 
 #[derive(Debug)]
-enum Keeping {
+enum Storage {
     Nothing,
     All(Box<Lines>),
-    Against(Box<Comparison>),
+    Compared(Box<Comparison>),
 }
 
 impl Trace {
     /// Creates an empty trace.
     pub fn new(mode: Mode) -> Trace {
-        let keeping = match mode {
-            Mode::Hash => Keeping::Nothing,
-            Mode::Keep(bound) => Keeping::All(Box::new(Lines::new(bound))),
-            Mode::Compare(first) => Keeping::Against(Box::new(Comparison::new(first))),
+        let storage = match mode {
+            Mode::Hash => Storage::Nothing,
+            Mode::Keep(bound) => Storage::All(Box::new(Lines::new(bound))),
+            Mode::Compare(first) => Storage::Compared(Box::new(Comparison::new(first))),
         };
-        Trace { hash: Rolling::default(), len: 0, keeping }
+        Trace { hash: RollingHash::default(), len: 0, storage }
     }
 
     /// Adds a line. `at` is the virtual time in nanoseconds.
@@ -92,10 +92,10 @@ impl Trace {
         self.hash.line(at, &what);
         let index = self.len;
         self.len += 1;
-        match &mut self.keeping {
-            Keeping::Nothing => {}
-            Keeping::All(lines) => lines.push(Line { at, what }),
-            Keeping::Against(comparison) => comparison.see(index, Line { at, what }),
+        match &mut self.storage {
+            Storage::Nothing => {}
+            Storage::All(lines) => lines.push(Line { at, what }),
+            Storage::Compared(comparison) => comparison.record(index, Line { at, what }),
         }
     }
 
@@ -117,8 +117,8 @@ impl Trace {
 
     /// Iterates over the stored lines, oldest first. Yields nothing unless the mode is [`Mode::Keep`].
     pub fn lines(&self) -> impl Iterator<Item = &Line> {
-        match &self.keeping {
-            Keeping::All(lines) => Some(lines.iter()),
+        match &self.storage {
+            Storage::All(lines) => Some(lines.iter()),
             _ => None,
         }
         .into_iter()
@@ -130,8 +130,8 @@ impl Trace {
     pub fn into_lines(self) -> Arc<Lines> {
         let len = self.len;
         let hash = self.hash();
-        let mut lines = match self.keeping {
-            Keeping::All(lines) => *lines,
+        let mut lines = match self.storage {
+            Storage::All(lines) => *lines,
             _ => Lines::new(0),
         };
         lines.end(len, hash);
@@ -142,8 +142,8 @@ impl Trace {
     ///
     /// Returns `None` if the traces are identical or the mode is not [`Mode::Compare`].
     pub fn difference(&self) -> Option<Difference> {
-        match &self.keeping {
-            Keeping::Against(comparison) => comparison.difference(self.len, self.hash()),
+        match &self.storage {
+            Storage::Compared(comparison) => comparison.difference(self.len, self.hash()),
             _ => None,
         }
     }

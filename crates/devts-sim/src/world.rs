@@ -10,7 +10,7 @@ use crate::machine::{Machine, Sleep, nanos, spawn};
 use crate::rng::Rng;
 use crate::shared::{Shared, State};
 use crate::task::{MAIN, Task, TaskId, TaskWaker};
-use crate::time::{Due, NEVER, Nanos};
+use crate::time::{Event, NEVER, Nanos};
 use crate::trace::{Mode, NOBODY, Trace, What};
 use devts_rt::BoxFuture;
 use std::fmt;
@@ -272,7 +272,7 @@ impl World {
             self.shared.ready.take(&mut scheduler.list);
             let Some(id) = scheduler.next() else {
                 // No task is runnable, so virtual time can advance to the next scheduled entry.
-                if self.shared.has_foreign() {
+                if self.shared.has_foreign_calls() {
                     return Err(Stuck::Foreign { what: self.foreign() });
                 }
                 match self.advance() {
@@ -388,12 +388,12 @@ impl Scheduler {
     }
 }
 
-type Begun = (BoxFuture<()>, Waker, Option<usize>);
+type PolledTask = (BoxFuture<()>, Waker, Option<usize>);
 
 impl State {
     /// Takes a task's future out of its slot for polling. Returns `None` if the task has finished, or if it
     /// has been deferred because its machine is paused or starved.
-    fn begin(&mut self, id: TaskId) -> Option<Begun> {
+    fn begin(&mut self, id: TaskId) -> Option<PolledTask> {
         let owner = self.tasks.get(id)?.machine;
         if let Some((machine, _)) = owner {
             let now = self.now;
@@ -403,9 +403,9 @@ impl State {
                 return None;
             }
             let (until, delay) = owner.starved;
-            if until > now && !owner.fed(id) {
+            if until > now && !owner.may_poll(id) {
                 let at = now + self.rng.below(delay + 1);
-                self.put(at, Due::Run(id));
+                self.put(at, Event::Run(id));
                 return None;
             }
         }
@@ -418,26 +418,26 @@ impl State {
     }
 
     /// Processes an entry from the event queue.
-    fn process(&mut self, due: Due, shared: &Shared) {
+    fn process(&mut self, due: Event, shared: &Shared) {
         match due {
-            Due::Timer { slot, generation } => {
+            Event::Timer { slot, generation } => {
                 let waker = self.events.disarm(slot, generation);
                 self.wake(waker);
             }
-            Due::Net(due) => self.net_due(due),
-            Due::Run(id) => {
+            Event::Net(due) => self.on_net_event(due),
+            Event::Run(id) => {
                 if let Some((machine, _)) = self.tasks.get(id).and_then(|task| task.machine) {
-                    self.machines[machine].feed(id);
+                    self.machines[machine].allow_poll(id);
                     shared.ready.push(id);
                 }
             }
-            Due::Resume(machine) => {
+            Event::Resume(machine) => {
                 if self.machines[machine].paused_until <= self.now {
                     let held = std::mem::take(&mut self.machines[machine].held);
                     held.into_iter().for_each(|id| shared.ready.push(id));
                 }
             }
-            Due::Flap(index) => self.flap(index),
+            Event::Flap(index) => self.flap(index),
         }
     }
 

@@ -18,12 +18,12 @@ use core::cell::OnceCell;
 use core::time::Duration;
 
 /// If the driver calls this much later than requested, the process is assumed to have been suspended.
-const SUSPENDED: Duration = Duration::from_millis(250);
+const SUSPENSION_THRESHOLD: Duration = Duration::from_millis(250);
 /// Interval of anti-entropy exchanges and garbage collection.
-const HOUSEKEEPING: Duration = Duration::from_secs(10);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between recomputations of the earliest deadline, and thus the most by which a deadline
 /// can be missed. A recomputation takes microseconds with 64 members, which is too slow for every input.
-const PRECISION: Duration = Duration::from_millis(1);
+const DEADLINE_PRECISION: Duration = Duration::from_millis(1);
 
 /// Caches the time at which the driver must next call the engine.
 #[derive(Debug)]
@@ -36,13 +36,20 @@ pub(super) struct Clock {
     housekeeping_at: Instant,
 }
 
+/// The next deadline of one peer.
+struct PeerDeadline {
+    at: Instant,
+    /// The deadline depends only on the peer's own record, so it stays valid until that record changes.
+    is_cacheable: bool,
+}
+
 impl Clock {
     pub(super) fn new(now: Instant) -> Clock {
         Clock {
             due: Instant::NEVER,
             computed_at: Instant::ZERO,
             outdated: true,
-            housekeeping_at: now + HOUSEKEEPING,
+            housekeeping_at: now + HOUSEKEEPING_INTERVAL,
         }
     }
 }
@@ -71,7 +78,7 @@ impl Engine {
         self.settle();
         self.rpc.expire_requests(&mut self.env);
         self.settle();
-        self.events.conclude_due(&mut self.env);
+        self.events.conclude_due_repairs(&mut self.env);
         if matches!(self.env.stage, Member | Joining { .. }) {
             self.update_neighbours();
             self.dial_members();
@@ -89,11 +96,11 @@ impl Engine {
         self.settle();
         self.events.update_window(&mut self.env);
         if now >= self.clock.housekeeping_at {
-            self.clock.housekeeping_at = now + HOUSEKEEPING;
-            self.events.sync_with_one(&mut self.env);
-            self.remove_all_if_unheard();
+            self.clock.housekeeping_at = now + HOUSEKEEPING_INTERVAL;
+            self.events.sync_with_random_neighbour(&mut self.env);
+            self.clear_view_if_isolated_guest();
             if self.env.stage == Member {
-                let unscheduled = self.detector.unscheduled(&self.env);
+                let unscheduled = self.detector.unscheduled_accused(&self.env);
                 self.evaluate(unscheduled);
             }
             self.settle();
@@ -109,14 +116,14 @@ impl Engine {
     /// Advances the time for an input, command or output, and marks the cached deadline as stale.
     pub(super) fn set_now(&mut self, now: Instant) {
         self.clock.outdated = true;
-        self.pass_time(now);
+        self.advance_time(now);
     }
 
     /// Advances the time, and detects whether the process was suspended.
     #[inline]
-    pub(super) fn pass_time(&mut self, now: Instant) {
+    pub(super) fn advance_time(&mut self, now: Instant) {
         self.env.now = now;
-        if now >= self.clock.due + SUSPENDED {
+        if now >= self.clock.due + SUSPENSION_THRESHOLD {
             self.forgive_suspension(now.since(self.clock.due));
         }
     }
@@ -155,9 +162,9 @@ impl Engine {
     }
 
     /// Returns the time at which the driver must next call the engine.
-    pub(super) fn next_call(&mut self) -> Instant {
+    pub(super) fn next_wakeup(&mut self) -> Instant {
         let now = self.env.now;
-        let again = self.clock.computed_at + PRECISION;
+        let again = self.clock.computed_at + DEADLINE_PRECISION;
         if now < again.min(self.clock.due) {
             // Schedule a recomputation only if something changed. Otherwise an idle node would wake up every
             // millisecond.
@@ -173,7 +180,7 @@ impl Engine {
     fn next_deadline(&mut self) -> Instant {
         let earliest = self.earliest_deadline();
         // Use a single pass, since a node has up to 63 links.
-        let links = self.env.links.values().map(|link| next_write(&self.env, link));
+        let links = self.env.links.values().map(|link| next_heartbeat_or_ack(&self.env, link));
         links
             .fold(earliest, Instant::min)
             .min(self.env.gossip.batch.next_flush())
@@ -189,7 +196,7 @@ impl Engine {
         }
         let peers = self.peers_deadline();
         // Links that are still dialling have no deadline here, because the driver times out dials.
-        let links = self.env.links.values().filter_map(|link| stalls_at(&self.env, link));
+        let links = self.env.links.values().filter_map(|link| link_timeout_at(&self.env, link));
         let earliest = links
             .min()
             .unwrap_or(Instant::NEVER)
@@ -200,7 +207,7 @@ impl Engine {
             .min(self.events.next_conclusion(&self.env))
             .min(self.relay.next_tunnel_expiry(&self.env))
             .min(self.events.tree.next_deadline())
-            .min(self.events.ends.next_due(now));
+            .min(self.events.open_streams.next_due(now));
         if self.env.stage == Member && self.env.neighbours_outdated() {
             return now;
         }
@@ -210,46 +217,46 @@ impl Engine {
     /// Returns a lower bound of the earliest deadline of all peers.
     fn peers_deadline(&mut self) -> Instant {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
-        let under_way = OnceCell::new();
+        let in_progress = OnceCell::new();
         let mut earliest = Instant::NEVER;
         // The deadlines of healthy peers are merged into the cached deadline. Unhealthy peers stay in
         // `changed`, so their deadlines are recomputed every time.
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
-            let (at, is_kept) = self.peer_deadline(*node, peer, &under_way);
-            let until = if is_kept { &mut due } else { &mut earliest };
+            let PeerDeadline { at, is_cacheable } = self.peer_deadline(*node, peer, &in_progress);
+            let until = if is_cacheable { &mut due } else { &mut earliest };
             *until = at.min(*until);
-            !is_kept
+            !is_cacheable
         });
-        self.env.peers.keep(changed, due);
+        self.env.peers.cache_deadline(changed, due);
         earliest.min(due)
     }
 
-    /// Returns the next deadline of a peer, and whether that deadline can be cached. It can be cached if it
-    /// depends only on the peer's own record.
+    /// Returns the next deadline of a peer.
     ///
-    /// `under_way` lazily holds the dials in progress, which are needed only for unhealthy peers.
-    fn peer_deadline(&self, node: NodeId, peer: &Peer, under_way: &OnceCell<Vec<NodeId>>) -> (Instant, bool) {
+    /// `in_progress` lazily holds the dials in progress, which are needed only for unhealthy peers.
+    fn peer_deadline(&self, node: NodeId, peer: &Peer, in_progress: &OnceCell<Vec<NodeId>>) -> PeerDeadline {
         let env = &self.env;
         let requests = peer.session.next_deadline().unwrap_or(Instant::NEVER);
         if env.stage != Member {
-            return (requests, false);
+            return PeerDeadline { at: requests, is_cacheable: false };
         }
         let blocking = peer.exclusion.blocking_since;
         let slow = blocking.map_or(Instant::NEVER, |since| since + env.config.slow_after);
         if let Some(silence) = env.healthy_until(peer) {
-            return (requests.min(slow).min(silence), true);
+            return PeerDeadline { at: requests.min(slow).min(silence), is_cacheable: true };
         }
         let alive = env.members.alive(node).is_some();
         let silence = if alive { self.detector.next_observation(env, node, peer) } else { Instant::NEVER };
-        let under_way = under_way.get_or_init(|| dials::dials_in_progress(env));
-        let dial = dials::member_next_dial(env, node, peer, under_way);
-        (requests.min(slow).min(silence).min(dial).min(self.relay.next_dial(env, node, peer)), false)
+        let in_progress = in_progress.get_or_init(|| dials::dials_in_progress(env));
+        let dial = dials::member_next_dial(env, node, peer, in_progress);
+        let at = requests.min(slow).min(silence).min(dial).min(self.relay.next_dial(env, node, peer));
+        PeerDeadline { at, is_cacheable: false }
     }
 }
 
 fn close_stalled_handshakes(env: &mut Env) {
-    let late = |link: &&Link| stalls_at(env, link).is_some_and(|at| env.now >= at);
+    let late = |link: &&Link| link_timeout_at(env, link).is_some_and(|at| env.now >= at);
     let links: Vec<LinkId> = env.links.values().filter(late).map(|link| link.id).collect();
     for link in links {
         env.counters.handshake_timeouts += 1;
@@ -260,15 +267,15 @@ fn close_stalled_handshakes(env: &mut Env) {
 /// Returns the time at which a link times out, either because its handshake has not completed or, while this
 /// node is joining, because the member that admits it has gone silent.
 #[inline]
-fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
+fn link_timeout_at(env: &Env, link: &Link) -> Option<Instant> {
     match link.phase {
-        Phase::Active(sponsor) if env.stage_is_joining() => sponsor_silent_at(env, sponsor.node),
+        Phase::Active(sponsor) if env.is_joining() => sponsor_silent_at(env, sponsor.node),
         Phase::Dialling | Phase::Active(_) => None,
         Phase::Handshake | Phase::Identified(_) => Some(handshake_deadline(env, link)),
     }
 }
 
-// Out of line, to keep `stalls_at` small enough to be inlined into the loop over all links.
+// Out of line, to keep `link_timeout_at` small enough to be inlined into the loop over all links.
 #[cold]
 fn sponsor_silent_at(env: &Env, sponsor: NodeId) -> Option<Instant> {
     env.peers.get(&sponsor).map(|peer| peer.any_link.silent_at(env.config.handshake))
@@ -286,9 +293,9 @@ fn handshake_deadline(env: &Env, link: &Link) -> Instant {
 }
 
 /// Returns the time at which a link is due for its next heartbeat or standalone acknowledgement.
-fn next_write(env: &Env, link: &Link) -> Instant {
+fn next_heartbeat_or_ack(env: &Env, link: &Link) -> Instant {
     let heartbeat = if link.is_active() { link.next_heartbeat(env.config.heartbeat) } else { Instant::NEVER };
-    AckKind::ALL.into_iter().map(|what| link.acks.due(what)).fold(heartbeat, Instant::min)
+    AckKind::ALL.into_iter().map(|kind| link.acks.due(kind)).fold(heartbeat, Instant::min)
 }
 
 /// Sends the acknowledgements that are due.
@@ -296,19 +303,19 @@ fn next_write(env: &Env, link: &Link) -> Instant {
 /// Once an acknowledgement of one kind (calls or events) is due on any link, the pending ones of that kind
 /// are sent on all links. One timer therefore serves all links.
 fn send_due_acks(env: &mut Env, events: &mut EventDelivery) {
-    for what in AckKind::ALL {
-        if env.now < next_ack(env, what) {
+    for kind in AckKind::ALL {
+        if env.now < next_ack(env, kind) {
             continue;
         }
-        let owing = env.links.values().filter(|link| link.acks.due(what) != Instant::NEVER);
-        let owing: Vec<LinkId> = owing.map(|link| link.id).collect();
-        owing.into_iter().for_each(|link| events.ack_now(env, link));
+        let with_pending_acks = env.links.values().filter(|link| link.acks.due(kind) != Instant::NEVER);
+        let with_pending_acks: Vec<LinkId> = with_pending_acks.map(|link| link.id).collect();
+        with_pending_acks.into_iter().for_each(|link| events.ack_now(env, link));
     }
 }
 
 /// Returns the time at which the next standalone acknowledgement of this kind is due.
-fn next_ack(env: &Env, what: AckKind) -> Instant {
-    env.links.values().map(|link| link.acks.due(what)).min().unwrap_or(Instant::NEVER)
+fn next_ack(env: &Env, kind: AckKind) -> Instant {
+    env.links.values().map(|link| link.acks.due(kind)).min().unwrap_or(Instant::NEVER)
 }
 
 #[cfg(test)]
@@ -334,12 +341,12 @@ mod tests {
         fn cached_peer_deadline_is_never_later_than_the_exact_one(steps in vec((0..5_u8, 2..5_u64, 0..3000_u64), 0..60)) {
             let mut engine = engine(Instant::ZERO);
             engine.env = Env::linked_to(3, Config::default());
-            for (what, peer, millis) in steps {
+            for (kind, peer, millis) in steps {
                 let peer = life(peer);
                 let time = Duration::from_millis(millis);
-                match what {
-                    0 | 1 => engine.env.pass(time, &[]),
-                    2 => engine.env.hear(peer),
+                match kind {
+                    0 | 1 => engine.env.advance(time, &[]),
+                    2 => engine.env.simulate_frame_from(peer),
                     3 => {
                         let args = RequestArgs::new(0, b"", time);
                         prop_assert!(engine.rpc.request(&mut engine.env, peer.node, args).is_ok());
@@ -351,9 +358,9 @@ mod tests {
                     }
                 }
                 let known = engine.peers_deadline();
-                let under_way = OnceCell::new();
+                let in_progress = OnceCell::new();
                 let peers = engine.env.peers.iter();
-                let exact = peers.map(|(node, peer)| engine.peer_deadline(*node, peer, &under_way).0).min().unwrap();
+                let exact = peers.map(|(node, peer)| engine.peer_deadline(*node, peer, &in_progress).at).min().unwrap();
                 prop_assert!(known == exact || (engine.env.now < known && known < exact));
             }
         }

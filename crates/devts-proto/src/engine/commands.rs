@@ -67,7 +67,7 @@ impl Engine {
     /// Changes the address that this node advertises. Existing links stay open.
     pub fn set_address(&mut self, address: SocketAddr) {
         self.set_now(self.env.now);
-        self.join.asks_for_dial_back = true;
+        self.join.wants_dial_back = true;
         self.env.members.change_me(|me| me.address = address);
         gossip::announce_self(&mut self.env);
     }
@@ -159,7 +159,7 @@ impl Engine {
     /// Asks peers to acknowledge this node's events immediately, because a caller is waiting for the
     /// acknowledgements.
     pub fn hasten(&mut self) {
-        self.events.hasten(&mut self.env);
+        self.events.request_acks_now(&mut self.env);
     }
 
     /// Returns flow control credit to `via` for the event and call bytes that handlers have consumed.

@@ -13,7 +13,7 @@ use core::time::Duration;
 
 /// Maximum number of failed members that are dialled within one maximum backoff of [`crate::Config::redial`].
 /// If more members have failed, the backoff grows proportionally.
-pub(super) const DIALLED: u32 = 16;
+pub(super) const FAILED_DIALS_PER_BACKOFF: u32 = 16;
 
 impl Engine {
     /// Dials all current and failed members whose backoff has expired.
@@ -22,9 +22,9 @@ impl Engine {
         if self.env.stage != Stage::Member {
             return;
         }
-        let under_way = dials_in_progress(&self.env);
+        let in_progress = dials_in_progress(&self.env);
         let wants =
-            |(node, peer): &(&NodeId, &Peer)| member_next_dial(&self.env, **node, peer, &under_way) <= now;
+            |(node, peer): &(&NodeId, &Peer)| member_next_dial(&self.env, **node, peer, &in_progress) <= now;
         let due: Vec<NodeId> = self.env.peers.iter().filter(wants).map(|(node, _)| *node).collect();
         for node in due {
             let jitter = self.env.rng.below(512);
@@ -40,7 +40,7 @@ impl Engine {
                 self.env.members.get(node).expect("every peer has a membership record").claim.address;
             self.env.dial(DialPurpose::Member(node), Target::Address(address));
             if !alive {
-                self.detector.probe_sent(node);
+                self.detector.on_probe_sent(node);
                 self.dial_relayed(node);
             }
         }
@@ -53,7 +53,7 @@ impl Engine {
     pub(super) fn max_dial_backoff(&self, node: NodeId) -> Duration {
         let max_backoff = self.env.config.redial.1;
         let max_backoff = match self.detector.required_uptime(&self.env, node).is_zero() {
-            true => max_backoff * failed_members_to_dial(&self.env).div_ceil(DIALLED).max(1),
+            true => max_backoff * failed_members_to_dial(&self.env).div_ceil(FAILED_DIALS_PER_BACKOFF).max(1),
             false => max_backoff.min(PROBE_INTERVAL),
         };
         if self.env.is_responsible_for(node) {
@@ -124,11 +124,11 @@ fn failed_members_to_dial(env: &Env) -> u32 {
 
 /// Returns the time at which a peer should next be dialled. A peer is dialled if it has no link, if its link
 /// is silent, or if its link is a tunnel.
-pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, under_way: &[NodeId]) -> Instant {
+pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, in_progress: &[NodeId]) -> Instant {
     if env.members.alive(node).is_some() && !env.needs_link(node, peer) {
         return Instant::NEVER;
     }
-    if under_way.contains(&node) {
+    if in_progress.contains(&node) {
         return Instant::NEVER;
     }
     let quiet = peer.any_link.health(env.now, &env.config) != crate::member::Health::Fine;

@@ -4,11 +4,11 @@
 
 use super::Stage::Member;
 use super::detector::view_sync;
-use super::env::Closed;
+use super::env::ClosedLink;
 use super::env::link::{ConnectionId, DialPurpose, Link, Phase};
 use super::events::credit;
-use super::join::handshake::{SHORT_LIVED, wins_over};
-use super::join::{Prospect, Welcome, dial_back, duplicate_id, founding, handshake};
+use super::join::handshake::{LinkPriority, SHORT_LIVED_LINK};
+use super::join::{SeedStatus, Welcome, dial_back, duplicate_id, founding, handshake};
 use super::relay::{forward, paths};
 use super::{CloseReason, DialFailure, Engine, Output, Refusal, Stage};
 use crate::id::{Life, LinkId, NodeId};
@@ -23,7 +23,7 @@ impl Engine {
     /// Notifies the engine that a dialled stream is open.
     pub fn handle_link_up(&mut self, now: Instant, link: LinkId) {
         self.set_now(now);
-        self.join.seed_led_somewhere(&self.env, link);
+        self.join.record_seed_address(&self.env, link);
         self.join.send_hello(&mut self.env, link);
     }
 
@@ -50,7 +50,7 @@ impl Engine {
     /// are passed in.
     pub fn handle_certificate(&mut self, link: LinkId, names: Vec<String>) {
         if let Some(link) = self.env.links.get_mut(&link) {
-            link.names = names;
+            link.certificate_names = names;
         }
     }
 
@@ -65,7 +65,7 @@ impl Engine {
     /// Notifies the engine that a stream was closed or reset.
     pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.set_now(now);
-        self.env.lose(link);
+        self.env.remove_lost_link(link);
         self.settle();
     }
 
@@ -76,12 +76,12 @@ impl Engine {
     pub fn handle_other_cluster(&mut self, now: Instant, id: LinkId, text: &str) {
         self.set_now(now);
         self.env.counters.refused += 1;
-        if dial_back::dial_back_answered(&mut self.env, id, None) {
+        if dial_back::on_dial_back_response(&mut self.env, id, None) {
             return self.settle();
         }
-        if self.env.stage_is_joining() {
+        if self.env.is_joining() {
             let report = Output::Refused { refusal: Refusal::NotThatNode, text: text.into() };
-            self.join.seed_is_dead_end(&mut self.env, id, report);
+            self.join.mark_seed_unusable(&mut self.env, id, report);
         }
         self.handle_link_down(now, id);
     }
@@ -90,19 +90,19 @@ impl Engine {
         match link.purpose {
             Some(DialPurpose::Seed(seed)) => {
                 if why == DialFailure::Known {
-                    self.join.seed_answered(seed, Prospect::Linked);
+                    self.join.record_seed_result(seed, SeedStatus::Linked);
                 }
-                self.join.seed_ended(&mut self.env, seed, why);
+                self.join.on_seed_link_closed(&mut self.env, seed, why);
             }
             Some(DialPurpose::Member(node)) => self.member_dial_failed(node, why),
             Some(DialPurpose::NewerDuplicate(address)) => {
                 duplicate_id::yield_to_newer(&mut self.env, address)
             }
             Some(DialPurpose::Duplicate { at, tries }) => {
-                self.join.duplicate_is_silent(&mut self.env, at, tries, why)
+                self.join.on_lookup_failed(&mut self.env, at, tries, why)
             }
             Some(DialPurpose::DialBack { node, tries }) => {
-                dial_back::dial_back_failed(&mut self.env, node, tries, why)
+                dial_back::on_dial_back_failed(&mut self.env, node, tries, why)
             }
             Some(DialPurpose::Vote | DialPurpose::SeenAt(_)) | None => {}
         }
@@ -110,7 +110,7 @@ impl Engine {
 
     /// Cleans up after all closed links. Cleanup can close further links, which the same loop handles.
     pub(super) fn settle(&mut self) {
-        while let Some(Closed { link, last, lost }) = self.env.closed.pop_front() {
+        while let Some(ClosedLink { link, last, lost }) = self.env.closed.pop_front() {
             if link.relayed && !lost {
                 self.relay.close_tunnel(&mut self.env, link.id, &last);
             }
@@ -121,30 +121,30 @@ impl Engine {
     /// Cleans up after a closed link. `lost` is true unless this node closed it.
     pub(super) fn link_closed(&mut self, link: Link, lost: bool) {
         let now = self.env.now;
-        self.join.arriving.remove(&link.id);
+        self.join.partial_welcomes.remove(&link.id);
         self.events.tree.detach_receivers(&self.env, &link);
         self.events.reassign_repairs(&mut self.env, link.id);
         self.events.replace_parent(&mut self.env, link.id);
         self.events.recount_receivers(&mut self.env);
         // If a member disconnects before it has finished admitting this node, the seed stays undecided. A
         // cluster exists there, so this node must retry instead of founding one.
-        if !link.is_active() || self.env.stage_is_joining() {
+        if !link.is_active() || self.env.is_joining() {
             if let Some(DialPurpose::Seed(seed)) = link.purpose
                 && (link.is_active() || (lost && link.peer().is_some()))
             {
-                self.join.seed_answered(seed, Prospect::Open);
+                self.join.record_seed_result(seed, SeedStatus::Undecided);
             }
             self.dial_failed(&link, DialFailure::Unreachable);
         }
         let Some(life) = link.peer() else { return };
         let Some(peer) = self.env.peers.get_mut(&life.node).filter(|peer| peer.life == life) else { return };
-        peer.note_sent(link.flow.cursors.get(&self.env.members.me().life));
+        peer.record_sent(link.flow.cursors.get(&self.env.members.me().life));
         // The rest applies only to the peer's active link, not to a duplicate or draining one.
         if peer.link != Some(link.id) {
             return;
         }
         peer.link = None;
-        let refuses = peer.refuses;
+        let refuses = peer.has_refused_us;
         // From now on the normal timeout applies, so the peer must reconnect soon by some path.
         peer.set_relaxed(now, false);
         if lost && !link.relayed {
@@ -155,7 +155,7 @@ impl Engine {
         if (lost && link.relayed) || refuses {
             self.relay.path_lost(&mut self.env, life.node);
         } else if lost {
-            self.redial_after_loss(life.node, now.since(link.since) < SHORT_LIVED);
+            self.redial_after_loss(life.node, now.since(link.since) < SHORT_LIVED_LINK);
         }
     }
 
@@ -165,11 +165,11 @@ impl Engine {
         if !self.relay.is_expected_remote(id, hello.life, hello.dial) {
             return self.env.close_misbehaving(id, "the tunnel leads to another node");
         }
-        if !self.join.refuses_other_id(&mut self.env, id, &hello)
+        if !self.join.refuse_if_id_mismatch(&mut self.env, id, &hello)
             && !self.join.handle_special_hello(&mut self.env, id, &hello, dialled)
             && !self.refuse_if_needed(id, &hello, dialled)
         {
-            self.join.identified(&mut self.env, id, hello, dialled);
+            self.join.accept_hello(&mut self.env, id, hello, dialled);
         }
     }
 
@@ -190,7 +190,7 @@ impl Engine {
             }
             None => {}
         }
-        if !self.detector.check_return(&self.env, id, hello.life) {
+        if !self.detector.check_readmission(&self.env, id, hello.life) {
             // Keep the address current, or probes of the damped member would go to its old address.
             self.env.members.set_address_of(hello.life, hello.revision, hello.address);
             handshake::refuse(&mut self.env, id, Refusal::Unsteady);
@@ -200,15 +200,12 @@ impl Engine {
             handshake::refuse(&mut self.env, id, Refusal::Duplicate);
             return true;
         }
-        if dialled
-            && self.env.stage_is_joining()
-            && handshake::boot_is_used(&self.env, id, hello.highest_boot)
-        {
+        if dialled && self.env.is_joining() && handshake::boot_is_used(&self.env, id, hello.highest_boot) {
             self.raise_boot(id, hello.highest_boot);
             return true;
         }
-        if !dialled && self.env.stage_is_joining() {
-            self.join.meet_joiner(&mut self.env, id, hello);
+        if !dialled && self.env.is_joining() {
+            self.join.on_hello_while_joining(&mut self.env, id, hello);
             return true;
         }
         let refuses_joiners = self.env.members.me().is_guest()
@@ -220,7 +217,7 @@ impl Engine {
         if self.join.close_redundant_seed_link(&mut self.env, id, hello.life) {
             return true;
         }
-        if dialled && paths::has_healthy_link(&self.env, id, hello.life) {
+        if dialled && paths::is_redundant_tunnel(&self.env, id, hello.life) {
             self.env.close(id, CloseReason::Duplicate);
             return true;
         }
@@ -245,8 +242,8 @@ impl Engine {
                 "the other end speaks {oldest} to {newest}, and this node {MIN_VERSION} to {MAX_VERSION}"
             );
         }
-        if dial_back::dial_back_refused(&mut self.env, id, refusal)
-            || self.join.duplicate_refused(&mut self.env, id, refusal, at)
+        if dial_back::on_dial_back_refused(&mut self.env, id, refusal)
+            || self.join.on_lookup_refused(&mut self.env, id, refusal, at)
         {
             return;
         }
@@ -258,39 +255,39 @@ impl Engine {
             // joined through another member. The next `Hello` identifies this node as a member, and the newer
             // process then wins.
             Refusal::Superseded if has_joined_meanwhile => {}
-            Refusal::Superseded if self.join.looks_for_protected(&mut self.env, id, at) => return,
+            Refusal::Superseded if self.join.start_protected_lookup(&mut self.env, id, at) => return,
             Refusal::ClusterFull | Refusal::Version | Refusal::Superseded => {
                 match at {
                     Some(address) => self.join.on_newer_process(&mut self.env, address),
                     None => self.env.out.push_back(Output::Refused { refusal, text }),
                 }
-                if self.env.stage_is_joining() {
+                if self.env.is_joining() {
                     // A cluster exists, so this node must not found a second one.
                     self.env.stage = Stage::Joining { must_join: true };
                 }
             }
             Refusal::Elsewhere => {
                 if let Some((DialPurpose::Seed(seed), at)) = purpose.zip(at) {
-                    self.join.seed_redirects(&mut self.env, seed, at);
+                    self.join.follow_redirect(&mut self.env, seed, at);
                 }
             }
             Refusal::Unsteady => {
                 if let Some(DialPurpose::Member(node)) = purpose {
-                    self.detector.probe_answered(&self.env, id, node);
+                    self.detector.on_probe_response(&self.env, id, node);
                 }
                 self.join.report_refusal(&mut self.env, refusal, text);
             }
             Refusal::IdMismatch | Refusal::NotAdmitted => {
-                self.join.on_unwelcome(&mut self.env, id, refusal, text)
+                self.join.on_not_admitted(&mut self.env, id, refusal, text)
             }
             Refusal::Leaving => {}
             Refusal::SelfConnect | Refusal::Duplicate => {
                 if let Some(DialPurpose::Seed(seed)) = purpose {
-                    self.join.seed_answered(seed, Prospect::Linked);
+                    self.join.record_seed_result(seed, SeedStatus::Linked);
                 }
             }
             Refusal::NotThatNode => {
-                return self.join.leads_to_other_cluster(&mut self.env, id, &text);
+                return self.join.close_link_to_other_cluster(&mut self.env, id, &text);
             }
         }
         self.env.close(id, CloseReason::Refused(refusal));
@@ -301,25 +298,27 @@ impl Engine {
         let link = &self.env.links[&id];
         let connection = link.connection.expect("a link has a connection id after the Hello");
         let replaces = link.replaces;
-        let new = (link.relayed, connection);
+        let new = LinkPriority { relayed: link.relayed, connection };
         let old =
             self.env.link_to(life.node).filter(|old| *old != id).and_then(|old| self.env.links.get(&old));
         // Handshakes can complete out of order. If the existing link names this one as its predecessor, the
         // peer has already abandoned this one.
-        let late = old.is_some_and(|old| [old.replaces, old.accepted_beside].contains(&Some(connection)));
-        if let Some((old, other)) = old.and_then(|old| Some((old.id, (old.relayed, old.connection?)))) {
-            if late || (replaces != Some(other.1) && !wins_over(new, other)) {
+        let late = old.is_some_and(|old| [old.replaces, old.acceptor_last_link].contains(&Some(connection)));
+        let priority =
+            |link: &Link| Some(LinkPriority { relayed: link.relayed, connection: link.connection? });
+        if let Some((old, other)) = old.and_then(|old| Some((old.id, priority(old)?))) {
+            if late || (replaces != Some(other.connection) && !new.wins_over(other)) {
                 self.env.close(id, CloseReason::Duplicate);
                 return false;
             }
             handshake::drain(&mut self.env, old);
             forward::move_queue(&mut self.env, old, id);
         }
-        self.begin_use(id, life, connection);
+        self.make_active(id, life, connection);
         true
     }
 
-    fn begin_use(&mut self, id: LinkId, life: Life, connection: ConnectionId) {
+    fn make_active(&mut self, id: LinkId, life: Life, connection: ConnectionId) {
         let link = self.env.links.get_mut(&id).expect("the entry was looked up above");
         link.phase = Phase::Active(life);
         // Tunnel frames may already be waiting for this link.
@@ -330,16 +329,16 @@ impl Engine {
         let peer = self.env.peers.get_mut(&life.node).expect("the caller has admitted the peer");
         peer.link = Some(id);
         peer.last_link = Some(connection);
-        if !peer.refuses {
+        if !peer.has_refused_us {
             peer.linked(self.env.now, relayed, self.env.config.redial.0);
         }
         // No calls may flow until the peer has resumed the session on this link.
         peer.session.unlinked();
         if let Some(DialPurpose::Seed(seed)) = purpose {
-            self.join.seed_reached(&mut self.env, seed, life.node);
+            self.join.on_seed_reached(&mut self.env, seed, life.node);
         }
         self.relay.path_found(&mut self.env, life.node);
-        dial_back::dial_back_if_asked(&mut self.env, &self.join, id);
+        dial_back::dial_back_if_requested(&mut self.env, &self.join, id);
     }
 
     /// Handles a peer's `Resume` as proof that the peer accepts this node. If the peer had refused this node
@@ -347,8 +346,8 @@ impl Engine {
     pub(super) fn admitted_by_peer(&mut self, id: LinkId) {
         let Some((link, life)) = self.env.links.get_mut(&id).and_then(Link::with_peer) else { return };
         let relayed = link.relayed;
-        if let Some(peer) = self.env.peers.get_mut(&life.node).filter(|peer| peer.refuses) {
-            peer.refuses = false;
+        if let Some(peer) = self.env.peers.get_mut(&life.node).filter(|peer| peer.has_refused_us) {
+            peer.has_refused_us = false;
             peer.linked(self.env.now, relayed, self.env.config.redial.0);
             self.member_returned(life);
         }
@@ -385,7 +384,7 @@ impl Engine {
                 self.events.send_ages(&mut self.env, id, baseline.iter().map(|(origin, _)| *origin));
                 (remembered, Some(Frame::Welcome { baseline, donors, last: true }))
             }
-            None => (self.detector.failed_meanwhile(&self.env, life.node), None),
+            None => (self.detector.take_failures_missed_by(&self.env, life.node), None),
         };
         self.events.send_ages(&mut self.env, id, remembered.iter().map(|claim| claim.life));
         let remembered = (!remembered.is_empty()).then_some(Frame::Remembered(remembered));
@@ -394,7 +393,7 @@ impl Engine {
         }
         let since = view_sync::resend_from(&self.env);
         if needs_all {
-            view_sync::send_standing_reports(&mut self.env, &mut self.detector, id, since);
+            view_sync::send_current_reports(&mut self.env, &mut self.detector, id, since);
         } else {
             view_sync::send_recent_reports(&mut self.env, &mut self.detector, id, since);
             view_sync::schedule_view_check(&mut self.env, id);
@@ -407,7 +406,7 @@ impl Engine {
         self.env.send_frame(id, &Frame::Have(have));
         self.events.repeat_queries(&mut self.env, id, life.node);
         credit::send_credit(&mut self.env, id);
-        self.events.origin_linked(&mut self.env, id, life);
+        self.events.on_origin_linked(&mut self.env, id, life);
         self.events.update_window(&mut self.env);
     }
 }

@@ -4,7 +4,7 @@
 
 use super::detector::view_sync;
 use super::env::link::{Link, Phase};
-use super::env::neighbours::{Neighbours, YIELD_DIAL, track};
+use super::env::neighbours::{HIGHER_ID_DIAL_DELAY, Neighbours, track};
 use super::env::peer::Backoff;
 use super::env::{Env, gossip, neighbours};
 use super::events::credit;
@@ -25,10 +25,10 @@ impl Engine {
                 Some(claim) => self.admit_peer(id, claim),
                 None => self.env.close_misbehaving(id, "did not send its own claim in the handshake"),
             },
-            Phase::Active(_) if self.env.stage_is_joining() => {
+            Phase::Active(_) if self.env.is_joining() => {
                 // A joiner buffers membership claims until it has become a member, up to one full view per
                 // link.
-                let early = &mut self.join.arriving.entry(id).or_default().claims;
+                let early = &mut self.join.partial_welcomes.entry(id).or_default().claims;
                 let capacity = self.env.config.max_members.saturating_sub(early.len());
                 early.extend(claims.into_iter().take(capacity));
             }
@@ -54,13 +54,13 @@ impl Engine {
     fn admit_peer(&mut self, id: LinkId, claim: Claim) {
         let life = claim.life;
         if self.env.peers.get(&life.node).is_some_and(|peer| peer.life == life)
-            && !self.detector.may_return(&self.env, life.node)
+            && !self.detector.may_readmit(&self.env, life.node)
         {
             // The peer was removed from the view again, after its `Hello` and before its membership record
             // arrived.
             return handshake::refuse(&mut self.env, id, Refusal::Unsteady);
         }
-        if self.join.rule_refuses(&mut self.env, id, &claim) {
+        if self.join.refuse_by_admission_rule(&mut self.env, id, &claim) {
             return;
         }
         let Some(link) = self.env.links.get(&id) else { return };
@@ -76,7 +76,7 @@ impl Engine {
             Some(peer) if peer.life == life => {
                 if self.activate(id, life) {
                     handshake::send_resume(&mut self.env, id, life.node);
-                    if !self.env.peers.get(&life.node).is_some_and(|peer| peer.refuses) {
+                    if !self.env.peers.get(&life.node).is_some_and(|peer| peer.has_refused_us) {
                         self.member_returned(life);
                     }
                     self.sync_new_link(id, welcome);
@@ -103,28 +103,28 @@ impl Engine {
         }
     }
 
-    /// Applies a list of membership claims. `eager` is set right after joining, when the choice of neighbours
-    /// is deferred until all members are known.
-    pub(super) fn learn_claims(&mut self, via: LinkId, claims: &[Claim], eager: bool) {
+    /// Applies a list of membership claims. `is_initial_view` is set right after joining, when the choice of
+    /// neighbours is deferred until all members are known.
+    pub(super) fn learn_claims(&mut self, via: LinkId, claims: &[Claim], is_initial_view: bool) {
         for claim in claims {
-            self.learn_claim(Some(via), claim, eager);
+            self.learn_claim(Some(via), claim, is_initial_view);
         }
     }
 
-    fn learn_claim(&mut self, via: Option<LinkId>, claim: &Claim, eager: bool) {
+    fn learn_claim(&mut self, via: Option<LinkId>, claim: &Claim, is_initial_view: bool) {
         let now = self.env.now;
         match self.env.members.merge(claim, now) {
             ClaimEffect::Unchanged => {}
             ClaimEffect::ClusterFull => self.env.counters.refused += 1,
-            ClaimEffect::Joined => self.member_joined(via, claim, eager),
+            ClaimEffect::Joined => self.member_joined(via, claim, is_initial_view),
             ClaimEffect::Replaced(old, state) => {
-                self.life_replaced(&old, state == State::Alive);
+                self.process_replaced(&old, state == State::Alive);
                 // Add the new process first, so that events retained for the old one stay retained until the
                 // new one sends its positions.
-                self.member_joined(via, claim, eager);
+                self.member_joined(via, claim, is_initial_view);
                 match state {
-                    State::Alive => self.events.origin_departed(&mut self.env, old.life),
-                    _ => self.events.successor_joined(&mut self.env, old.life),
+                    State::Alive => self.events.on_origin_departed(&mut self.env, old.life),
+                    _ => self.events.on_successor_joined(&mut self.env, old.life),
                 }
             }
             ClaimEffect::Updated { is_visible, refuted } => {
@@ -135,7 +135,7 @@ impl Engine {
                     self.detector.evidence.note(now, claim.life.node, What::Refuted(claim.incarnation));
                     if self.detector.evidence.is_accused(claim) {
                         // The member was accused again before its refutation arrived here.
-                        self.detector.evaluate_by(claim.life.node, now);
+                        self.detector.schedule_evaluation(claim.life.node, now);
                     }
                 }
                 match refuted || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
@@ -150,7 +150,7 @@ impl Engine {
             // Stop dialling a member that turns out to have left.
             ClaimEffect::LeftWhileDown => self.untrack(claim.life, Undeliverable::PeerDown),
             ClaimEffect::RefutedRemoval => {
-                if self.detector.may_return_by_gossip(&self.env, claim.life.node) {
+                if self.detector.may_readmit_by_gossip(&self.env, claim.life.node) {
                     self.member_returned(claim.life);
                 }
                 gossip::add_claim(&mut self.env, via, claim);
@@ -194,7 +194,7 @@ impl Engine {
         let first = if self.env.is_responsible_for(node) { self.env.config.redial.0 } else { longest };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.failed_at_incarnation = Some(claim.incarnation);
-            peer.redial.pause = first;
+            peer.redial.delay = first;
             peer.redial.back_off(now, longest, jitter);
             let link = peer.link.take();
             let ended = peer.session.end();
@@ -207,7 +207,7 @@ impl Engine {
         self.detector.record_failure(&self.env, node);
         let life = claim.life;
         self.env.report_verdict(ChangeKind::Failed, claim, Some(verdict));
-        self.events.origin_departed(&mut self.env, life);
+        self.events.on_origin_departed(&mut self.env, life);
     }
 
     /// Clears a guest's view when it has lost contact with every member.
@@ -215,7 +215,7 @@ impl Engine {
     /// A guest normally learns of failures from members. The view is cleared only in a full mesh, where each
     /// live member is added again as soon as it reconnects. In a large cluster, rebuilding the view would
     /// take too long.
-    pub(super) fn remove_all_if_unheard(&mut self) {
+    pub(super) fn clear_view_if_isolated_guest(&mut self) {
         let env = &self.env;
         if !env.members.me().is_guest() || env.stage != Stage::Member || !env.is_mesh() {
             return;
@@ -248,7 +248,7 @@ impl Engine {
             let peer = self.env.peers.get_mut(&life.node).expect("ensure_tracked has created the peer");
             peer.failed_at_incarnation = None;
             if peer.link.is_none() {
-                peer.begin_silence(now);
+                peer.reset_liveness(now);
                 peer.redial = Backoff::at(now, shortest);
             }
             self.detector.evidence.readmitted(now, life.node);
@@ -264,11 +264,11 @@ impl Engine {
         self.untrack(life, Undeliverable::PeerDown);
         self.detector.evidence.note(self.env.now, life.node, What::Left);
         self.env.report_change(ChangeKind::Left, claim);
-        self.events.origin_departed(&mut self.env, life);
+        self.events.on_origin_departed(&mut self.env, life);
     }
 
     /// Cleans up after a process that a newer process of the same node has replaced.
-    fn life_replaced(&mut self, old: &Claim, was_alive: bool) {
+    fn process_replaced(&mut self, old: &Claim, was_alive: bool) {
         self.untrack(old.life, Undeliverable::PeerRestarted);
         self.detector.evidence.replaced(self.env.now, old.life.node);
         if was_alive {
@@ -298,13 +298,13 @@ impl Engine {
         let is_new = |node: &NodeId| !before.contains(*node) || !self.env.peers.contains_key(node);
         let new: Vec<NodeId> = match mesh {
             true => self.env.members.others().map(|claim| claim.life.node).filter(is_new).collect(),
-            false => self.env.neighbours.on_rings().filter(is_new).collect(),
+            false => self.env.neighbours.ring_neighbours().filter(is_new).collect(),
         };
         if mesh {
             self.events.tree.dissolve(&mut self.env);
         }
         for node in new {
-            neighbours::added(&mut self.env, node);
+            neighbours::on_added(&mut self.env, node);
         }
         self.detector.reschedule_accused(&mut self.env);
         for node in self.env.neighbours.subjects.clone() {
@@ -339,12 +339,12 @@ impl Engine {
         }
     }
 
-    pub(super) fn member_joined(&mut self, via: Option<LinkId>, claim: &Claim, eager: bool) {
+    pub(super) fn member_joined(&mut self, via: Option<LinkId>, claim: &Claim, is_initial_view: bool) {
         let now = self.env.now;
         // While a whole view is being received, the set of neighbours is stale, so `update_neighbours`
         // creates the peer record instead.
-        if self.env.is_mesh() && self.env.members.count() <= self.env.config.full_mesh && !eager {
-            track(&mut self.env, claim, now + YIELD_DIAL);
+        if self.env.is_mesh() && self.env.members.count() <= self.env.config.full_mesh && !is_initial_view {
+            track(&mut self.env, claim, now + HIGHER_ID_DIAL_DELAY);
         }
         resend_types(&mut self.env, claim.life);
         self.detector.evidence.note(now, claim.life.node, What::In);

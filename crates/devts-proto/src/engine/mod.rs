@@ -45,7 +45,7 @@ use detector::Detector;
 use env::{Env, gossip};
 use events::EventDelivery;
 use join::Join;
-use join::identity::Admission;
+use join::identity::AdmissionHook;
 use relay::Relay;
 use rpc::Rpc;
 
@@ -118,12 +118,12 @@ impl Engine {
     /// An error refuses the peer, and its text is sent as the reason. The rule runs while the engine handles
     /// an input, so it must return quickly.
     pub fn admit_by(&mut self, rule: impl Fn(&Claim, &[String]) -> Result<(), String> + Send + 'static) {
-        self.join.rule = Some(Admission(Box::new(rule)));
+        self.join.rule = Some(AdmissionHook(Box::new(rule)));
     }
 
     /// Returns the next output. Call this repeatedly until it returns [`Output::Wait`].
     pub fn poll_output(&mut self, now: Instant) -> Output {
-        self.pass_time(now);
+        self.advance_time(now);
         if core::mem::take(&mut self.events.window_outdated) {
             self.events.update_window(&mut self.env);
         }
@@ -146,7 +146,7 @@ impl Engine {
                 return output;
             }
         }
-        Output::Wait(self.next_call())
+        Output::Wait(self.next_wakeup())
     }
 
     /// Returns whether an output other than [`Output::Wait`] is queued.
@@ -205,7 +205,7 @@ impl Engine {
     /// Returns whether a process departed so long ago that members no longer list it. The time of departure
     /// comes from this node's own records or from a snapshot donor.
     pub fn is_forgotten(&self, origin: Life) -> bool {
-        let age = self.events.noted_age(&self.env, origin);
+        let age = self.events.recorded_age(&self.env, origin);
         age.is_some_and(|age| age >= self.env.config.forget_after * 2) && !self.env.members.is_alive(origin)
     }
 

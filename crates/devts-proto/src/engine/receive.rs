@@ -23,11 +23,11 @@ impl Engine {
     /// ignored.
     pub fn handle_received(&mut self, now: Instant, id: LinkId, bytes: Bytes) {
         self.set_now(now);
-        self.take_bytes(id, bytes);
+        self.decode_frames(id, bytes);
         self.settle();
     }
 
-    fn take_bytes(&mut self, id: LinkId, bytes: Bytes) {
+    fn decode_frames(&mut self, id: LinkId, bytes: Bytes) {
         let Some(link) = self.env.links.get_mut(&id) else { return };
         link.decoder.push(bytes);
         let mut heard = false;
@@ -60,7 +60,7 @@ impl Engine {
         let relayed = link.relayed;
         let Some(node) = life.map(|life| life.node) else { return };
         if let Some(peer) = self.env.peers.get_mut(&node) {
-            if peer.refuses {
+            if peer.has_refused_us {
                 return;
             }
             peer.any_link.heard(now);
@@ -69,7 +69,7 @@ impl Engine {
             }
         }
         if !relayed && self.detector.accused.contains_key(&node) {
-            self.detector.heard_accused(&mut self.env, node);
+            self.detector.on_frame_from_accused(&mut self.env, node);
         } else {
             heartbeats::relax(&mut self.env, &mut self.events, id, node);
         }
@@ -118,7 +118,7 @@ impl Engine {
             Frame::Data { lane, offset, bytes } => match Lane::from_number(lane) {
                 Some(lane) => {
                     if let Some(peer) = self.rpc.on_data(env, id, lane, offset, bytes) {
-                        self.events.ack_if_large(env, id);
+                        self.events.ack_if_threshold_reached(env, id);
                         rpc::session_updated(env, id, peer);
                     }
                 }
@@ -135,7 +135,7 @@ impl Engine {
             Frame::Types { origin, first, entries } => self.events.on_types(env, id, origin, first, entries),
             Frame::Credit { events, calls, bulk } => {
                 rpc::on_credit(env, id, events, calls, bulk);
-                self.events.compare_pace(env, id);
+                self.events.evaluate_trial(env, id);
             }
             Frame::Ack { received } => self.rpc.on_ack(env, id, received),
             Frame::Heartbeat => on_heartbeat(env, &mut self.events, id),
@@ -199,13 +199,13 @@ impl Engine {
             (None, Piped::Bytes { offset: 0, bytes }) if !route.back => {
                 match self.relay.accept_tunnel(&mut self.env, route) {
                     Some(link) => self.on_chunk(link, 0, bytes),
-                    None => forward::reply_backwards(&mut self.env, route, Piped::End { broken: None }),
+                    None => forward::send_back(&mut self.env, route, Piped::End { broken: None }),
                 }
             }
             // The tunnel is unknown, for example after a restart. Notify the sender, so that it need not wait
             // for a timeout.
             (None, Piped::Bytes { .. }) => {
-                forward::reply_backwards(&mut self.env, route, Piped::End { broken: None })
+                forward::send_back(&mut self.env, route, Piped::End { broken: None })
             }
             (None, _) => {}
         }
@@ -256,7 +256,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
         Hint::Padding { .. } => {}
         Hint::DialledBack { address, result } => join.on_dialled_back(env, id, address, result),
         Hint::Info { of, info, shape } => infos::learn(env, of, info, shape),
-        Hint::SeenAt { node, address } => paths::dial_seen(env, node, address),
+        Hint::SeenAt { node, address } => paths::dial_observed_address(env, node, address),
         Hint::Ended(ages) => events.learn_ages(env, ages),
         Hint::Expired { has_state, positions } => events.learn_expired(env, id, has_state, positions),
         Hint::KeepData(nodes) => env.members.keep_data(nodes),

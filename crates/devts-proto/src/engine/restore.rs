@@ -3,7 +3,7 @@
 
 use super::Engine;
 use super::env::link::Link;
-use super::join::Arriving;
+use super::join::PartialWelcome;
 use crate::claim::{Claim, TypeEntry, Vector};
 use crate::id::Life;
 use alloc::vec::Vec;
@@ -75,7 +75,7 @@ impl Engine {
 
     /// Returns whether this joiner continues from the state on its disk, which it does if no member can send
     /// it a snapshot. It then fetches the missed events as it would after a partition.
-    pub(super) fn resumes_from_disk(&self, arriving: &Arriving) -> bool {
+    pub(super) fn resumes_from_disk(&self, arriving: &PartialWelcome) -> bool {
         let kind = &self.env.members.me().kind;
         let is_donor =
             |claim: &Claim| claim.kind == *kind && arriving.welcome.donors.contains(&claim.life.node);

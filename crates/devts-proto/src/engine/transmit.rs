@@ -57,7 +57,7 @@ impl Engine {
         let buffered = out.buffer().len();
         out.buffer().append(&mut link.control);
         link.control.shrink_to(RETAINED_CAPACITY);
-        link.fill_first_packet(out.buffer(), buffered);
+        link.pad_first_write(out.buffer(), buffered);
         let loaded = link.has_payload && link.is_active() && link.flow.synced;
         if loaded {
             // On a slow link with a backlog, make two passes. The first gives each of the five traffic
@@ -143,7 +143,7 @@ impl Engine {
 
     /// Writes one frame of a tunnel. Returns `false` if the tunnel has no bytes or no credit.
     fn write_chunk(&mut self, link: LinkId, out: &mut Vec<u8>) -> bool {
-        self.relay.tunnels.turn = Some(link);
+        self.relay.tunnels.last_served = Some(link);
         self.fill_tunnel(link);
         let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) else { return false };
         let Some(what) = tunnel.next_chunk() else { return false };
@@ -156,13 +156,13 @@ impl Engine {
     fn fill_tunnel(&mut self, link: LinkId) {
         let Some(tunnel) = self.relay.tunnels.by_link.get(&link) else { return };
         let room = MAX_CHUNK.min(usize::try_from(tunnel.limit - tunnel.sent).unwrap_or(MAX_CHUNK));
-        if !tunnel.wants || !tunnel.pending.is_empty() || room == 0 {
+        if !tunnel.has_more || !tunnel.pending.is_empty() || room == 0 {
             return;
         }
         let mut out = Outgoing::default();
         let more = self.transmit(self.env.now, link, &mut out, room);
         if let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) {
-            tunnel.wants = more;
+            tunnel.has_more = more;
             tunnel.pending = out.copy_rest(0).into();
         }
     }

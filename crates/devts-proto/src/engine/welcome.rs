@@ -4,7 +4,7 @@
 //! positions (the *baseline*) and the possible snapshot donors. This module applies the welcome, or raises
 //! the boot number if another process has already used it.
 
-use super::dials::DIALLED;
+use super::dials::FAILED_DIALS_PER_BACKOFF;
 use super::env::neighbours::track;
 use super::join::dial_back;
 use super::join::duplicate_id::Duplicates;
@@ -27,11 +27,11 @@ impl Engine {
         donors: Vec<NodeId>,
         last: bool,
     ) {
-        if !self.env.stage_is_joining() || !self.env.is_active(id) {
+        if !self.env.is_joining() || !self.env.is_active(id) {
             // Another sponsor completed its welcome first.
             return;
         }
-        let welcome = &mut self.join.arriving.entry(id).or_default().welcome;
+        let welcome = &mut self.join.partial_welcomes.entry(id).or_default().welcome;
         welcome.baseline.extend(baseline);
         welcome.donors.extend(donors);
         if welcome.baseline.len() + welcome.donors.len() > MAX_WELCOME {
@@ -40,7 +40,7 @@ impl Engine {
         if !last {
             return;
         }
-        let arriving = core::mem::take(&mut self.join.arriving);
+        let arriving = core::mem::take(&mut self.join.partial_welcomes);
         let welcome = &arriving[&id].welcome;
         let me = self.env.own_life();
         let is_earlier = |claim: &Claim| claim.life.node == me.node && claim.life != me;
@@ -64,10 +64,10 @@ impl Engine {
         self.dial_all_neighbours();
         self.remember_failed(&welcome.remembered);
         // Mark departed origins now, or this node would ask donors for events that no node retains.
-        self.events.note_all_ended(&self.env);
+        self.events.record_all_departed(&self.env);
         for link in self.env.active_links() {
             self.sync_new_link(link, None);
-            dial_back::dial_back_if_asked(&mut self.env, &self.join, link);
+            dial_back::dial_back_if_requested(&mut self.env, &self.join, link);
         }
     }
 
@@ -77,9 +77,9 @@ impl Engine {
         if self.env.stage == Stage::Member {
             return self.remember_failed(&claims);
         }
-        if self.env.stage_is_joining() && self.env.is_active(id) {
+        if self.env.is_joining() && self.env.is_active(id) {
             // Bounded, since any peer can send these claims.
-            let remembered = &mut self.join.arriving.entry(id).or_default().welcome.remembered;
+            let remembered = &mut self.join.partial_welcomes.entry(id).or_default().welcome.remembered;
             let capacity = self.env.config.max_members.saturating_sub(remembered.len());
             remembered.extend(claims.into_iter().take(capacity));
         }
@@ -91,16 +91,16 @@ impl Engine {
         let now = self.env.now;
         let mut failed_count = 0;
         for claim in claims {
-            let out_before = self.events.noted_age(&self.env, claim.life).unwrap_or_default();
+            let out_before = self.events.recorded_age(&self.env, claim.life).unwrap_or_default();
             if self.env.members.remember(claim, now, out_before) {
                 failed_count += 1;
                 // Dial the first few soon, and spread the rest randomly over the maximum backoff.
-                let pause = match failed_count <= DIALLED {
+                let pause = match failed_count <= FAILED_DIALS_PER_BACKOFF {
                     true => self.env.config.redial.0,
                     false => self.max_dial_backoff(claim.life.node) * self.env.rng.below(512) as u32 / 512,
                 };
                 track(&mut self.env, claim, now + pause);
-                self.events.note_ended(&self.env, claim.life);
+                self.events.record_departed(&self.env, claim.life);
             }
         }
     }

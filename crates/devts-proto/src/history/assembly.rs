@@ -27,7 +27,7 @@ impl Assembly {
     }
 
     /// Returns whether a fragment with this sequence number and total length belongs to this event.
-    pub(super) fn is_of(&self, seq: u64, total: usize) -> bool {
+    pub(super) fn matches_event(&self, seq: u64, total: usize) -> bool {
         (self.seq, self.total) == (seq, total)
     }
 
@@ -71,7 +71,7 @@ impl Assembly {
             self.bytes.reserve_exact(capacity - len);
         }
         pool.charge(self.bytes.capacity());
-        pool.discharge(before);
+        pool.uncharge(before);
     }
 
     /// Returns the complete event, or `None` if the length in its header does not match.

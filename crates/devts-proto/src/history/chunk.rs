@@ -3,7 +3,7 @@
 //!
 //! A *run* is a batch of consecutive events that fits into one frame.
 
-use super::segment::{Segment, fit, walk};
+use super::segment::{Segment, events_len, fitting_prefix};
 use super::{Cursor, Piece};
 use crate::config::MAX_RUN;
 use bytes::Bytes;
@@ -31,12 +31,12 @@ pub(super) enum Chunk {
 }
 
 /// Returns whether an emitted batch fills enough of its buffer to be stored without copying.
-pub(super) fn fills(bytes: usize, capacity: usize) -> bool {
+pub(super) fn should_share_emitted(bytes: usize, capacity: usize) -> bool {
     bytes >= MIN_SHARED && capacity < 4 * bytes
 }
 
 /// Returns whether a received batch should be stored without copying.
-pub(super) fn is_long(bytes: usize, events: u64) -> bool {
+pub(super) fn should_share_received(bytes: usize, events: u64) -> bool {
     bytes >= MIN_SHARED && bytes as u64 >= events * MIN_SHARED_EVENT as u64
 }
 
@@ -80,8 +80,8 @@ impl Chunk {
                 (*count, events)
             }
             Chunk::Shared { first, events, .. } => {
-                let rest = &events[walk(events, next - first).expect("the event is in this chunk")..];
-                let (count, len) = fit(rest, limit);
+                let rest = &events[events_len(events, next - first).expect("the event is in this chunk")..];
+                let (count, len) = fitting_prefix(rest, limit);
                 (count, &rest[..len])
             }
         }
@@ -92,8 +92,8 @@ impl Chunk {
         match self {
             Chunk::Segment(segment) => segment.event(seq),
             Chunk::Shared { first, events, .. } => {
-                let rest = &events[walk(events, seq - first).expect("the event is in this chunk")..];
-                &rest[..walk(rest, 1).expect("the event is in this chunk")]
+                let rest = &events[events_len(events, seq - first).expect("the event is in this chunk")..];
+                &rest[..events_len(rest, 1).expect("the event is in this chunk")]
             }
         }
     }

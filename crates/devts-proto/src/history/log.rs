@@ -4,9 +4,9 @@
 //! and evicted in whole chunks from the front.
 
 use super::assembly::Assembly;
-use super::chunk::{Chunk, is_long};
+use super::chunk::{Chunk, should_share_received};
 use super::pool::Pool;
-use super::segment::{capacity_for, fit, walk};
+use super::segment::{capacity_for, events_len, fitting_prefix};
 use super::{Accepted, Cursor, FragmentAccepted, FragmentRef, LAST_SEQUENCE, Piece};
 use crate::config::MAX_RUN;
 use alloc::collections::VecDeque;
@@ -42,7 +42,7 @@ impl Log {
     }
 
     /// Returns whether the log has never accepted an event or fragment.
-    pub(super) fn is_blank(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         self.position == 0 && self.assembly.is_none()
     }
 
@@ -114,8 +114,8 @@ impl Log {
             Some(Chunk::Segment(tail)) if tail.len() + bytes <= full => {
                 let capacity = capacity_for(tail.len() + bytes).min(full);
                 let mut grown = pool.take(capacity, first, base);
-                grown.take_over(tail);
-                pool.give(core::mem::replace(tail, grown));
+                grown.copy_from(tail);
+                pool.recycle(core::mem::replace(tail, grown));
                 return;
             }
             Some(Chunk::Segment(_)) => full.max(capacity_for(bytes)),
@@ -138,7 +138,7 @@ impl Log {
     /// A batch is accepted only if it continues the log. This is what makes delivery ordered and free of
     /// duplicates.
     pub(super) fn accept(&mut self, pool: &mut Pool, first: u64, count: u32, events: &Bytes) -> Accepted {
-        let Some(last) = last_of(first, count) else { return Accepted::Malformed };
+        let Some(last) = last_sequence_number(first, count) else { return Accepted::Malformed };
         let next = self.position + 1;
         if last <= self.position {
             return Accepted::Known;
@@ -148,9 +148,9 @@ impl Log {
         }
         // Batches from different peers can overlap, so skip the prefix that is already stored.
         let known = next - first;
-        let Some(new) = new_part(events, known, count) else { return Accepted::Malformed };
+        let Some(new) = without_prefix(events, known, count) else { return Accepted::Malformed };
         let count = (u64::from(count) - known) as u32;
-        match is_long(new.len(), count.into()) {
+        match should_share_received(new.len(), count.into()) {
             true => self.push_shared(pool, count, new.clone()),
             false => self.push(pool, count, &new),
         }
@@ -168,15 +168,15 @@ impl Log {
             self.position = first - 1;
         }
         let next = self.position + 1;
-        let is_whole = walk(events, count.into()) == Some(events.len());
-        if first > next || !is_whole || last_of(first, count).is_none() {
+        let is_whole = events_len(events, count.into()) == Some(events.len());
+        if first > next || !is_whole || last_sequence_number(first, count).is_none() {
             return false;
         }
         let known = (next - first).min(count.into());
-        let mut rest = &events[walk(events, known).expect("the events were validated above")..];
+        let mut rest = &events[events_len(events, known).expect("the events were validated above")..];
         while !rest.is_empty() {
-            let (count, len) = match fit(rest, MAX_RUN) {
-                (0, _) => (1, walk(rest, 1).expect("the events were validated above")),
+            let (count, len) = match fitting_prefix(rest, MAX_RUN) {
+                (0, _) => (1, events_len(rest, 1).expect("the events were validated above")),
                 run => run,
             };
             self.push(pool, count, &rest[..len]);
@@ -214,19 +214,23 @@ impl Log {
         let offset = part.offset as usize;
         // Only a first fragment starts a reassembly. A repeated first fragment of the same event does not
         // discard the bytes received so far.
-        if offset == 0 && !self.assembly.as_ref().is_some_and(|assembly| assembly.is_of(part.seq, total)) {
+        if offset == 0
+            && !self.assembly.as_ref().is_some_and(|assembly| assembly.matches_event(part.seq, total))
+        {
             self.drop_assembly(pool);
             self.assembly = Some(Assembly::new(part.seq, total));
         }
         match &mut self.assembly {
-            Some(assembly) if assembly.is_of(part.seq, total) => assembly.add(pool, offset, part.bytes),
+            Some(assembly) if assembly.matches_event(part.seq, total) => {
+                assembly.add(pool, offset, part.bytes)
+            }
             _ => false,
         }
     }
 
     fn finish_assembly(&mut self, pool: &mut Pool) -> FragmentAccepted {
         let Some(assembly) = self.assembly.take() else { return FragmentAccepted::Malformed };
-        pool.discharge(assembly.cost());
+        pool.uncharge(assembly.cost());
         let Some(event) = assembly.into_event() else { return FragmentAccepted::Malformed };
         match event.len() > MAX_RUN {
             true => self.push_shared(pool, 1, event.clone()),
@@ -341,10 +345,10 @@ impl Log {
 
     fn drop_first_chunk(&mut self, pool: &mut Pool) {
         match self.chunks.pop_front() {
-            Some(Chunk::Segment(segment)) => pool.give(segment),
+            Some(Chunk::Segment(segment)) => pool.recycle(segment),
             Some(Chunk::Shared { events, .. }) => {
-                pool.discharge(events.len());
-                pool.give_buffer(events);
+                pool.uncharge(events.len());
+                pool.recycle_buffer(events);
             }
             None => return,
         }
@@ -370,14 +374,14 @@ impl Log {
     /// Drops the partial event, if any.
     fn drop_assembly(&mut self, pool: &mut Pool) {
         if let Some(assembly) = self.assembly.take() {
-            pool.discharge(assembly.cost());
+            pool.uncharge(assembly.cost());
         }
     }
 }
 
 /// Returns the last sequence number of `count` events starting at `first`, or `None` if that range is
 /// invalid.
-fn last_of(first: u64, count: u32) -> Option<u64> {
+fn last_sequence_number(first: u64, count: u32) -> Option<u64> {
     if first == 0 || count == 0 {
         return None;
     }
@@ -386,11 +390,11 @@ fn last_of(first: u64, count: u32) -> Option<u64> {
 
 /// Returns `events` without the first `known` events. Returns `None` if `events` does not contain exactly
 /// `count` events or is longer than `MAX_RUN`.
-fn new_part(events: &Bytes, known: u64, count: u32) -> Option<Bytes> {
+fn without_prefix(events: &Bytes, known: u64, count: u32) -> Option<Bytes> {
     if events.len() > MAX_RUN {
         return None;
     }
-    let start = walk(events, known)?;
+    let start = events_len(events, known)?;
     let new = events.slice(start..);
-    (walk(&new, u64::from(count) - known)? == new.len()).then_some(new)
+    (events_len(&new, u64::from(count) - known)? == new.len()).then_some(new)
 }

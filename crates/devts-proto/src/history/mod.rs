@@ -185,7 +185,7 @@ impl History {
         }
         let end = |at: usize| marks.get(at + 1).map_or(bytes.len(), |next| next.start);
         let runs = marks.iter().enumerate().map(|(at, mark)| (mark.count, mark.start..end(at)));
-        if chunk::fills(bytes.len(), bytes.capacity()) {
+        if chunk::should_share_emitted(bytes.len(), bytes.capacity()) {
             let runs: Vec<_> = runs.collect();
             let shared = Bytes::from(core::mem::replace(bytes, self.pool.take_buffer()));
             runs.into_iter()
@@ -250,7 +250,7 @@ impl History {
         // Invalid or out-of-order frames must not add entries to the version vector.
         let mut log = Log::at(0);
         let accepted = accept(&mut log, &mut self.pool);
-        if !log.is_blank() {
+        if !log.is_unused() {
             self.logs.insert(origin, log);
         }
         accepted
@@ -349,7 +349,7 @@ impl History {
     /// The most recent events are kept anyway, for clusters that merge with this one later. Across all
     /// origins, they take an eighth of the memory limit.
     pub fn retire(&mut self, origin: Life, upto: u64) {
-        let kept = self.pool.kept();
+        let kept = self.pool.retained_per_origin();
         if let Some(log) = self.logs.get_mut(&origin)
             && log.retire(&mut self.pool, upto, kept)
         {
@@ -361,7 +361,7 @@ impl History {
     /// Returns whether [`History::evict`] is needed, because the bound is exceeded or one more segment would
     /// exceed it.
     pub fn is_full(&self) -> bool {
-        self.pool.is_tight()
+        self.pool.needs_eviction()
     }
 
     /// Evicts the oldest chunks of the largest logs until one more segment fits, and returns the number of
@@ -370,9 +370,9 @@ impl History {
     /// Two kinds of events are kept even if the bound is exceeded:
     ///
     /// - Events above the origin's entry in `protect`.
-    /// - A chunk that makes up most of its log, while `under_way` reports that it is still being sent.
+    /// - A chunk that makes up most of its log, while `is_being_sent` reports that it is still being sent.
     ///   Otherwise an event larger than its origin's share of the memory could never be forwarded.
-    pub fn evict(&mut self, protect: &Vector, under_way: impl Fn(Life, u64) -> bool) -> usize {
+    pub fn evict(&mut self, protect: &Vector, is_being_sent: impl Fn(Life, u64) -> bool) -> usize {
         let mut dropped = 0;
         let mut kept = Vec::new();
         while self.is_full() {
@@ -383,14 +383,14 @@ impl History {
             let largest = self.largest_evictable(protect, &kept);
             match largest.and_then(|origin| Some((origin, self.logs.get_mut(&origin)?))) {
                 Some((origin, log))
-                    if log.end_of_main_chunk().is_some_and(|last| under_way(origin, last)) =>
+                    if log.end_of_main_chunk().is_some_and(|last| is_being_sent(origin, last)) =>
                 {
                     // Skip this log from now on, which also guarantees that the loop terminates.
                     kept.push(origin);
                 }
                 Some((_, log)) => dropped += log.drop_oldest(&mut self.pool),
                 // Nothing is left to evict. Give up the spare segment only if the bound is actually exceeded.
-                None if self.pool.is_over() && self.pool.release(0) => {}
+                None if self.pool.exceeds_bound() && self.pool.release(0) => {}
                 None => break,
             }
         }

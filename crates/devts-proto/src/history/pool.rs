@@ -1,7 +1,7 @@
 //! The event history's allocator. It recycles segments and the buffers of emitted events, and counts all
 //! memory against the history's limit (the *bound*).
 
-use super::segment::{SEGMENT, SMALLEST, Segment};
+use super::segment::{MAX_CAPACITY, MIN_CAPACITY, Segment};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -47,11 +47,11 @@ impl Pool {
 
     /// Returns the capacity of a full-size segment, which shrinks as more origins share the bound.
     pub(super) fn full_segment_size(&self) -> usize {
-        (1 << self.kept().max(SMALLEST).ilog2()).min(SEGMENT)
+        (1 << self.retained_per_origin().max(MIN_CAPACITY).ilog2()).min(MAX_CAPACITY)
     }
 
     /// Returns how many bytes of acknowledged events are kept per origin.
-    pub(super) fn kept(&self) -> usize {
+    pub(super) fn retained_per_origin(&self) -> usize {
         self.bound / (SEGMENTS_PER_SHARE * self.origins.max(1))
     }
 
@@ -62,7 +62,7 @@ impl Pool {
             && let Some(mut segment) = self.free.pop()
         {
             if segment.capacity() == full {
-                segment.restart(first, base);
+                segment.reset(first, base);
                 return segment;
             }
             // The full size has changed since this segment was freed, so discard it.
@@ -75,7 +75,7 @@ impl Pool {
 
     /// Returns a segment to the pool. Full-size segments are reused in LIFO order, since the latest one is
     /// still in the CPU cache.
-    pub(super) fn give(&mut self, segment: Segment) {
+    pub(super) fn recycle(&mut self, segment: Segment) {
         if segment.capacity() == self.full_segment_size() && self.free.len() < MAX_FREE {
             self.free.push(segment);
         } else {
@@ -92,7 +92,7 @@ impl Pool {
 
     /// Recycles the memory of `events` as an emit buffer, unless it is still shared or has an unsuitable
     /// size.
-    pub(super) fn give_buffer(&mut self, mut events: Bytes) {
+    pub(super) fn recycle_buffer(&mut self, mut events: Bytes) {
         if !events.is_unique() || self.buffers.len() == MAX_BUFFERS {
             return;
         }
@@ -100,7 +100,7 @@ impl Pool {
         events.truncate(1);
         let mut buffer = Vec::from(events);
         buffer.clear();
-        if (SEGMENT..=2 * SEGMENT).contains(&buffer.capacity())
+        if (MAX_CAPACITY..=2 * MAX_CAPACITY).contains(&buffer.capacity())
             && self.bytes + buffer.capacity() <= self.bound
         {
             self.bytes += buffer.capacity();
@@ -114,7 +114,7 @@ impl Pool {
     }
 
     /// Reverses a [`Pool::charge`].
-    pub(super) fn discharge(&mut self, bytes: usize) {
+    pub(super) fn uncharge(&mut self, bytes: usize) {
         debug_assert!(bytes <= self.bytes, "discharged more bytes than were charged");
         self.bytes -= bytes;
     }
@@ -125,12 +125,12 @@ impl Pool {
     }
 
     /// Returns whether the bound is exceeded, or would be by allocating one more segment.
-    pub(super) fn is_tight(&self) -> bool {
-        self.is_over() || (self.free.is_empty() && self.bytes + self.full_segment_size() > self.bound)
+    pub(super) fn needs_eviction(&self) -> bool {
+        self.exceeds_bound() || (self.free.is_empty() && self.bytes + self.full_segment_size() > self.bound)
     }
 
     /// Returns whether the bound is exceeded.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn exceeds_bound(&self) -> bool {
         self.bytes > self.bound
     }
 

@@ -4,17 +4,17 @@ use crate::claim::{EVENT_HEADER, event_at};
 use alloc::vec::Vec;
 
 /// Maximum segment capacity, about four times `config::MAX_RUN`.
-pub(super) const SEGMENT: usize = 256 << 10;
+pub(super) const MAX_CAPACITY: usize = 256 << 10;
 /// Capacity of an origin's first segment. It is small, so that many quiet origins need little memory.
-pub(super) const SMALLEST: usize = 4 << 10;
+pub(super) const MIN_CAPACITY: usize = 4 << 10;
 /// Minimum distance between index marks in bytes. This keeps scans short and the index below 1 % of the
 /// memory.
 const MARK_DISTANCE: usize = 1 << 10;
 
 /// Returns the smallest segment size that holds `bytes` bytes.
 pub(super) fn capacity_for(bytes: usize) -> usize {
-    debug_assert!(bytes <= SEGMENT, "a run fits into one segment");
-    let mut capacity = SMALLEST;
+    debug_assert!(bytes <= MAX_CAPACITY, "a run fits into one segment");
+    let mut capacity = MIN_CAPACITY;
     while capacity < bytes {
         capacity *= 4;
     }
@@ -22,7 +22,7 @@ pub(super) fn capacity_for(bytes: usize) -> usize {
 }
 
 /// Returns the byte length of the first `count` events in `bytes`, or `None` if they are incomplete.
-pub(super) fn walk(bytes: &[u8], count: u64) -> Option<usize> {
+pub(super) fn events_len(bytes: &[u8], count: u64) -> Option<usize> {
     let mut at = 0;
     for _ in 0..count {
         let (len, _) = event_at(&bytes[at..])?;
@@ -32,7 +32,7 @@ pub(super) fn walk(bytes: &[u8], count: u64) -> Option<usize> {
 }
 
 /// Returns the count and byte length of the leading events of `bytes` that fit into `limit`.
-pub(super) fn fit(bytes: &[u8], limit: usize) -> (u32, usize) {
+pub(super) fn fitting_prefix(bytes: &[u8], limit: usize) -> (u32, usize) {
     let mut count = 0;
     let mut at = 0;
     while let Some((len, _)) = event_at(&bytes[at..]) {
@@ -74,7 +74,7 @@ impl Segment {
     }
 
     /// Clears the segment for reuse.
-    pub(super) fn restart(&mut self, first: u64, base: u64) {
+    pub(super) fn reset(&mut self, first: u64, base: u64) {
         self.bytes.clear();
         self.marks.clear();
         self.first = first;
@@ -84,8 +84,8 @@ impl Segment {
     }
 
     /// Replaces the content with a copy of a smaller segment.
-    pub(super) fn take_over(&mut self, smaller: &Segment) {
-        self.restart(smaller.first, smaller.base);
+    pub(super) fn copy_from(&mut self, smaller: &Segment) {
+        self.reset(smaller.first, smaller.base);
         self.bytes.extend_from_slice(&smaller.bytes);
         self.marks.extend_from_slice(&smaller.marks);
         self.count = smaller.count;
@@ -96,7 +96,7 @@ impl Segment {
     pub(super) fn push(&mut self, count: u32, events: &[u8]) {
         debug_assert!(events.len() <= self.free_space(), "events do not fit into the segment");
         debug_assert_eq!(
-            walk(events, u64::from(count)),
+            events_len(events, u64::from(count)),
             Some(events.len()),
             "events do not match their count"
         );
@@ -153,7 +153,7 @@ impl Segment {
     /// Returns as many whole events from `next` on as fit into `limit` bytes, together with their count.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
         debug_assert!((self.first..=self.last()).contains(&next), "event is not in this segment");
-        let start = self.place(next);
+        let start = self.locate(next);
         let rest = &self.bytes[start.offset as usize..];
         let (count, len) = if rest.len() <= limit {
             (self.count - start.events, rest.len())
@@ -165,8 +165,8 @@ impl Segment {
 
     /// Returns one event, including its header.
     pub(super) fn event(&self, seq: u64) -> &[u8] {
-        let rest = &self.bytes[self.place(seq).offset as usize..];
-        &rest[..walk(rest, 1).expect("a segment holds whole events")]
+        let rest = &self.bytes[self.locate(seq).offset as usize..];
+        &rest[..events_len(rest, 1).expect("a segment holds whole events")]
     }
 
     /// Chooses how many events to send from `start` on, within `limit` bytes. Returns their count and byte
@@ -184,15 +184,15 @@ impl Segment {
         if len > 0 && len >= limit / 2 {
             return (count, len);
         }
-        let (more, bytes) = fit(&self.bytes[mark.offset as usize..], limit - len);
+        let (more, bytes) = fitting_prefix(&self.bytes[mark.offset as usize..], limit - len);
         (count + more, len + bytes)
     }
 
     /// Locates the start of event `seq`.
-    fn place(&self, seq: u64) -> Mark {
+    fn locate(&self, seq: u64) -> Mark {
         let events = (seq - self.first) as u32;
         let mark = if events >= self.latest.events { self.latest } else { self.mark_before(seq) };
-        let skipped = walk(&self.bytes[mark.offset as usize..], u64::from(events - mark.events))
+        let skipped = events_len(&self.bytes[mark.offset as usize..], u64::from(events - mark.events))
             .expect("a segment holds whole events");
         Mark { events, offset: mark.offset + skipped as u32 }
     }

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 /// Number of most recently departed members that are sent to a joiner. The joiner needs their boot numbers,
 /// since such a node may restart soon with a clock that was set back.
-const RECENTLY_LEFT: usize = 256;
+const MAX_RECENTLY_LEFT: usize = 256;
 
 /// Minimum number of former members to remember, however small the cluster is.
 pub(super) const MIN_REMEMBERED: usize = 64;
@@ -19,7 +19,7 @@ pub(super) const MIN_REMEMBERED: usize = 64;
 const ASSUMED_MEMBERSHIP: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a failed guest is remembered. This only needs to cover a brief disconnection.
-const GUEST_REMEMBERED: Duration = Duration::from_secs(60);
+const GUEST_RETENTION: Duration = Duration::from_secs(60);
 
 impl Known {
     /// Returns how long the node has been out of the view, or `None` if it is a member.
@@ -36,7 +36,7 @@ impl Known {
     }
 
     fn is_expired(&self, now: Instant, after: Duration) -> bool {
-        let after = if self.claim.is_guest() { after.min(GUEST_REMEMBERED) } else { after };
+        let after = if self.claim.is_guest() { after.min(GUEST_RETENTION) } else { after };
         self.absence(now).is_some_and(|absence| absence >= after)
     }
 }
@@ -55,7 +55,7 @@ impl Members {
         };
         let mut left: Vec<(Instant, Claim)> = self.known.values().filter_map(left).collect();
         left.sort_by_key(|(at, _)| core::cmp::Reverse(*at));
-        let left = left.into_iter().take(RECENTLY_LEFT).map(|(_, claim)| claim);
+        let left = left.into_iter().take(MAX_RECENTLY_LEFT).map(|(_, claim)| claim);
         let mut down: Vec<Claim> = self.down().map(|known| known.claim.clone()).collect();
         // Oldest process first, in case the joiner cannot remember them all.
         down.sort_by_key(|claim| claim.life.boot);
@@ -68,7 +68,7 @@ impl Members {
     /// node is newly recorded as failed and should be dialled.
     pub fn remember(&mut self, claim: &Claim, now: Instant, out_before: Duration) -> bool {
         let node = claim.life.node;
-        let full = self.known.len() >= self.max || self.absent().count() >= self.max_former_members();
+        let full = self.known.len() >= self.max || self.former_members().count() >= self.max_former_members();
         if full || node == self.me.life.node || self.known.contains_key(&node) {
             return false;
         }
@@ -104,19 +104,19 @@ impl Members {
         self.peak_size.max(MIN_REMEMBERED)
     }
 
-    fn absent(&self) -> impl Iterator<Item = &Known> {
+    fn former_members(&self) -> impl Iterator<Item = &Known> {
         self.known.values().filter(|known| known.state != State::Alive)
     }
 
     /// Removes the records of the nodes that failed or left more than `after` ago, and returns their
     /// processes.
     ///
-    /// If more than [`Members::max_former_members`] former members remain, this also removes those with the longest
-    /// absence relative to their time as members. On a tie, the most recently started process is removed
-    /// first.
+    /// If more than [`Members::max_former_members`] former members remain, this also removes those with the
+    /// longest absence relative to their time as members. On a tie, the most recently started process is
+    /// removed first.
     pub fn forget(&mut self, now: Instant, after: Duration) -> Vec<Life> {
         let mut absent: Vec<_> = self
-            .absent()
+            .former_members()
             .map(|known| {
                 let life = known.claim.life;
                 (known.is_expired(now, after), known.relative_absence(now), life.boot, life)

@@ -21,7 +21,7 @@ use crate::time::Instant;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
-use subject::{Latest, Subject};
+use subject::{LatestReport, Subject};
 
 /// Number of [`Fact`]s retained per member. Older ones are dropped.
 pub const FACTS: usize = 32;
@@ -87,7 +87,7 @@ pub struct Evidence {
     grace: Duration,
     /// How long after a refutation a member is exempt from immediate removal. All of its observers may be
     /// partitioned from it and accuse it again, so it needs time for its next refutation.
-    refutation_holds: Duration,
+    refutation_exemption: Duration,
     /// The number of this node's most recent report.
     last: u64,
     subjects: Table<NodeId, Subject>,
@@ -97,7 +97,12 @@ impl Evidence {
     /// Creates an empty store. `silent_after` is the timeout after which an observer reports a member as
     /// lost.
     pub fn new(grace: Duration, silent_after: Duration) -> Evidence {
-        Evidence { grace, refutation_holds: silent_after + grace * 2, last: 0, subjects: Table::default() }
+        Evidence {
+            grace,
+            refutation_exemption: silent_after + grace * 2,
+            last: 0,
+            subjects: Table::default(),
+        }
     }
 
     /// Records an observation by this node, and returns the report to gossip.
@@ -122,7 +127,7 @@ impl Evidence {
         }
         // Checked before the insertion, so that the report does not match itself.
         let removed_before = subject.was_removed_since(now - self.grace, &report);
-        let latest = Latest { report, at: now, revoked: false };
+        let latest = LatestReport { report, at: now, revoked: false };
         match place {
             Ok(at) => subject.reports[at] = latest,
             Err(at) => {
@@ -148,13 +153,13 @@ impl Evidence {
         self.last_report(report.observer.node, report.subject.node).as_ref() == Some(report)
     }
 
-    fn latest(&self, observer: NodeId, subject: NodeId) -> Option<&Latest> {
+    fn latest(&self, observer: NodeId, subject: NodeId) -> Option<&LatestReport> {
         let subject = self.subjects.get(&subject)?;
         subject.find(observer).ok().map(|at| &subject.reports[at])
     }
 
     /// Returns the latest reports that apply to the process and incarnation number in `subject`.
-    fn valid(&self, subject: &Claim) -> impl Iterator<Item = &Latest> {
+    fn valid_reports(&self, subject: &Claim) -> impl Iterator<Item = &LatestReport> {
         let reports = self.subjects.get(&subject.life.node).into_iter().flat_map(|known| &known.reports);
         reports.filter(|latest| latest.applies_to(subject))
     }
@@ -178,7 +183,7 @@ impl Evidence {
     /// Returns a report that some node has removed `subject` from its view, unless the member has refuted
     /// that report.
     pub fn removal_report(&self, subject: &Claim) -> Option<Report> {
-        self.valid(subject).map(|latest| latest.report).find(|report| report.sight == Sight::Out)
+        self.valid_reports(subject).map(|latest| latest.report).find(|report| report.sight == Sight::Out)
     }
 
     /// Returns up to `many` accusations against a member by the given observers.
@@ -193,7 +198,7 @@ impl Evidence {
     /// Returns `None` for one grace period after the newer report arrived, since it may still be on its way
     /// to the node that sent the outdated one.
     pub fn newer_report(&self, now: Instant, outdated: &Report) -> Option<(Report, Instant)> {
-        let Latest { report, at, .. } = *self.latest(outdated.observer.node, outdated.subject.node)?;
+        let LatestReport { report, at, .. } = *self.latest(outdated.observer.node, outdated.subject.node)?;
         let missed = report.is_later_than(outdated) && now >= at + self.grace;
         (missed && outdated.sight != Sight::Ok).then_some((report, at))
     }
@@ -209,7 +214,7 @@ impl Evidence {
     /// These are all reports about members that are accused, that have been removed, or that have a report
     /// from `since` or later. Only members for which `concern` returns `true` are included.
     pub fn standing(&self, since: Instant, concern: impl Fn(NodeId) -> bool) -> Vec<Report> {
-        let matters = |latest: &Latest| latest.accuses() || (!latest.revoked && latest.at >= since);
+        let matters = |latest: &LatestReport| latest.accuses() || (!latest.revoked && latest.at >= since);
         let concerned = self.subjects.iter().filter(|(node, _)| concern(**node)).map(|(_, subject)| subject);
         // Include a member's `Ok` reports along with the accusations. Accusations alone could make the
         // receiver remove a reachable member.
@@ -220,13 +225,13 @@ impl Evidence {
 
     /// Returns the members with an accusation against them, whether or not it counts in the current view.
     pub fn accused(&self) -> impl Iterator<Item = NodeId> {
-        let accused = |subject: &Subject| subject.reports.iter().any(Latest::accuses);
+        let accused = |subject: &Subject| subject.reports.iter().any(LatestReport::accuses);
         self.subjects.iter().filter(move |(_, subject)| accused(subject)).map(|(node, _)| *node)
     }
 
     /// Returns whether there is an unrefuted accusation against `subject`.
     pub fn is_accused(&self, subject: &Claim) -> bool {
-        self.valid(subject).any(Latest::accuses)
+        self.valid_reports(subject).any(LatestReport::accuses)
     }
 
     /// Returns whether so many observers have lost contact with the member that it must refute their reports.
@@ -236,8 +241,8 @@ impl Evidence {
 
     /// Returns the observers that report the member as undialable, in ascending order.
     pub fn undialable(&self, subject: &Claim) -> Vec<NodeId> {
-        let never = self.valid(subject).filter(|latest| latest.report.sight == Sight::Undialable);
-        never.map(Latest::observer).collect()
+        let never = self.valid_reports(subject).filter(|latest| latest.report.sight == Sight::Undialable);
+        never.map(LatestReport::observer).collect()
     }
 
     /// Returns whether some node has heard from a member since other observers reported it as undialable.
@@ -246,7 +251,7 @@ impl Evidence {
     /// different order at each node.
     pub fn is_reachable(&self, subject: &Claim, counts: impl Fn(Life) -> bool) -> bool {
         let last = |sight: Sight| {
-            let same = self.valid(subject).filter(|latest| latest.report.sight == sight);
+            let same = self.valid_reports(subject).filter(|latest| latest.report.sight == sight);
             same.filter(|latest| counts(latest.report.observer)).map(|latest| latest.at).max()
         };
         let never = last(Sight::Undialable);

@@ -261,7 +261,7 @@ impl Members {
                 self.admit(claim, Some(old), now)
             }
             Some(known) if claim.life.boot < known.claim.life.boot => ClaimEffect::Unchanged,
-            Some(_) => self.refresh(claim, now),
+            Some(_) => self.merge_known(claim, now),
         }
     }
 
@@ -294,7 +294,7 @@ impl Members {
         if !was_alive && !self.has_room() {
             return ClaimEffect::ClusterFull;
         }
-        self.enter(claim);
+        self.add_to_view(claim);
         let evicted = matches!(&old, Some((old, State::Alive)) if old.address != claim.address);
         let known = Known {
             claim: claim.clone(),
@@ -311,7 +311,7 @@ impl Members {
         }
     }
 
-    fn enter(&mut self, claim: &Claim) {
+    fn add_to_view(&mut self, claim: &Claim) {
         match claim.is_guest() {
             true => self.rings.insert_guest(claim.life.node),
             false => self.rings.insert(claim.life.node),
@@ -321,7 +321,7 @@ impl Members {
     }
 
     /// Merges a membership claim about a known process.
-    fn refresh(&mut self, claim: &Claim, now: Instant) -> ClaimEffect {
+    fn merge_known(&mut self, claim: &Claim, now: Instant) -> ClaimEffect {
         let known =
             self.known.get_mut(&claim.life.node).expect("the caller has checked that the entry exists");
         let newer = (claim.incarnation, claim.revision) > (known.claim.incarnation, known.claim.revision);
@@ -358,15 +358,15 @@ impl Members {
 
     /// Removes a failed member and returns its claim, or `None` if it was not in the view.
     pub fn fail(&mut self, node: NodeId, now: Instant) -> Option<Claim> {
-        self.end(node, State::Down(now))
+        self.remove_from_view(node, State::Down(now))
     }
 
     /// Removes a member that left and returns its claim, or `None` if it was not in the view.
     pub fn leave(&mut self, node: NodeId, now: Instant) -> Option<Claim> {
-        self.end(node, State::Left(now))
+        self.remove_from_view(node, State::Left(now))
     }
 
-    fn end(&mut self, node: NodeId, state: State) -> Option<Claim> {
+    fn remove_from_view(&mut self, node: NodeId, state: State) -> Option<Claim> {
         let known = self.known.get_mut(&node).filter(|known| known.state == State::Alive)?;
         known.state = state;
         known.out_before = Duration::ZERO;
@@ -389,7 +389,7 @@ impl Members {
         known.state = State::Alive;
         let seen = core::mem::replace(&mut known.seen, true);
         let claim = known.claim.clone();
-        self.enter(&claim);
+        self.add_to_view(&claim);
         Some((claim, seen))
     }
 }

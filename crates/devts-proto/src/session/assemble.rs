@@ -29,7 +29,7 @@ impl Inbound {
     }
 
     /// Returns the end offset of the incomplete message, or `None` between messages.
-    pub(super) fn assembling(&self) -> Option<u64> {
+    pub(super) fn partial_message_end(&self) -> Option<u64> {
         if self.partial.is_empty() {
             return None;
         }
@@ -39,7 +39,11 @@ impl Inbound {
 
     /// Strips the already received prefix from `bytes`, which start at `offset`. Fails if `offset` is beyond
     /// the bytes received so far.
-    pub(super) fn fresh(&self, offset: u64, mut bytes: Bytes) -> Result<Bytes, SessionError> {
+    pub(super) fn strip_duplicate_prefix(
+        &self,
+        offset: u64,
+        mut bytes: Bytes,
+    ) -> Result<Bytes, SessionError> {
         if offset > self.received || offset.checked_add(bytes.len() as u64).is_none() {
             return Err(SessionError::Gap);
         }

@@ -1,19 +1,20 @@
 //! The channels of a session, with per-channel flow control.
 //!
-//! Credit is counted in *weight*: a message's body length plus [`OVERHEAD`], so that empty messages are
-//! limited too. The receiver grants the weight that it has consumed plus its window. Sending a message never
-//! requires more than half a window of free credit. Without that cap, a large message could never be sent.
+//! Credit is counted in *weight*: a message's body length plus [`MESSAGE_OVERHEAD`], so that empty messages
+//! are limited too. The receiver grants the weight that it has consumed plus its window. Sending a message
+//! never requires more than half a window of free credit. Without that cap, a large message could never be
+//! sent.
 
 use crate::id::ChannelId;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// The weight that each message adds to its body length.
-const OVERHEAD: u64 = 32;
+const MESSAGE_OVERHEAD: u64 = 32;
 /// The minimum window, which the opener may use before it learns the peer's actual window.
 pub(crate) const MIN_CHANNEL_WINDOW: u64 = 16 << 10;
 /// Maximum number of channels that a peer may have open at once.
-pub(super) const MAX_OPENED: usize = 1024;
+pub(super) const MAX_PEER_CHANNELS: usize = 1024;
 
 #[derive(Debug, Default)]
 struct Channel {
@@ -23,7 +24,7 @@ struct Channel {
     peer_window: Option<u64>,
     sending: bool,
     /// A send failed with `Full`, and the sender must be woken.
-    refused: bool,
+    is_blocked: bool,
     /// Cumulative weight received and consumed, and the limit granted to the peer.
     received: u64,
     consumed: u64,
@@ -57,7 +58,7 @@ impl Channel {
     }
 
     /// Returns whether a message of any size would fit.
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.sent + self.max_weight() <= self.limit
     }
 
@@ -79,35 +80,35 @@ impl Channel {
 }
 
 fn weight(len: usize) -> u64 {
-    len as u64 + OVERHEAD
+    len as u64 + MESSAGE_OVERHEAD
 }
 
 /// Whether a message can be sent on a channel.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Fit {
-    Yes,
+pub(super) enum SendCapacity {
+    Available,
     Full,
     Closed,
 }
 
 /// How to handle a message received for a channel.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Arrival {
+pub(super) enum MessageVerdict {
     Accepted,
     /// The channel has already been closed locally, so the message is ignored.
     Late,
     /// The peer violated the protocol.
-    Fault,
+    Violation,
 }
 
 /// How to handle a channel that the peer opens.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Opening {
+pub(super) enum OpenVerdict {
     Accepted,
     /// The peer has too many open channels.
     Refused,
     /// The peer violated the protocol by reusing an id or using one of ours.
-    Fault,
+    Violation,
 }
 
 #[derive(Debug, Default)]
@@ -153,27 +154,27 @@ impl Channels {
     }
 
     /// Handles the peer opening a channel. It may have at most `max` open at once.
-    pub(super) fn opened_by_peer(&mut self, id: ChannelId, peer_window: u64, max: usize) -> Opening {
+    pub(super) fn opened_by_peer(&mut self, id: ChannelId, peer_window: u64, max: usize) -> OpenVerdict {
         if id.0 & 1 == 0 || self.peer_highest.is_some_and(|highest| id <= highest) {
-            return Opening::Fault;
+            return OpenVerdict::Violation;
         }
         // Record the id even if the channel is refused, so that messages already in flight for it count as
         // late and not as a violation.
         self.peer_highest = Some(id);
         if self.peer_count >= max {
-            return Opening::Refused;
+            return OpenVerdict::Refused;
         }
         self.peer_count += 1;
         self.map.insert(id, Channel::new(self.window, Some(peer_window.max(MIN_CHANNEL_WINDOW))));
-        Opening::Accepted
+        OpenVerdict::Accepted
     }
 
     /// Returns whether a body of `len` bytes can be sent now.
-    pub(super) fn fit(&self, id: ChannelId, len: usize) -> Fit {
+    pub(super) fn send_capacity(&self, id: ChannelId, len: usize) -> SendCapacity {
         match self.map.get(&id) {
-            Some(channel) if channel.sending && channel.fits(len) => Fit::Yes,
-            Some(channel) if channel.sending => Fit::Full,
-            _ => Fit::Closed,
+            Some(channel) if channel.sending && channel.fits(len) => SendCapacity::Available,
+            Some(channel) if channel.sending => SendCapacity::Full,
+            _ => SendCapacity::Closed,
         }
     }
 
@@ -183,44 +184,44 @@ impl Channels {
         }
     }
 
-    /// Records that a message did not fit, so that `take_room` returns the channel once it has capacity.
-    pub(super) fn refuse(&mut self, id: ChannelId) {
+    /// Records that a message did not fit, so that `take_unblocked` returns the channel once it has capacity.
+    pub(super) fn mark_blocked(&mut self, id: ChannelId) {
         if let Some(channel) = self.map.get_mut(&id) {
-            channel.refused = true;
+            channel.is_blocked = true;
         }
     }
 
     /// Returns a channel that rejected a message and can now accept one of any size.
-    pub(super) fn take_room(&mut self) -> Option<ChannelId> {
-        let ready = |channel: &Channel| channel.refused && channel.sending && channel.has_room();
+    pub(super) fn take_unblocked(&mut self) -> Option<ChannelId> {
+        let ready = |channel: &Channel| channel.is_blocked && channel.sending && channel.has_capacity();
         let (id, channel) = self.map.iter_mut().find(|(_, channel)| ready(channel))?;
-        channel.refused = false;
+        channel.is_blocked = false;
         Some(*id)
     }
 
     /// Returns whether any channel is still waiting for capacity.
-    pub(super) fn any_refused(&self) -> bool {
-        self.map.values().any(|channel| channel.refused && channel.sending)
+    pub(super) fn any_blocked(&self) -> bool {
+        self.map.values().any(|channel| channel.is_blocked && channel.sending)
     }
 
     /// Applies a credit limit from the peer. The first limit also reveals the peer's window.
-    pub(super) fn credited(&mut self, id: ChannelId, limit: u64) {
+    pub(super) fn on_credit(&mut self, id: ChannelId, limit: u64) {
         let Some(channel) = self.map.get_mut(&id) else { return };
         channel.peer_window.get_or_insert(limit.max(MIN_CHANNEL_WINDOW));
         channel.limit = channel.limit.max(limit);
     }
 
-    pub(super) fn on_data(&mut self, id: ChannelId, len: usize) -> Arrival {
+    pub(super) fn on_data(&mut self, id: ChannelId, len: usize) -> MessageVerdict {
         // This must mirror the sender's check in `Channel::fits`, or a valid large message would count as a
         // violation.
         let max_weight = self.window / 2;
-        let Some(channel) = self.map.get_mut(&id) else { return self.unknown(id) };
+        let Some(channel) = self.map.get_mut(&id) else { return self.classify_unknown(id) };
         if !channel.receiving || channel.received + weight(len).min(max_weight) > channel.granted {
-            return Arrival::Fault;
+            return MessageVerdict::Violation;
         }
         channel.received += weight(len);
         channel.unread.push_back(len);
-        Arrival::Accepted
+        MessageVerdict::Accepted
     }
 
     /// Marks `bytes` as consumed. Returns a new credit limit for the peer once the limit can be raised by
@@ -245,13 +246,13 @@ impl Channels {
     }
 
     /// Handles the peer closing its sending direction.
-    pub(super) fn on_close(&mut self, id: ChannelId) -> Arrival {
-        let Some(channel) = self.map.get_mut(&id) else { return self.unknown(id) };
+    pub(super) fn on_close(&mut self, id: ChannelId) -> MessageVerdict {
+        let Some(channel) = self.map.get_mut(&id) else { return self.classify_unknown(id) };
         if !core::mem::replace(&mut channel.receiving, false) {
-            return Arrival::Fault;
+            return MessageVerdict::Violation;
         }
         self.remove_if_closed(id);
-        Arrival::Accepted
+        MessageVerdict::Accepted
     }
 
     /// Removes a channel in both directions. Returns `false` if it was already gone.
@@ -262,8 +263,8 @@ impl Channels {
     }
 
     /// Handles the peer dropping or refusing a channel.
-    pub(super) fn on_end(&mut self, id: ChannelId) -> Arrival {
-        if self.remove(id) { Arrival::Accepted } else { self.unknown(id) }
+    pub(super) fn on_end(&mut self, id: ChannelId) -> MessageVerdict {
+        if self.remove(id) { MessageVerdict::Accepted } else { self.classify_unknown(id) }
     }
 
     /// Removes all channels and returns their ids in ascending order. Local ids are not reused.
@@ -274,13 +275,13 @@ impl Channels {
 
     /// Classifies a message for a channel that is not open: late if the channel once existed, and a violation
     /// otherwise.
-    fn unknown(&self, id: ChannelId) -> Arrival {
+    fn classify_unknown(&self, id: ChannelId) -> MessageVerdict {
         let was_open = if id.0 & 1 == 0 {
             id < self.next_id()
         } else {
             self.peer_highest.is_some_and(|highest| id <= highest)
         };
-        if was_open { Arrival::Late } else { Arrival::Fault }
+        if was_open { MessageVerdict::Late } else { MessageVerdict::Violation }
     }
 
     fn remove_if_closed(&mut self, id: ChannelId) {

@@ -1,10 +1,10 @@
 //! Outgoing calls, replies, channel messages and snapshots. Each command is either written to its lane
 //! immediately or rejected without any effect.
 
-use super::channels::Fit;
+use super::channels::SendCapacity;
 use super::lane::Lane;
-use super::message::{self, MAX_PLAIN};
-use super::{Record, Session};
+use super::message::{self, MAX_BODYLESS_MESSAGE};
+use super::{Session, UnackedCall};
 use crate::call::{CallError, ChannelEnd, Outcome, StateRefusal};
 use crate::claim::Vector;
 use crate::id::{ChannelId, Life, RequestId};
@@ -50,7 +50,7 @@ impl Session {
     ///
     /// A reply that is too large is replaced by an error.
     pub fn reply(&mut self, request: RequestId, outcome: Outcome, body: &[u8]) {
-        if !self.received_requests.answer(request) {
+        if !self.received_requests.take_for_reply(request) {
             return;
         }
         if body.len() > self.limits.max_message {
@@ -97,11 +97,11 @@ impl Session {
     /// Sends a message on a channel. After a `Full` error, [`super::Incoming::ChannelRoom`] follows once a
     /// message of any size fits.
     pub fn channel_send(&mut self, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
-        match self.channels.fit(channel, body.len()) {
-            Fit::Closed => return Err(CallError::Closed),
+        match self.channels.send_capacity(channel, body.len()) {
+            SendCapacity::Closed => return Err(CallError::Closed),
             // An oversized message falls through to `TooLarge`, since waiting for capacity would not help it.
-            Fit::Full if body.len() <= self.limits.max_message => return self.channel_full(channel),
-            Fit::Full | Fit::Yes => {}
+            SendCapacity::Full if body.len() <= self.limits.max_message => return self.channel_full(channel),
+            SendCapacity::Full | SendCapacity::Available => {}
         }
         message::put_channel_data(&mut self.scratch, channel);
         match self.check_call(body) {
@@ -114,7 +114,7 @@ impl Session {
     }
 
     fn channel_full(&mut self, channel: ChannelId) -> Result<(), CallError> {
-        self.channels.refuse(channel);
+        self.channels.mark_blocked(channel);
         self.channels_full = true;
         self.await_ack();
         Err(CallError::Full)
@@ -143,7 +143,7 @@ impl Session {
     }
 
     pub(super) fn refuse_channel(&mut self, channel: ChannelId, why: ChannelEnd) {
-        message::put_channel_refuse(&mut self.scratch, channel, why);
+        message::put_channel_refusal(&mut self.scratch, channel, why);
         self.push(Lane::Replies, &[]);
     }
 
@@ -164,11 +164,11 @@ impl Session {
     /// Requests a snapshot from the peer. The id `ask` reappears in the response or in
     /// [`super::Ended::asks`].
     pub fn ask_state(&mut self, ask: u64, vector: &Vector, merge: bool) -> Result<(), CallError> {
-        message::put_state_ask(&mut self.scratch, ask, merge, vector);
-        if self.scratch.len() > MAX_PLAIN {
-            return Err(CallError::TooLarge { len: self.scratch.len(), max: MAX_PLAIN });
+        message::put_snapshot_request(&mut self.scratch, ask, merge, vector);
+        if self.scratch.len() > MAX_BODYLESS_MESSAGE {
+            return Err(CallError::TooLarge { len: self.scratch.len(), max: MAX_BODYLESS_MESSAGE });
         }
-        self.states.ask(ask);
+        self.snapshots.ask(ask);
         self.push(Lane::Replies, &[]);
         Ok(())
     }
@@ -176,24 +176,24 @@ impl Session {
     /// Sends a requested snapshot in chunks. Does nothing if the request was already answered or belongs to
     /// an earlier session.
     pub fn give_state(&mut self, ask: u64, vector: Vector, state: Bytes) {
-        message::put_state_head(&mut self.scratch, ask, state.len() as u64, &vector);
-        if self.scratch.len() > MAX_PLAIN {
+        message::put_snapshot_header(&mut self.scratch, ask, state.len() as u64, &vector);
+        if self.scratch.len() > MAX_BODYLESS_MESSAGE {
             self.refuse_state(ask, StateRefusal::NotReady);
-        } else if self.states.answer(ask) {
-            self.states.send(ask, vector, state);
-            self.write_states();
+        } else if self.snapshots.take_request(ask) {
+            self.snapshots.send(ask, vector, state);
+            self.write_snapshots();
         }
     }
 
     /// Refuses a snapshot request. Does nothing if it was already answered or belongs to an earlier session.
     pub fn refuse_state(&mut self, ask: u64, why: StateRefusal) {
-        if self.states.answer(ask) {
+        if self.snapshots.take_request(ask) {
             self.push_refusal(ask, why);
         }
     }
 
     pub(super) fn push_refusal(&mut self, ask: u64, why: StateRefusal) {
-        message::put_state_refuse(&mut self.scratch, ask, why);
+        message::put_snapshot_refusal(&mut self.scratch, ask, why);
         self.push(Lane::Replies, &[]);
     }
 
@@ -232,6 +232,6 @@ impl Session {
 
     fn record(&mut self, ty: u16, receipt: Option<u64>) {
         let end = self.outgoing[Lane::Calls as usize].end();
-        self.records.push_back(Record { end, ty, receipt });
+        self.unacked_calls.push_back(UnackedCall { end, ty, receipt });
     }
 }

@@ -22,7 +22,7 @@ impl Session {
         let bulk = self.bulk_limit();
         self.inbound[Lane::Calls as usize].granted = calls;
         self.inbound[Lane::Bulk as usize].granted = bulk;
-        self.credit_sent |= self.agreement.established;
+        self.credit_sent |= self.generations.established;
         (calls, bulk)
     }
 
@@ -31,14 +31,14 @@ impl Session {
     /// That is the case if the limit has grown by a quarter of a window, if the peer needs more credit to
     /// complete a message, or if no credit has been sent on this link yet.
     pub fn credit_due(&self) -> bool {
-        if !self.agreement.established {
+        if !self.generations.established {
             return false;
         }
         let calls = &self.inbound[Lane::Calls as usize];
         let grown = self.calls_limit() - calls.granted;
         // The peer has used all its credit in the middle of a message. Handlers cannot consume a partial
         // message, so waiting for a quarter of a window would deadlock.
-        let stuck = calls.granted == calls.received() && calls.assembling().is_some();
+        let stuck = calls.granted == calls.received() && calls.partial_message_end().is_some();
         !self.credit_sent
             || grown >= self.limits.receive_window as u64 / 4
             || (grown > 0 && stuck)
@@ -56,7 +56,7 @@ impl Session {
             return calls.granted;
         }
         let free = self.limits.receive_window.saturating_sub(self.unconsumed) as u64;
-        (calls.boundary() + free).max(calls.assembling().unwrap_or(0)).max(calls.granted)
+        (calls.boundary() + free).max(calls.partial_message_end().unwrap_or(0)).max(calls.granted)
     }
 
     fn bulk_limit(&self) -> u64 {
@@ -66,7 +66,7 @@ impl Session {
 
     /// Applies credit from the peer, as produced by its [`Session::take_credit`].
     pub fn granted(&mut self, calls: u64, bulk: u64) {
-        if self.agreement.established {
+        if self.generations.established {
             self.outgoing[Lane::Calls as usize].granted(calls);
             self.outgoing[Lane::Bulk as usize].granted(bulk);
         } else {
@@ -93,7 +93,7 @@ impl Session {
     }
 
     pub(super) fn channel_credited(&mut self, channel: ChannelId, limit: u64, out: &mut Vec<Incoming>) {
-        self.channels.credited(channel, limit);
-        self.report_channel_room(out);
+        self.channels.on_credit(channel, limit);
+        self.report_channel_capacity(out);
     }
 }

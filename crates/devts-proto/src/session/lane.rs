@@ -37,11 +37,11 @@ impl Lane {
 }
 
 /// The size of a buffer chunk, chosen so that each chunk fits into exactly one frame.
-const CHUNK: usize = MAX_RUN;
+const CHUNK_SIZE: usize = MAX_RUN;
 /// Maximum size of a message's length prefix.
 const MAX_PREFIX: usize = 10;
 /// Number of empty chunks kept for reuse: enough for steady traffic without wasting memory in idle sessions.
-const SPARE: usize = 2;
+const MAX_SPARE_CHUNKS: usize = 2;
 
 #[derive(Debug)]
 enum Chunk {
@@ -119,7 +119,7 @@ impl SendBuffer {
         let len = fields.len() + body.len();
         let chunk = self.writable();
         // Slow path: the message may span several chunks.
-        if len + MAX_PREFIX > CHUNK - chunk.len() {
+        if len + MAX_PREFIX > CHUNK_SIZE - chunk.len() {
             let mut prefix = Vec::with_capacity(MAX_PREFIX);
             put_varint(&mut prefix, len as u64);
             return [&prefix, fields, body].into_iter().for_each(|part| self.append(part));
@@ -146,16 +146,16 @@ impl SendBuffer {
         self.end += bytes.len() as u64;
         while !bytes.is_empty() {
             let chunk = self.writable();
-            let (now, later) = bytes.split_at(bytes.len().min(CHUNK - chunk.len()));
+            let (now, later) = bytes.split_at(bytes.len().min(CHUNK_SIZE - chunk.len()));
             chunk.extend_from_slice(now);
             bytes = later;
         }
     }
 
     fn writable(&mut self) -> &mut Vec<u8> {
-        let full = !matches!(self.chunks.back(), Some(Chunk::Owned(last)) if last.len() < CHUNK);
+        let full = !matches!(self.chunks.back(), Some(Chunk::Owned(last)) if last.len() < CHUNK_SIZE);
         if full {
-            let empty = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(CHUNK));
+            let empty = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_SIZE));
             self.chunks.push_back(Chunk::Owned(empty));
         }
         match self.chunks.back_mut() {
@@ -210,7 +210,7 @@ impl SendBuffer {
 
     fn recycle(&mut self, chunk: Chunk) {
         if let Chunk::Owned(mut bytes) = chunk
-            && self.spare.len() < SPARE
+            && self.spare.len() < MAX_SPARE_CHUNKS
         {
             bytes.clear();
             self.spare.push(bytes);

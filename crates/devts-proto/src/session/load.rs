@@ -17,17 +17,17 @@ impl Session {
     /// Returns the number of snapshots that the peer has requested and that are not fully written to the
     /// lane.
     pub fn states_open(&self) -> usize {
-        self.states.open()
+        self.snapshots.open()
     }
 
     /// Returns the bytes of snapshots that the peer has not acknowledged.
     pub fn states_held(&self) -> usize {
-        self.states.unwritten() + self.outgoing[Lane::Bulk as usize].held()
+        self.snapshots.unwritten() + self.outgoing[Lane::Bulk as usize].held()
     }
 
     /// Returns the request id, received bytes and total length of the snapshot that is being received.
     pub fn state_arriving(&self) -> Option<(u64, usize, usize)> {
-        self.states.arriving()
+        self.snapshots.arriving()
     }
 
     /// Returns the unconsumed bytes of each channel, including the per-message overhead.

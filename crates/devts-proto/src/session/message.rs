@@ -33,7 +33,7 @@ use core::time::Duration;
 /// An upper bound on the size of the fields that precede a message body.
 pub(super) const MAX_FIELDS: usize = 64;
 /// Maximum size of a message without a body. It fits a version vector of about 40 000 origins.
-pub(crate) const MAX_PLAIN: usize = 1 << 20;
+pub(crate) const MAX_BODYLESS_MESSAGE: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -46,12 +46,12 @@ pub(super) enum Message {
     Reply { id: RequestId, outcome: Outcome, body: Bytes },
     Probe { initiator: Life, wait: u64, request: RequestId },
     ChannelCredit { channel: ChannelId, limit: u64 },
-    ChannelRefuse { channel: ChannelId, why: ChannelEnd },
-    StateAsk { ask: u64, merge: bool, vector: Vector },
-    StateRefuse { ask: u64, why: StateRefusal },
-    SendRefuse { end: u64 },
-    StateHead { ask: u64, len: u64, vector: Vector },
-    StatePiece { bytes: Bytes },
+    ChannelRefusal { channel: ChannelId, why: ChannelEnd },
+    SnapshotRequest { ask: u64, merge: bool, vector: Vector },
+    SnapshotRefusal { ask: u64, why: StateRefusal },
+    SendRefusal { end: u64 },
+    SnapshotHeader { ask: u64, len: u64, vector: Vector },
+    SnapshotChunk { bytes: Bytes },
 }
 
 impl Message {
@@ -83,8 +83,8 @@ fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
             Message::Open { channel, ty, window, body: reader.rest() }
         }
         3 => Message::ChannelData { channel: channel(&mut reader)?, body: reader.rest() },
-        4 => whole(Message::ChannelClose { channel: channel(&mut reader)? }, reader)?,
-        5 => whole(Message::ChannelLeft { channel: channel(&mut reader)? }, reader)?,
+        4 => expect_end(Message::ChannelClose { channel: channel(&mut reader)? }, reader)?,
+        5 => expect_end(Message::ChannelLeft { channel: channel(&mut reader)? }, reader)?,
         _ => return Err(CodecError::Invalid("tag of a call")),
     })
 }
@@ -102,17 +102,17 @@ fn read_reply(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
             request: RequestId(reader.varint()?),
         },
         18 => Message::ChannelCredit { channel: channel(&mut reader)?, limit: reader.varint()? },
-        19 => Message::ChannelRefuse { channel: channel(&mut reader)?, why: channel_end(&mut reader)? },
-        20 => Message::StateAsk {
+        19 => Message::ChannelRefusal { channel: channel(&mut reader)?, why: channel_end(&mut reader)? },
+        20 => Message::SnapshotRequest {
             ask: reader.varint()?,
             merge: one_of(&[false, true], &mut reader, "flag")?,
             vector: read_vector(&mut reader)?,
         },
-        21 => Message::StateRefuse { ask: reader.varint()?, why: refusal(&mut reader)? },
-        22 => Message::SendRefuse { end: reader.varint()? },
+        21 => Message::SnapshotRefusal { ask: reader.varint()?, why: refusal(&mut reader)? },
+        22 => Message::SendRefusal { end: reader.varint()? },
         _ => return Err(CodecError::Invalid("tag of a reply")),
     };
-    whole(message, reader)
+    expect_end(message, reader)
 }
 
 fn read_bulk(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
@@ -121,14 +121,14 @@ fn read_bulk(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
             let ask = reader.varint()?;
             let len = reader.varint()?;
             let vector = read_vector(&mut reader)?;
-            whole(Message::StateHead { ask, len, vector }, reader)
+            expect_end(Message::SnapshotHeader { ask, len, vector }, reader)
         }
-        33 => Ok(Message::StatePiece { bytes: reader.rest() }),
+        33 => Ok(Message::SnapshotChunk { bytes: reader.rest() }),
         _ => Err(CodecError::Invalid("tag of a state")),
     }
 }
 
-fn whole(message: Message, reader: Reader) -> Result<Message, CodecError> {
+fn expect_end(message: Message, reader: Reader) -> Result<Message, CodecError> {
     reader.end().map(|()| message)
 }
 
@@ -158,7 +158,7 @@ fn refusal(reader: &mut Reader) -> Result<StateRefusal, CodecError> {
 }
 
 fn read_vector(reader: &mut Reader) -> Result<Vector, CodecError> {
-    let count = reader.count(MAX_PLAIN, 17, "vector")?;
+    let count = reader.count(MAX_BODYLESS_MESSAGE, 17, "vector")?;
     let mut vector = Vector::new();
     for _ in 0..count {
         let life = reader.life()?;
@@ -242,33 +242,33 @@ pub(super) fn put_channel_credit(out: &mut Vec<u8>, channel: ChannelId, limit: u
     put_varint(out, limit);
 }
 
-pub(super) fn put_channel_refuse(out: &mut Vec<u8>, channel: ChannelId, why: ChannelEnd) {
+pub(super) fn put_channel_refusal(out: &mut Vec<u8>, channel: ChannelId, why: ChannelEnd) {
     put_tag(out, 19, channel.0);
     out.push(if why == ChannelEnd::NoHandler { 1 } else { 2 });
 }
 
-pub(super) fn put_state_ask(out: &mut Vec<u8>, ask: u64, merge: bool, vector: &Vector) {
+pub(super) fn put_snapshot_request(out: &mut Vec<u8>, ask: u64, merge: bool, vector: &Vector) {
     put_tag(out, 20, ask);
     out.push(u8::from(merge));
     put_vector(out, vector);
 }
 
-pub(super) fn put_send_refuse(out: &mut Vec<u8>, end: u64) {
+pub(super) fn put_send_refusal(out: &mut Vec<u8>, end: u64) {
     put_tag(out, 22, end);
 }
 
-pub(super) fn put_state_refuse(out: &mut Vec<u8>, ask: u64, why: StateRefusal) {
+pub(super) fn put_snapshot_refusal(out: &mut Vec<u8>, ask: u64, why: StateRefusal) {
     put_tag(out, 21, ask);
     out.push(why as u8);
 }
 
-pub(super) fn put_state_head(out: &mut Vec<u8>, ask: u64, len: u64, vector: &Vector) {
+pub(super) fn put_snapshot_header(out: &mut Vec<u8>, ask: u64, len: u64, vector: &Vector) {
     put_tag(out, 32, ask);
     put_varint(out, len);
     put_vector(out, vector);
 }
 
-pub(super) fn put_state_piece(out: &mut Vec<u8>) {
+pub(super) fn put_snapshot_chunk(out: &mut Vec<u8>) {
     out.clear();
     out.push(33);
 }

@@ -8,7 +8,6 @@
 //! Every link starts with a `Resume` from each end. Data, acknowledgements and credit that arrive before the
 //! peer's `Resume` may belong to an earlier session and are ignored.
 
-mod ascending;
 mod assemble;
 mod channels;
 mod commands;
@@ -20,14 +19,15 @@ mod receive;
 mod refusals;
 mod requests;
 mod resume;
-mod state;
+mod snapshots;
+mod sorted_deque;
 
 pub(crate) use channels::MIN_CHANNEL_WINDOW;
 pub use lane::Lane;
-pub(crate) use message::MAX_PLAIN;
+pub(crate) use message::MAX_BODYLESS_MESSAGE;
 pub use receive::{Incoming, SessionError};
 pub use resume::{Ended, Resume, Resumed};
-pub(crate) use state::MAX_SNAPSHOT_REQUESTS;
+pub(crate) use snapshots::MAX_SNAPSHOT_REQUESTS;
 
 use crate::config::Config;
 use crate::id::RequestId;
@@ -40,8 +40,8 @@ use core::mem;
 use lane::SendBuffer;
 use refusals::Refusals;
 use requests::{ReceivedRequests, SentRequests};
-use resume::Agreement;
-use state::States;
+use resume::Generations;
+use snapshots::Snapshots;
 
 /// The limits of a session, copied from the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ struct Limits {
 /// A send or channel opening that the peer has not acknowledged. Holds the call's end offset in the lane, and
 /// the data needed to report its outcome.
 #[derive(Debug)]
-struct Record {
+struct UnackedCall {
     end: u64,
     ty: u16,
     receipt: Option<u64>,
@@ -83,15 +83,15 @@ pub struct Counters {
 #[derive(Debug)]
 pub struct Session {
     limits: Limits,
-    agreement: Agreement,
+    generations: Generations,
     outgoing: [SendBuffer; 3],
     inbound: [Inbound; 3],
     /// The unacknowledged sends and channel openings, in lane order.
-    records: VecDeque<Record>,
+    unacked_calls: VecDeque<UnackedCall>,
     sent_requests: SentRequests,
     received_requests: ReceivedRequests,
     channels: Channels,
-    states: States,
+    snapshots: Snapshots,
     refusals: Refusals,
     /// Delivered bytes that handlers have not consumed. This survives a session reset, because the calls stay
     /// in the mailbox.
@@ -129,14 +129,14 @@ impl Session {
         };
         Session {
             limits,
-            agreement: Agreement::new(generation),
+            generations: Generations::new(generation),
             outgoing: new_lanes(),
             inbound: Default::default(),
-            records: VecDeque::new(),
+            unacked_calls: VecDeque::new(),
             sent_requests: SentRequests::default(),
             received_requests: ReceivedRequests::default(),
             channels: Channels::new(config.channel_window as u64, 0),
-            states: States::default(),
+            snapshots: Snapshots::default(),
             refusals: Refusals::default(),
             unconsumed: 0,
             full: false,
@@ -155,18 +155,18 @@ impl Session {
 
     /// Returns whether [`Session::transmit`] has bytes for this lane.
     pub fn has_data(&self, lane: Lane) -> bool {
-        self.agreement.established && self.outgoing[lane as usize].has_data()
+        self.generations.established && self.outgoing[lane as usize].has_data()
     }
 
     /// Returns whether [`Session::transmit`] has bytes for any lane.
     pub fn has_any_data(&self) -> bool {
-        self.agreement.established && self.outgoing.iter().any(SendBuffer::has_data)
+        self.generations.established && self.outgoing.iter().any(SendBuffer::has_data)
     }
 
     /// Returns the offset and the next bytes to send on a lane, limited by `room` and the peer's credit.
     /// Unacknowledged bytes are returned again after a reconnect.
     pub fn transmit(&mut self, lane: Lane, room: usize) -> Option<(u64, &[u8])> {
-        if self.agreement.established { self.outgoing[lane as usize].next_chunk(room) } else { None }
+        if self.generations.established { self.outgoing[lane as usize].next_chunk(room) } else { None }
     }
 
     /// Records that a caller is waiting for all calls so far to be acknowledged, because it needs a delivery
@@ -180,13 +180,13 @@ impl Session {
     pub(crate) fn take_ack_request(&mut self) -> bool {
         // Requesting earlier would get an acknowledgement that does not cover the awaited calls.
         let sent =
-            self.agreement.established && self.outgoing[Lane::Calls as usize].position() >= self.awaited;
+            self.generations.established && self.outgoing[Lane::Calls as usize].position() >= self.awaited;
         sent && mem::replace(&mut self.requested, self.awaited) < self.awaited
     }
 
     /// Handles an acknowledgement of each lane up to the given offsets.
     pub fn acked(&mut self, upto: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
-        if !self.agreement.established {
+        if !self.generations.established {
             self.counters.early += 1;
             return Ok(());
         }
@@ -204,22 +204,22 @@ impl Session {
         self.refusals.acked(self.outgoing[Lane::Replies as usize].base());
         let base = self.outgoing[Lane::Calls as usize].base();
         // A send counts as delivered only when its last byte is acknowledged.
-        let acked = self.records.iter().take_while(|record| record.end <= base).count();
-        let receipts = self.records.drain(..acked).filter_map(|record| record.receipt);
+        let acked = self.unacked_calls.iter().take_while(|record| record.end <= base).count();
+        let receipts = self.unacked_calls.drain(..acked).filter_map(|record| record.receipt);
         out.extend(receipts.map(|receipt| Incoming::Delivered { receipt }));
         // The acknowledgement may have made space for more snapshot chunks and channel messages.
-        self.write_states();
-        self.report_channel_room(out);
+        self.write_snapshots();
+        self.report_channel_capacity(out);
         Ok(())
     }
 
-    fn write_states(&mut self) {
-        self.states.write(&mut self.outgoing[Lane::Bulk as usize], &mut self.scratch);
+    fn write_snapshots(&mut self) {
+        self.snapshots.write(&mut self.outgoing[Lane::Bulk as usize], &mut self.scratch);
     }
 
     /// Returns the memory held by unacknowledged calls, including their bookkeeping.
     pub fn held(&self) -> usize {
-        self.outgoing[Lane::Calls as usize].held() + self.records.len() * size_of::<Record>()
+        self.outgoing[Lane::Calls as usize].held() + self.unacked_calls.len() * size_of::<UnackedCall>()
     }
 
     /// Returns whether to wake a caller whose call was rejected with `Full`. This is `true` exactly once, as
@@ -228,21 +228,21 @@ impl Session {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
     }
 
-    pub(super) fn report_channel_room(&mut self, out: &mut Vec<Incoming>) {
+    pub(super) fn report_channel_capacity(&mut self, out: &mut Vec<Incoming>) {
         if !self.channels_full || self.held() > self.limits.session / 2 {
             return;
         }
-        while let Some(channel) = self.channels.take_room() {
+        while let Some(channel) = self.channels.take_unblocked() {
             out.push(Incoming::ChannelRoom { channel });
         }
-        self.channels_full = self.channels.any_refused();
+        self.channels_full = self.channels.any_blocked();
     }
 
     /// Returns whether the peer has acknowledged all calls and replies, not counting refusals.
     pub fn is_flushed(&self) -> bool {
         let [calls, replies, _] = &self.outgoing;
         calls.held() == 0
-            && (replies.held() == 0 || self.refusals.are_all_since(replies.base(), replies.end()))
+            && (replies.held() == 0 || self.refusals.covers_range(replies.base(), replies.end()))
     }
 
     /// Returns whether nothing is in flight or open in either direction.
@@ -251,7 +251,7 @@ impl Session {
             && self.sent_requests.is_empty()
             && self.requests_open() == 0
             && self.channels.is_empty()
-            && self.states.is_empty()
+            && self.snapshots.is_empty()
     }
 
     // ---- requests ----

@@ -1,11 +1,11 @@
 //! Decodes and validates the messages that a session receives.
 
 use super::Session;
-use super::channels::{Arrival, MAX_OPENED, Opening};
+use super::channels::{MAX_PEER_CHANNELS, MessageVerdict, OpenVerdict};
 use super::lane::Lane;
-use super::message::{MAX_FIELDS, MAX_PLAIN, Message};
+use super::message::{MAX_BODYLESS_MESSAGE, MAX_FIELDS, Message};
 use super::requests::Admission;
-use super::state::Received;
+use super::snapshots::CompleteSnapshot;
 use crate::call::{Call, ChannelEnd, Outcome, StateRefusal};
 use crate::claim::Vector;
 use crate::codec::CodecError;
@@ -120,7 +120,7 @@ impl Session {
         bytes: Bytes,
         out: &mut Vec<Incoming>,
     ) -> Result<(), SessionError> {
-        if !self.agreement.established {
+        if !self.generations.established {
             self.counters.early += 1;
             return Ok(());
         }
@@ -141,7 +141,7 @@ impl Session {
         out: &mut Vec<Incoming>,
     ) -> Result<(), SessionError> {
         let inbound = &self.inbound[lane as usize];
-        let mut bytes = inbound.fresh(offset, bytes)?;
+        let mut bytes = inbound.strip_duplicate_prefix(offset, bytes)?;
         // Only new bytes count against the credit, so retransmissions are free.
         if lane != Lane::Replies && inbound.received() + bytes.len() as u64 > inbound.granted {
             return Err(SessionError::Credit);
@@ -155,7 +155,7 @@ impl Session {
             match lane {
                 Lane::Calls => self.on_call(now, Message::read(lane, message)?, cost, out)?,
                 Lane::Replies => self.on_reply(Message::read(lane, message)?, out)?,
-                Lane::Bulk => self.on_state(Message::read(lane, message)?, out)?,
+                Lane::Bulk => self.on_snapshot_message(Message::read(lane, message)?, out)?,
             }
         }
     }
@@ -165,8 +165,8 @@ impl Session {
         let body = MAX_MESSAGE + MAX_FIELDS;
         match lane {
             Lane::Calls => body,
-            Lane::Replies => body.max(MAX_PLAIN),
-            Lane::Bulk => MAX_PLAIN,
+            Lane::Replies => body.max(MAX_BODYLESS_MESSAGE),
+            Lane::Bulk => MAX_BODYLESS_MESSAGE,
         }
     }
 
@@ -179,7 +179,7 @@ impl Session {
     ) -> Result<(), SessionError> {
         // A stopping node refuses requests and channels by treating their limits as zero.
         let (requests, channels) =
-            if self.refusals.requests { (0, 0) } else { (self.limits.requests, MAX_OPENED) };
+            if self.refusals.requests { (0, 0) } else { (self.limits.requests, MAX_PEER_CHANNELS) };
         match message {
             Message::Send { .. } if self.refusals.sends => self.refuse_send(),
             Message::Send { ty, body } => self.deliver(Call::Send { ty, body }, cost, out),
@@ -195,36 +195,36 @@ impl Session {
                         self.counters.busy += 1;
                         self.refuse(|session| session.push_reply(id, Outcome::Busy, &[]));
                     }
-                    Admission::Disorder => return Err(CodecError::Invalid("request id").into()),
+                    Admission::OutOfOrder => return Err(CodecError::Invalid("request id").into()),
                 }
             }
             Message::Open { channel, ty, window, body } => {
                 match self.channels.opened_by_peer(channel, window, channels) {
-                    Opening::Accepted => {
+                    OpenVerdict::Accepted => {
                         // The first credit message also informs the peer of this node's window size.
                         self.push_channel_credit(channel, self.channels.window());
                         self.deliver(Call::Open { channel, ty, body }, cost, out);
                     }
-                    Opening::Refused => {
+                    OpenVerdict::Refused => {
                         self.counters.channels_refused += 1;
                         self.refuse(|session| session.refuse_channel(channel, ChannelEnd::Busy));
                     }
-                    Opening::Fault => return Err(CodecError::Invalid("channel").into()),
+                    OpenVerdict::Violation => return Err(CodecError::Invalid("channel").into()),
                 }
             }
             Message::ChannelData { channel, body } => {
-                let arrival = self.channels.on_data(channel, body.len());
-                self.on_channel_message(arrival, || Incoming::ChannelData { channel, body }, out)?;
+                let verdict = self.channels.on_data(channel, body.len());
+                self.on_channel_message(verdict, || Incoming::ChannelData { channel, body }, out)?;
             }
             Message::ChannelClose { channel } => {
-                let arrival = self.channels.on_close(channel);
+                let verdict = self.channels.on_close(channel);
                 let closed = || Incoming::ChannelClosed { channel, why: ChannelEnd::Closed };
-                self.on_channel_message(arrival, closed, out)?;
+                self.on_channel_message(verdict, closed, out)?;
             }
             Message::ChannelLeft { channel } => {
-                let arrival = self.channels.on_end(channel);
+                let verdict = self.channels.on_end(channel);
                 let left = || Incoming::ChannelClosed { channel, why: ChannelEnd::PeerGone };
-                self.on_channel_message(arrival, left, out)?;
+                self.on_channel_message(verdict, left, out)?;
             }
             _ => unreachable!("the call lane decodes only call messages"),
         }
@@ -238,14 +238,14 @@ impl Session {
 
     fn on_channel_message(
         &mut self,
-        arrival: Arrival,
+        verdict: MessageVerdict,
         incoming: impl FnOnce() -> Incoming,
         out: &mut Vec<Incoming>,
     ) -> Result<(), SessionError> {
-        match arrival {
-            Arrival::Accepted => out.push(incoming()),
-            Arrival::Late => self.counters.channel_messages_ignored += 1,
-            Arrival::Fault => return Err(CodecError::Invalid("channel").into()),
+        match verdict {
+            MessageVerdict::Accepted => out.push(incoming()),
+            MessageVerdict::Late => self.counters.channel_messages_ignored += 1,
+            MessageVerdict::Violation => return Err(CodecError::Invalid("channel").into()),
         }
         Ok(())
     }
@@ -265,21 +265,21 @@ impl Session {
                 out.push(Incoming::Probe { initiator, wait, request })
             }
             Message::ChannelCredit { channel, limit } => self.channel_credited(channel, limit, out),
-            Message::ChannelRefuse { channel, why } => {
-                let arrival = self.channels.on_end(channel);
-                self.on_channel_message(arrival, || Incoming::ChannelClosed { channel, why }, out)?;
+            Message::ChannelRefusal { channel, why } => {
+                let verdict = self.channels.on_end(channel);
+                self.on_channel_message(verdict, || Incoming::ChannelClosed { channel, why }, out)?;
             }
-            Message::StateAsk { ask, merge, vector } => {
-                if self.states.asked(ask)? {
+            Message::SnapshotRequest { ask, merge, vector } => {
+                if self.snapshots.on_request(ask)? {
                     out.push(Incoming::StateAsked { ask, vector, merge });
                 } else {
                     self.counters.states_refused += 1;
                     self.push_refusal(ask, StateRefusal::NotReady);
                 }
             }
-            Message::SendRefuse { end } => self.send_refused(end, out)?,
-            Message::StateRefuse { ask, why } => {
-                self.states.refused(ask)?;
+            Message::SendRefusal { end } => self.on_send_refused(end, out)?,
+            Message::SnapshotRefusal { ask, why } => {
+                self.snapshots.on_refusal(ask)?;
                 out.push(Incoming::StateRefused { ask, why });
             }
             _ => unreachable!("the reply lane decodes only reply messages"),
@@ -287,13 +287,13 @@ impl Session {
         Ok(())
     }
 
-    fn on_state(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+    fn on_snapshot_message(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         let complete = match message {
-            Message::StateHead { ask, len, vector } => self.states.on_head(ask, len, vector)?,
-            Message::StatePiece { bytes } => self.states.on_chunk(&bytes)?,
+            Message::SnapshotHeader { ask, len, vector } => self.snapshots.on_header(ask, len, vector)?,
+            Message::SnapshotChunk { bytes } => self.snapshots.on_chunk(&bytes)?,
             _ => unreachable!("the bulk lane decodes only snapshot messages"),
         };
-        if let Some(Received { ask, vector, state }) = complete {
+        if let Some(CompleteSnapshot { ask, vector, state }) = complete {
             out.push(Incoming::StateGiven { ask, vector, state });
         }
         Ok(())

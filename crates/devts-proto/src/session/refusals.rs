@@ -41,7 +41,7 @@ impl Refusals {
     /// Returns whether the reply lane contains only refusals from `base` to `end`.
     ///
     /// Refusals need not be flushed, since the refused calls also fail when the session ends.
-    pub(super) fn are_all_since(&self, base: u64, end: u64) -> bool {
+    pub(super) fn covers_range(&self, base: u64, end: u64) -> bool {
         self.tail.1 == end && self.tail.0 <= base
     }
 
@@ -74,7 +74,7 @@ impl Session {
 
     pub(super) fn refuse_send(&mut self) {
         let send = self.inbound[Lane::Calls as usize].boundary();
-        message::put_send_refuse(&mut self.scratch, send);
+        message::put_send_refusal(&mut self.scratch, send);
         self.refuse(|session| session.push(Lane::Replies, &[]));
         self.refusals.unacked.push_back((send, self.outgoing[Lane::Replies as usize].end()));
     }
@@ -89,9 +89,9 @@ impl Session {
     }
 
     /// Handles the peer's refusal of the send that ends at offset `end`.
-    pub(super) fn send_refused(&mut self, end: u64, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
-        let at = self.records.binary_search_by_key(&end, |record| record.end);
-        let record = at.ok().and_then(|at| self.records.remove(at));
+    pub(super) fn on_send_refused(&mut self, end: u64, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+        let at = self.unacked_calls.binary_search_by_key(&end, |record| record.end);
+        let record = at.ok().and_then(|at| self.unacked_calls.remove(at));
         let record = record.ok_or(CodecError::Invalid("refused send"))?;
         out.push(Incoming::Refused { ty: record.ty, receipt: record.receipt });
         Ok(())

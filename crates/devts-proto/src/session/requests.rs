@@ -1,13 +1,13 @@
 //! Tracks the outstanding requests of a session in both directions.
 
-use super::ascending::Ascending;
+use super::sorted_deque::SortedDeque;
 use crate::id::RequestId;
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 #[derive(Debug)]
-struct Pending {
+struct PendingRequest {
     deadline: Instant,
     /// The offsets of the request's timeout field in the call lane.
     remaining: Range<u64>,
@@ -18,8 +18,8 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(super) struct SentRequests {
     last: u64,
-    pending: Ascending<RequestId, Pending>,
-    deadlines: Ascending<(Instant, RequestId), ()>,
+    pending: SortedDeque<RequestId, PendingRequest>,
+    deadlines: SortedDeque<(Instant, RequestId), ()>,
 }
 
 impl SentRequests {
@@ -35,7 +35,7 @@ impl SentRequests {
     pub(super) fn add(&mut self, deadline: Instant, remaining: Range<u64>) -> RequestId {
         let id = self.next_id();
         self.last = id.0;
-        self.pending.insert(id, Pending { deadline, remaining });
+        self.pending.insert(id, PendingRequest { deadline, remaining });
         self.deadlines.insert((deadline, id), ());
         id
     }
@@ -59,14 +59,14 @@ impl SentRequests {
 
     /// Removes all requests and returns their ids in ascending order.
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
-        self.deadlines = Ascending::default();
+        self.deadlines = SortedDeque::default();
         core::mem::take(&mut self.pending).into_keys().collect()
     }
 }
 
 /// An unanswered request from the peer.
 #[derive(Debug)]
-struct Received {
+struct ReceivedRequest {
     deadline: Instant,
     /// The handler has returned without replying, so the reply no longer has to wait for this node's
     /// handlers.
@@ -78,9 +78,9 @@ struct Received {
 #[derive(Debug, Default)]
 pub(super) struct ReceivedRequests {
     highest: Option<RequestId>,
-    open: Ascending<RequestId, Received>,
+    open: SortedDeque<RequestId, ReceivedRequest>,
     /// The deadlines of the deferred requests.
-    deadlines: Ascending<(Instant, RequestId), ()>,
+    deadlines: SortedDeque<(Instant, RequestId), ()>,
 }
 
 /// How to handle a received request.
@@ -89,7 +89,7 @@ pub(super) enum Admission {
     Accepted,
     Busy,
     /// The id is not higher than the previous one, which violates the protocol.
-    Disorder,
+    OutOfOrder,
 }
 
 impl ReceivedRequests {
@@ -99,20 +99,20 @@ impl ReceivedRequests {
 
     pub(super) fn admit(&mut self, id: RequestId, deadline: Instant, max: usize) -> Admission {
         if self.highest.is_some_and(|highest| id <= highest) {
-            return Admission::Disorder;
+            return Admission::OutOfOrder;
         }
         // Record the id even if the request is refused, so that `owes` does not treat it as still in flight.
         self.highest = Some(id);
         if self.open.len() >= max {
             return Admission::Busy;
         }
-        self.open.insert(id, Received { deadline, deferred: false });
+        self.open.insert(id, ReceivedRequest { deadline, deferred: false });
         Admission::Accepted
     }
 
     /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
     /// earlier session.
-    pub(super) fn answer(&mut self, id: RequestId) -> bool {
+    pub(super) fn take_for_reply(&mut self, id: RequestId) -> bool {
         let Some(request) = self.open.remove(&id) else { return false };
         if request.deferred {
             self.deadlines.remove(&(request.deadline, id));

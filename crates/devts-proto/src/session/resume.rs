@@ -65,7 +65,7 @@ pub struct Ended {
 
 /// The generations of both ends.
 #[derive(Debug)]
-pub(super) struct Agreement {
+pub(super) struct Generations {
     local: u64,
     /// The peer's generation, or zero if unknown.
     peer: u64,
@@ -75,33 +75,33 @@ pub(super) struct Agreement {
     was_established: bool,
 }
 
-impl Agreement {
-    pub(super) fn new(generation: u64) -> Agreement {
-        Agreement { local: generation, peer: 0, established: false, was_established: false }
+impl Generations {
+    pub(super) fn new(generation: u64) -> Generations {
+        Generations { local: generation, peer: 0, established: false, was_established: false }
     }
 }
 
 impl Session {
     /// Returns the `Resume` to send at the start of a link.
     pub fn resume(&self) -> Resume {
-        let Agreement { local, peer, .. } = self.agreement;
+        let Generations { local, peer, .. } = self.generations;
         Resume { generation: local, peer_generation: peer, received: self.received() }
     }
 
     /// Returns whether the session is established on the current link.
     pub fn is_established(&self) -> bool {
-        self.agreement.established
+        self.generations.established
     }
 
     /// Suspends the session after its link was lost or replaced. All state is kept for the peer's next
     /// [`Resume`].
     pub fn unlinked(&mut self) {
-        self.agreement.established = false;
+        self.generations.established = false;
     }
 
     /// Returns whether this `Resume` belongs to a session that the peer has since ended.
     pub fn is_outdated(&self, peer: Resume) -> bool {
-        peer.generation != 0 && peer.generation < self.agreement.peer
+        peer.generation != 0 && peer.generation < self.generations.peer
     }
 
     /// Processes the peer's `Resume`. No further data from earlier links may be passed in afterwards.
@@ -109,9 +109,9 @@ impl Session {
         if peer.generation == 0 {
             return Err(SessionError::Resume);
         }
-        self.agreement.established = false;
-        let is_new = peer.generation != self.agreement.peer;
-        let knows_local = peer.peer_generation == self.agreement.local;
+        self.generations.established = false;
+        let is_new = peer.generation != self.generations.peer;
+        let knows_local = peer.peer_generation == self.generations.local;
         if is_new && knows_local && peer.received != [0; 3] {
             // Nothing can have been received in a session that starts with this `Resume`. Fail before
             // `adopt`, so that the old session's pending operations are not lost.
@@ -126,10 +126,10 @@ impl Session {
 
     /// Adopts a new generation of the peer (rule 1).
     fn adopt(&mut self, generation: u64) -> Option<Ended> {
-        self.agreement.peer = generation;
+        self.generations.peer = generation;
         // A session that was never established has transmitted nothing, so its queued calls can move to the
         // new one.
-        self.agreement.was_established.then(|| self.reset())
+        self.generations.was_established.then(|| self.reset())
     }
 
     /// Establishes the session and rewinds each lane to the peer's offset (rule 2).
@@ -139,8 +139,8 @@ impl Session {
         for (lane, from) in self.outgoing.iter_mut().zip(received) {
             lane.seek(from);
         }
-        self.agreement.established = true;
-        self.agreement.was_established = true;
+        self.generations.established = true;
+        self.generations.was_established = true;
         // Credit sent on the previous link may have been lost.
         self.credit_sent = false;
         Ok(())
@@ -152,13 +152,13 @@ impl Session {
     /// once the peer responds. If the link stays open, [`Session::resume`] must be sent on it.
     pub fn end(&mut self) -> Ended {
         // Skip zero on overflow, since it means "unknown".
-        self.agreement.local = self.agreement.local.checked_add(1).unwrap_or(1);
-        self.agreement.established = false;
+        self.generations.local = self.generations.local.checked_add(1).unwrap_or(1);
+        self.generations.established = false;
         self.reset()
     }
 
     fn reset(&mut self) -> Ended {
-        self.agreement.was_established = false;
+        self.generations.was_established = false;
         self.resent_before = self.resent();
         self.outgoing = new_lanes();
         self.inbound = <[Inbound; 3]>::default();
@@ -169,13 +169,13 @@ impl Session {
         self.broken = None;
         self.received_requests = ReceivedRequests::default();
         self.refusals.reset();
-        let records = mem::take(&mut self.records);
+        let unacked_calls = mem::take(&mut self.unacked_calls);
         Ended {
-            types: records.iter().map(|record| record.ty).collect(),
-            receipts: records.iter().filter_map(|record| record.receipt).collect(),
+            types: unacked_calls.iter().map(|record| record.ty).collect(),
+            receipts: unacked_calls.iter().filter_map(|record| record.receipt).collect(),
             requests: self.sent_requests.take_all(),
             channels: self.channels.take_all(),
-            asks: self.states.take_all(),
+            asks: self.snapshots.take_all(),
         }
     }
 }

@@ -20,42 +20,42 @@ pub(super) fn decode(number: u8, body: Bytes) -> Result<Frame, DecodeError> {
     };
     match tag {
         Tag::Hello => hello::decode(body),
-        Tag::Refuse => whole(tag, body, refuse),
-        Tag::Resume => whole(tag, body, resume),
-        Tag::Welcome => whole(tag, body, welcome),
-        Tag::Members => whole(tag, body, |r| parts::claims(r, MAX_CLAIMS).map(Frame::Members)),
-        Tag::Remembered => whole(tag, body, |r| parts::claims(r, MAX_CLAIMS).map(Frame::Remembered)),
-        Tag::Reports => whole(tag, body, |r| parts::reports(r, MAX_REPORTS).map(Frame::Reports)),
-        Tag::Digest => whole(tag, body, digest),
-        Tag::Lacks => whole(tag, body, lacks),
-        Tag::Behind => whole(tag, body, behind),
-        Tag::Types => whole(tag, body, types),
-        Tag::Have => whole(tag, body, |r| parts::positions(r, "position count").map(Frame::Have)),
-        Tag::Want => {
-            whole(tag, body, |r| parts::position(r).map(|(origin, from)| Frame::Want { origin, from }))
-        }
-        Tag::Run => whole(tag, body, run),
-        Tag::Fragment => whole(tag, body, fragment),
-        Tag::Gap => {
-            whole(tag, body, |r| parts::position(r).map(|(origin, next)| Frame::Gap { origin, next }))
-        }
-        Tag::Stable => {
-            whole(tag, body, |r| parts::position(r).map(|(origin, upto)| Frame::Stable { origin, upto }))
-        }
-        Tag::Credit => whole(tag, body, credit),
-        Tag::Data => whole(tag, body, data),
-        Tag::Ack => whole(tag, body, |r| parts::u64s(r).map(|received| Frame::Ack { received })),
-        Tag::Heartbeat => whole(tag, body, |_| Ok(Frame::Heartbeat)),
-        Tag::Alive => whole(tag, body, |_| Ok(Frame::Alive)),
-        Tag::Leave => whole(tag, body, |_| Ok(Frame::Leave)),
-        Tag::Pipe | Tag::PipeEnd | Tag::PipeCredit => {
-            whole(tag, body, |r| Piped::read(tag, r).map(|(route, what)| Frame::Pipe { route, what }))
-        }
+        Tag::Refuse => decode_exactly(tag, body, refuse),
+        Tag::Resume => decode_exactly(tag, body, resume),
+        Tag::Welcome => decode_exactly(tag, body, welcome),
+        Tag::Members => decode_exactly(tag, body, |r| parts::claims(r, MAX_CLAIMS).map(Frame::Members)),
+        Tag::Remembered => decode_exactly(tag, body, |r| parts::claims(r, MAX_CLAIMS).map(Frame::Remembered)),
+        Tag::Reports => decode_exactly(tag, body, |r| parts::reports(r, MAX_REPORTS).map(Frame::Reports)),
+        Tag::Digest => decode_exactly(tag, body, digest),
+        Tag::Lacks => decode_exactly(tag, body, lacks),
+        Tag::Behind => decode_exactly(tag, body, behind),
+        Tag::Types => decode_exactly(tag, body, types),
+        Tag::Have => decode_exactly(tag, body, |r| parts::positions(r, "position count").map(Frame::Have)),
+        Tag::Want => decode_exactly(tag, body, |r| {
+            parts::position(r).map(|(origin, from)| Frame::Want { origin, from })
+        }),
+        Tag::Run => decode_exactly(tag, body, run),
+        Tag::Fragment => decode_exactly(tag, body, fragment),
+        Tag::Gap => decode_exactly(tag, body, |r| {
+            parts::position(r).map(|(origin, next)| Frame::Gap { origin, next })
+        }),
+        Tag::Stable => decode_exactly(tag, body, |r| {
+            parts::position(r).map(|(origin, upto)| Frame::Stable { origin, upto })
+        }),
+        Tag::Credit => decode_exactly(tag, body, credit),
+        Tag::Data => decode_exactly(tag, body, data),
+        Tag::Ack => decode_exactly(tag, body, |r| parts::u64s(r).map(|received| Frame::Ack { received })),
+        Tag::Heartbeat => decode_exactly(tag, body, |_| Ok(Frame::Heartbeat)),
+        Tag::Alive => decode_exactly(tag, body, |_| Ok(Frame::Alive)),
+        Tag::Leave => decode_exactly(tag, body, |_| Ok(Frame::Leave)),
+        Tag::Pipe | Tag::PipeEnd | Tag::PipeCredit => decode_exactly(tag, body, |r| {
+            Piped::read(tag, r).map(|(route, what)| Frame::Pipe { route, what })
+        }),
     }
 }
 
 /// Decodes a body with `read`, and fails if any bytes remain.
-fn whole(
+fn decode_exactly(
     tag: Tag,
     body: Bytes,
     read: impl FnOnce(&mut Reader) -> Result<Frame, CodecError>,
@@ -119,7 +119,7 @@ fn run(r: &mut Reader) -> Result<Frame, CodecError> {
     if first == 0 || first.checked_add(u64::from(count)).is_none() {
         return Err(CodecError::Invalid("first event"));
     }
-    let events = all(r)?;
+    let events = take_rest(r)?;
     if count == 0 || (events.len() / EVENT_HEADER) < count as usize {
         return Err(CodecError::Invalid("event count"));
     }
@@ -134,7 +134,7 @@ fn fragment(r: &mut Reader) -> Result<Frame, CodecError> {
     if seq == 0 {
         return Err(CodecError::Invalid("sequence number"));
     }
-    let bytes = all(r)?;
+    let bytes = take_rest(r)?;
     if bytes.is_empty() || u64::from(offset) + bytes.len() as u64 > u64::from(total) {
         return Err(CodecError::Invalid("fragment offset"));
     }
@@ -152,7 +152,7 @@ fn data(r: &mut Reader) -> Result<Frame, CodecError> {
     if usize::from(lane) >= LANES {
         return Err(CodecError::Invalid("lane"));
     }
-    let bytes = all(r)?;
+    let bytes = take_rest(r)?;
     if offset.checked_add(bytes.len() as u64).is_none() {
         return Err(CodecError::Invalid("lane offset"));
     }
@@ -160,6 +160,6 @@ fn data(r: &mut Reader) -> Result<Frame, CodecError> {
 }
 
 /// Takes the rest of the input without copying.
-fn all(r: &mut Reader) -> Result<Bytes, CodecError> {
+fn take_rest(r: &mut Reader) -> Result<Bytes, CodecError> {
     r.take(r.remaining())
 }

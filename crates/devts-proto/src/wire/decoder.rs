@@ -15,7 +15,7 @@ const HEADER: usize = LENGTH + 1;
 /// Size of the trailing checksum.
 const CRC: usize = 4;
 /// The smallest value of the length field.
-const SHORTEST: usize = 1 + CRC;
+const MIN_LENGTH: usize = 1 + CRC;
 
 /// An incremental frame decoder.
 ///
@@ -29,7 +29,7 @@ pub struct Decoder {
     /// The chunk that is being read.
     chunk: Bytes,
     /// Chunks queued behind `chunk`.
-    later: VecDeque<Bytes>,
+    queued: VecDeque<Bytes>,
     /// The beginning of a frame that spans chunks. It grows with the input, not with the announced length.
     start: Vec<u8>,
     /// The bytes decoded so far, or `None` once the peer's `Hello` has been accepted.
@@ -46,7 +46,7 @@ impl Decoder {
             checksum,
             encrypted: false,
             chunk: Bytes::new(),
-            later: VecDeque::new(),
+            queued: VecDeque::new(),
             start: Vec::new(),
             before_hello: Some(0),
             failed: None,
@@ -69,7 +69,7 @@ impl Decoder {
         if self.failed.is_some() {
             return;
         }
-        if self.chunk.is_empty() { self.chunk = bytes } else { self.later.push_back(bytes) }
+        if self.chunk.is_empty() { self.chunk = bytes } else { self.queued.push_back(bytes) }
     }
 
     /// Returns the next frame, or `None` if more bytes are needed.
@@ -109,7 +109,7 @@ impl Decoder {
     fn take_frame(&mut self) -> Result<Option<(u8, Bytes)>, DecodeError> {
         while self.next_chunk() {
             if self.start.is_empty()
-                && let Some(total) = self.announced(&self.chunk)?
+                && let Some(total) = self.announced_len(&self.chunk)?
                 && total <= self.chunk.len()
             {
                 return self.take_from_chunk(total).map(Some);
@@ -124,7 +124,7 @@ impl Decoder {
     /// Advances to the next non-empty chunk. Returns `false` if there is none.
     fn next_chunk(&mut self) -> bool {
         while self.chunk.is_empty() {
-            match self.later.pop_front() {
+            match self.queued.pop_front() {
                 Some(chunk) => self.chunk = chunk,
                 None => return false,
             }
@@ -134,7 +134,7 @@ impl Decoder {
 
     /// Validates and returns the total length of the frame at `start`, or `None` if its length field is
     /// incomplete.
-    fn announced(&self, start: &[u8]) -> Result<Option<usize>, DecodeError> {
+    fn announced_len(&self, start: &[u8]) -> Result<Option<usize>, DecodeError> {
         if self.before_hello == Some(0) && hello::is_foreign(start) {
             return Err(DecodeError::NotDevts);
         }
@@ -144,7 +144,7 @@ impl Decoder {
         if len > max {
             return Err(DecodeError::FrameTooLarge { len, max });
         }
-        if len < SHORTEST {
+        if len < MIN_LENGTH {
             return Err(DecodeError::FrameTooShort { len });
         }
         match self.before_hello {
@@ -156,10 +156,10 @@ impl Decoder {
     /// Accumulates a frame that spans chunks, and returns its length once it is complete.
     fn gather_frame(&mut self) -> Result<Option<usize>, DecodeError> {
         self.gather(LENGTH);
-        let Some(total) = self.announced(&self.start)? else { return Ok(None) };
+        let Some(total) = self.announced_len(&self.start)? else { return Ok(None) };
         self.gather(total);
         // Check again, since the additional bytes may reveal a foreign protocol.
-        self.announced(&self.start)?;
+        self.announced_len(&self.start)?;
         Ok(if self.start.len() == total { Some(total) } else { None })
     }
 

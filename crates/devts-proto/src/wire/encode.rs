@@ -11,7 +11,7 @@ use crate::id::Life;
 use alloc::vec::Vec;
 
 /// Initial buffer reservation, enough for most control frames.
-const SHORT: usize = 128;
+const INITIAL_CAPACITY: usize = 128;
 
 /// A frame whose body is being appended to a buffer. Nothing else may be appended until it is finished.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl OpenFrame {
     /// Starts a frame of this type at the end of `out`.
     pub(super) fn begin(out: &mut Vec<u8>, tag: impl Into<u8>) -> OpenFrame {
         let start = out.len();
-        out.reserve(SHORT);
+        out.reserve(INITIAL_CAPACITY);
         out.extend_from_slice(&[0, 0, 0, 0, tag.into()]);
         OpenFrame { start }
     }

@@ -349,7 +349,7 @@ impl Frame {
                     out.push(*reason as u8);
                     out.extend_from_slice(&min_version.to_le_bytes());
                     out.extend_from_slice(&max_version.to_le_bytes());
-                    put_bytes(out, cut(text, MAX_NAME).as_bytes());
+                    put_bytes(out, truncate(text, MAX_NAME).as_bytes());
                     parts::put_optional_address(out, *at);
                 });
             }
@@ -426,7 +426,7 @@ fn put_position(checksum: Checksum, out: &mut Vec<u8>, tag: Tag, origin: Life, p
 }
 
 /// Truncates `text` to at most `max` bytes at a character boundary.
-fn cut(text: &str, max: usize) -> &str {
+fn truncate(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {
         end -= 1;

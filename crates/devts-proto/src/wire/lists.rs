@@ -122,11 +122,11 @@ pub fn encode_types(checksum: Checksum, out: &mut Vec<u8>, origin: Life, first: 
     });
 }
 
-/// Encodes items in groups of at most `most` that fit into a frame, and calls `write` with each group's count
+/// Encodes items in groups of at most `max` that fit into a frame, and calls `write` with each group's count
 /// and bytes.
 fn split<T>(
     items: impl IntoIterator<Item = T>,
-    most: usize,
+    max: usize,
     put: impl Fn(&mut Vec<u8>, T),
     mut write: impl FnMut(usize, &[u8]),
 ) {
@@ -135,7 +135,7 @@ fn split<T>(
     for item in items {
         let before = gathered.len();
         put(&mut gathered, item);
-        if count == most || gathered.len() > LIST_CAPACITY {
+        if count == max || gathered.len() > LIST_CAPACITY {
             write(count, &gathered[..before]);
             gathered.drain(..before);
             count = 0;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Minimum size of a shared part. Copying is faster for shorter parts.
-const LONG: usize = 8 * 1024;
+const MIN_SHARED_LEN: usize = 8 * 1024;
 
 /// Number of consecutive short writes after which the buffer shrinks.
 const SHRINK_AFTER: u32 = 16;
@@ -29,7 +29,7 @@ pub struct Outgoing {
     shared: Vec<(usize, Bytes)>,
     shared_len: usize,
     /// The number of consecutive short writes.
-    short: u32,
+    short_writes: u32,
 }
 
 impl Outgoing {
@@ -47,10 +47,10 @@ impl Outgoing {
     pub fn reset(&mut self, least: usize) {
         let half = self.bytes.capacity() / 2;
         if self.bytes.len() >= half / 2 {
-            self.short = 0;
+            self.short_writes = 0;
         } else if !self.is_empty() {
-            self.short += 1;
-            if self.short.is_multiple_of(SHRINK_AFTER) {
+            self.short_writes += 1;
+            if self.short_writes.is_multiple_of(SHRINK_AFTER) {
                 self.bytes.shrink_to(half.max(least));
             }
         }
@@ -66,7 +66,7 @@ impl Outgoing {
 
     /// Appends a payload, without copying if it is long and its buffer can be shared.
     pub fn append(&mut self, body: Body<'_>) {
-        match body.memory.filter(|_| body.bytes.len() >= LONG) {
+        match body.memory.filter(|_| body.bytes.len() >= MIN_SHARED_LEN) {
             Some(memory) => self.lend(memory.slice_ref(body.bytes)),
             None => self.bytes.extend_from_slice(body.bytes),
         }
@@ -119,13 +119,18 @@ mod tests {
             assert!(out.rest(written).all(|part| !part.is_empty()));
         }
         out.reset(0);
-        let memory = Bytes::from(alloc::vec![7; 2 * LONG]);
-        for (len, memory) in [(LONG, Some(&memory)), (LONG - 1, Some(&memory)), (LONG, None)] {
-            out.append(Body { bytes: &memory.map_or(&[7; 2 * LONG][..], |memory| memory)[..len], memory });
+        let memory = Bytes::from(alloc::vec![7; 2 * MIN_SHARED_LEN]);
+        for (len, memory) in
+            [(MIN_SHARED_LEN, Some(&memory)), (MIN_SHARED_LEN - 1, Some(&memory)), (MIN_SHARED_LEN, None)]
+        {
+            out.append(Body {
+                bytes: &memory.map_or(&[7; 2 * MIN_SHARED_LEN][..], |memory| memory)[..len],
+                memory,
+            });
         }
         assert_eq!(
             (out.len(), out.bytes.len()),
-            (3 * LONG - 1, 2 * LONG - 1),
+            (3 * MIN_SHARED_LEN - 1, 2 * MIN_SHARED_LEN - 1),
             "only the first body is shared"
         );
         assert!(out.copy_rest(0).iter().all(|byte| *byte == 7));

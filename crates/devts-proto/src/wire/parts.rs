@@ -68,24 +68,24 @@ pub(super) fn position(r: &mut Reader) -> Result<(Life, u64), CodecError> {
     Ok((r.life()?, r.u64()?))
 }
 
-/// Appends a count, followed by up to `most` items taken from `positions`.
+/// Appends a count, followed by up to `max` items taken from `positions`.
 pub(super) fn put_positions(
     out: &mut Vec<u8>,
     positions: &mut impl ExactSizeIterator<Item = (Life, u64)>,
-    most: usize,
+    max: usize,
 ) {
-    let count = positions.len().min(most);
+    let count = positions.len().min(max);
     put_varint(out, count as u64);
     positions.take(count).for_each(|(origin, number)| put_position(out, origin, number));
 }
 
 pub(super) fn positions(r: &mut Reader, field: &'static str) -> Result<Vec<(Life, u64)>, CodecError> {
     let count = r.count(usize::MAX, POSITION, field)?;
-    many(r, count, position)
+    repeated(r, count, position)
 }
 
 /// Reads `count` items. The caller has checked the count against the length of the input.
-fn many<T>(
+fn repeated<T>(
     r: &mut Reader,
     count: usize,
     item: impl Fn(&mut Reader) -> Result<T, CodecError>,
@@ -99,7 +99,7 @@ fn many<T>(
 
 pub(super) fn nodes(r: &mut Reader, field: &'static str) -> Result<Vec<NodeId>, CodecError> {
     let count = r.count(usize::MAX, 8, field)?;
-    many(r, count, Reader::node)
+    repeated(r, count, Reader::node)
 }
 
 /// Appends an address, or a zero byte for `None`.
@@ -186,9 +186,9 @@ fn claim(r: &mut Reader) -> Result<Claim, CodecError> {
     })
 }
 
-pub(super) fn claims(r: &mut Reader, most: usize) -> Result<Vec<Claim>, CodecError> {
-    let count = r.count(most, MIN_CLAIM_LEN, "claim count")?;
-    many(r, count, claim)
+pub(super) fn claims(r: &mut Reader, max: usize) -> Result<Vec<Claim>, CodecError> {
+    let count = r.count(max, MIN_CLAIM_LEN, "claim count")?;
+    repeated(r, count, claim)
 }
 
 /// Minimum size of a report: flags, one `Life` and a number, with the other `Life` taken from the previous
@@ -244,8 +244,8 @@ fn report(r: &mut Reader, before: Option<&Report>) -> Result<Report, CodecError>
     Ok(Report { observer, number, subject, incarnation, sight })
 }
 
-pub(super) fn reports(r: &mut Reader, most: usize) -> Result<Vec<Report>, CodecError> {
-    let count = r.count(most, MIN_REPORT_LEN, "report count")?;
+pub(super) fn reports(r: &mut Reader, max: usize) -> Result<Vec<Report>, CodecError> {
+    let count = r.count(max, MIN_REPORT_LEN, "report count")?;
     let mut reports: Vec<Report> = Vec::with_capacity(count);
     for _ in 0..count {
         reports.push(report(r, reports.last())?);
@@ -269,9 +269,9 @@ fn entry(r: &mut Reader) -> Result<TypeEntry, CodecError> {
     Ok(TypeEntry { name, version: r.u16()?, shape: r.u64()?, codec: r.u8()? })
 }
 
-pub(super) fn entries(r: &mut Reader, most: usize) -> Result<Vec<TypeEntry>, CodecError> {
-    let count = r.count(most, MIN_ENTRY_LEN, "type count")?;
-    many(r, count, entry)
+pub(super) fn entries(r: &mut Reader, max: usize) -> Result<Vec<TypeEntry>, CodecError> {
+    let count = r.count(max, MIN_ENTRY_LEN, "type count")?;
+    repeated(r, count, entry)
 }
 
 fn is_type_name(name: &[u8]) -> bool {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// The maximum number of nodes on a path, including both endpoints.
 pub const LONGEST_WAY: usize = 16;
 /// The minimum number of nodes on a path: two endpoints and one relay.
-const SHORTEST_PATH: usize = 3;
+const MIN_PATH_LEN: usize = 3;
 /// Flag in the index byte: the frame travels from the acceptor to the dialler.
 const BACK: u8 = 0x80;
 
@@ -64,23 +64,23 @@ impl Route {
 
     /// Returns the previous hop, which sends this frame.
     pub fn sender(&self) -> Option<NodeId> {
-        self.way.get(self.place(!self.back)?).copied()
+        self.way.get(self.adjacent_index(!self.back)?).copied()
     }
 
     /// Returns the route for the next hop, or `None` at the end of the path.
     pub fn next(&self) -> Option<Route> {
-        let at = self.place(self.back)? as u8;
+        let at = self.adjacent_index(self.back)? as u8;
         Some(Route { at, ..self.clone() })
     }
 
     /// Returns the route for a response from the receiver to the previous hop.
     pub fn reversed(&self) -> Option<Route> {
-        let at = self.place(!self.back)? as u8;
+        let at = self.adjacent_index(!self.back)? as u8;
         Some(Route { at, back: !self.back, ..self.clone() })
     }
 
     /// Returns the index of the adjacent node in the given direction.
-    fn place(&self, back: bool) -> Option<usize> {
+    fn adjacent_index(&self, back: bool) -> Option<usize> {
         let at = usize::from(self.at);
         let beside = if back { at.checked_sub(1)? } else { at + 1 };
         (beside < self.way.len()).then_some(beside)
@@ -112,7 +112,7 @@ impl Route {
     /// receiver.
     fn is_valid(&self) -> bool {
         let twice = |(at, node)| self.way[..at].contains(node);
-        (SHORTEST_PATH..=LONGEST_WAY).contains(&self.way.len())
+        (MIN_PATH_LEN..=LONGEST_WAY).contains(&self.way.len())
             && !self.way.iter().enumerate().any(twice)
             && self.receiver().is_some()
             && self.sender().is_some()

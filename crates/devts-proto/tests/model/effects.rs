@@ -37,7 +37,7 @@ impl World {
             Step::Connect(a, b) => next.connect(a, b),
             Step::Deliver(from, to) => next.deliver(from, to),
             Step::Timer(number) => next.fire_timer(number),
-            Step::Round(order, after_timer, all) => next.round(order, after_timer, all),
+            Step::Round { order, after_timer, all_nodes } => next.round(order, after_timer, all_nodes),
             Step::Tick => next.tick(),
         }
         next.settle();

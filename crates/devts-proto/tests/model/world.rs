@@ -55,12 +55,15 @@ pub(crate) enum Step {
     Deliver(usize, usize),
     /// The node's timer fires and changes its state.
     Timer(usize),
-    /// A round in which the nodes act one after another. The fields are:
-    ///
-    /// - the index of the permutation that gives the order of the nodes,
-    /// - whether each node fires its timer before receiving, and
-    /// - whether all nodes act, or only the first.
-    Round(usize, bool, bool),
+    /// A round in which the nodes act one after another.
+    Round {
+        /// The index of the permutation that gives the order of the nodes.
+        order: usize,
+        /// Whether each node fires its timer before receiving.
+        after_timer: bool,
+        /// Whether all nodes act, or only the first.
+        all_nodes: bool,
+    },
     /// The clock advances by half a grace period.
     Tick,
 }
@@ -173,11 +176,6 @@ impl World {
         self.living().all(|(number, node)| node.view() == self.reach(number))
     }
 
-    /// Returns whether any running node has been restarted.
-    pub(crate) fn has_restarted(&self) -> bool {
-        self.living().any(|(_, node)| node.me().boot > 1)
-    }
-
     fn living(&self) -> impl Iterator<Item = (usize, &Arc<Node>)> {
         self.nodes.iter().enumerate().filter_map(|(number, node)| Some((number, node.as_ref()?)))
     }
@@ -231,11 +229,19 @@ impl World {
         let count = self.nodes.len();
         if !self.settings.granularity.frames {
             let orders = if self.is_quiescent() { 0 } else { (1..=count).product() };
-            let rounds = (0..orders)
-                .flat_map(|order| [Step::Round(order, false, true), Step::Round(order, true, true)]);
+            let rounds = (0..orders).flat_map(|order| {
+                [
+                    Step::Round { order, after_timer: false, all_nodes: true },
+                    Step::Round { order, after_timer: true, all_nodes: true },
+                ]
+            });
             let turns = (0..orders).step_by((1..count).product());
-            let turns =
-                turns.flat_map(|order| [Step::Round(order, false, false), Step::Round(order, true, false)]);
+            let turns = turns.flat_map(|order| {
+                [
+                    Step::Round { order, after_timer: false, all_nodes: false },
+                    Step::Round { order, after_timer: true, all_nodes: false },
+                ]
+            });
             steps.extend(rounds.chain(turns.filter(|_| self.settings.granularity.abrupt)));
             return;
         }

@@ -48,7 +48,7 @@ pub enum Gaps {
 pub struct Delivery {
     /// Maps a machine and boot number to an index into `lives` plus one. 0 means unknown.
     indexes: Vec<Vec<u32>>,
-    lives: Vec<Life>,
+    lives: Vec<ProcessRecord>,
     /// A logical clock that orders emits and joins.
     step: u64,
     gaps: Vec<Violation>,
@@ -58,7 +58,7 @@ pub struct Delivery {
 }
 
 #[derive(Clone, Debug)]
-struct Life {
+struct ProcessRecord {
     id: LifeId,
     emitted: u64,
     /// The logical time of the incarnation's latest emit.
@@ -155,7 +155,7 @@ impl Delivery {
         if rule == Gaps::Forbidden {
             found.extend(self.gaps.iter().cloned());
         }
-        let receivers: Vec<&Life> =
+        let receivers: Vec<&ProcessRecord> =
             alive.iter().filter_map(|id| self.life(*id)).filter(|l| !l.stopped).collect();
         let absent = alive.iter().filter(|id| self.life(**id).is_none_or(|life| life.joined.is_none()));
         found.extend(absent.map(|receiver| Violation::NeverJoined { receiver: *receiver }));
@@ -178,7 +178,7 @@ impl Delivery {
         let receiver_index = self.index(receiver);
         let origin_index = self.index(origin);
         let emitted = self.lives[origin_index].emitted;
-        let slot = self.lives[receiver_index].knows_mut(origin_index);
+        let slot = self.lives[receiver_index].position_mut(origin_index);
         let known = *slot;
         *slot = known.max(last.min(emitted));
         let usual = first == known + 1 && last <= emitted;
@@ -208,7 +208,7 @@ impl Delivery {
         for (origin, last) in vector {
             let origin_index = self.index(origin);
             let emitted = self.lives[origin_index].emitted;
-            let known = self.lives[receiver_index].knows_mut(origin_index);
+            let known = self.lives[receiver_index].position_mut(origin_index);
             *known = (*known).max(last.min(emitted));
             if last > emitted {
                 self.report(Violation::VectorFromNowhere { receiver, origin, last, emitted });
@@ -238,7 +238,7 @@ impl Delivery {
         }
     }
 
-    fn life(&self, id: LifeId) -> Option<&Life> {
+    fn life(&self, id: LifeId) -> Option<&ProcessRecord> {
         let index = *self.indexes.get(usize::from(id.machine))?.get(usize::from(id.boot))?;
         self.lives.get((index as usize).checked_sub(1)?)
     }
@@ -260,7 +260,7 @@ impl Delivery {
         if boots.len() <= boot {
             boots.resize(boot + 1, 0);
         }
-        self.lives.push(Life {
+        self.lives.push(ProcessRecord {
             id,
             emitted: 0,
             last_emit: 0,
@@ -273,12 +273,12 @@ impl Delivery {
     }
 }
 
-impl Life {
-    fn knows(&self, origin: usize) -> u64 {
+impl ProcessRecord {
+    fn position(&self, origin: usize) -> u64 {
         self.known.get(origin).copied().unwrap_or(0)
     }
 
-    fn knows_mut(&mut self, origin: usize) -> &mut u64 {
+    fn position_mut(&mut self, origin: usize) -> &mut u64 {
         if self.known.len() <= origin {
             self.known.resize(origin + 1, 0);
         }
@@ -286,8 +286,8 @@ impl Life {
     }
 }
 
-fn lost(receiver: &Life, origin: &Life, index: usize) -> Option<Violation> {
-    let known = receiver.knows(index);
+fn lost(receiver: &ProcessRecord, origin: &ProcessRecord, index: usize) -> Option<Violation> {
+    let known = receiver.position(index);
     let owed = receiver.joined.is_some() && receiver.id != origin.id && known < origin.emitted;
     owed.then_some(Violation::Lost {
         receiver: receiver.id,
@@ -299,20 +299,20 @@ fn lost(receiver: &Life, origin: &Life, index: usize) -> Option<Violation> {
 
 /// Finds receivers that joined before a stopped origin's last emit but have seen fewer of its events than
 /// another receiver has.
-fn disagreements(receivers: &[&Life], origin: &Life, index: usize) -> Vec<Violation> {
-    let joined_in_time = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.last_emit);
-    let witnesses: Vec<&&Life> = receivers.iter().filter(joined_in_time).collect();
-    let Some(most) = witnesses.iter().max_by_key(|life| (life.knows(index), std::cmp::Reverse(life.id)))
+fn disagreements(receivers: &[&ProcessRecord], origin: &ProcessRecord, index: usize) -> Vec<Violation> {
+    let joined_in_time = |life: &&&ProcessRecord| life.joined.is_some_and(|joined| joined < origin.last_emit);
+    let witnesses: Vec<&&ProcessRecord> = receivers.iter().filter(joined_in_time).collect();
+    let Some(most) = witnesses.iter().max_by_key(|life| (life.position(index), std::cmp::Reverse(life.id)))
     else {
         return Vec::new();
     };
-    let less = witnesses.iter().filter(|life| life.knows(index) < most.knows(index));
-    let disagree = |life: &&&Life| Violation::Disagree {
+    let less = witnesses.iter().filter(|life| life.position(index) < most.position(index));
+    let disagree = |life: &&&ProcessRecord| Violation::Disagree {
         origin: origin.id,
         receiver: life.id,
-        last: life.knows(index),
+        last: life.position(index),
         other: most.id,
-        most: most.knows(index),
+        most: most.position(index),
     };
     less.map(disagree).collect()
 }

@@ -1,13 +1,13 @@
 //! Models the content of one file: the page cache, the durable bytes, and the unsynced changes between them.
 
-use super::Loss;
+use super::PowerLossSeverity;
 use crate::Rng;
 
 const SECTOR: usize = 512;
 
 /// The amount of unsynced data above which the kernel writes a file back. This also bounds the memory used by
 /// `changes`.
-const WRITE_BACK: usize = 8 << 20;
+const WRITE_BACK_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Default)]
 pub(super) struct Content {
@@ -34,7 +34,7 @@ enum Change {
 }
 
 /// How much of a write survives a power loss.
-enum Fate {
+enum WriteSurvival {
     Lost,
     Kept,
     /// The first `n` sectors survive.
@@ -65,7 +65,7 @@ impl Content {
         put(&mut self.cache, offset, bytes);
         self.changes.push(Change::Write { offset, bytes: bytes.to_vec(), clean: false });
         self.unsynced += bytes.len();
-        if self.unsynced > WRITE_BACK {
+        if self.unsynced > WRITE_BACK_BYTES {
             self.sync();
         }
     }
@@ -90,8 +90,12 @@ impl Content {
     pub(super) fn sync(&mut self) {
         let dropped = self.changes.iter().any(|change| matches!(change, Change::Write { clean: true, .. }));
         if dropped || self.base.is_some() {
-            self.durable =
-                self.replay(|clean, _| if clean { Fate::LengthOnly } else { Fate::Kept }, |_| true).0;
+            self.durable = self
+                .replay(
+                    |clean, _| if clean { WriteSurvival::LengthOnly } else { WriteSurvival::Kept },
+                    |_| true,
+                )
+                .0;
             self.base = Some(self.cache.clone());
         } else {
             self.apply_changes();
@@ -111,15 +115,15 @@ impl Content {
     }
 
     /// Simulates a power loss, and returns the number of lost bytes.
-    pub(super) fn crash(&mut self, loss: Loss, rng: &mut Rng) -> u64 {
+    pub(super) fn crash(&mut self, loss: PowerLossSeverity, rng: &mut Rng) -> u64 {
         let mut dice = rng.fork();
         let mut coin = rng.fork();
         let (found, lost) = self.replay(
-            |_, sectors| Fate::draw(loss, sectors, &mut dice),
+            |_, sectors| WriteSurvival::draw(loss, sectors, &mut dice),
             |_| match loss {
-                Loss::Everything => false,
-                Loss::Nothing => true,
-                Loss::Some => coin.percent(50),
+                PowerLossSeverity::Everything => false,
+                PowerLossSeverity::Nothing => true,
+                PowerLossSeverity::Some => coin.percent(50),
             },
         );
         *self = Content { cache: found.clone(), durable: found, ..Content::default() };
@@ -130,7 +134,7 @@ impl Content {
     /// the resulting content and the number of lost bytes.
     fn replay(
         &self,
-        mut fate: impl FnMut(bool, usize) -> Fate,
+        mut survival: impl FnMut(bool, usize) -> WriteSurvival,
         mut keeps_len: impl FnMut(usize) -> bool,
     ) -> (Vec<u8>, u64) {
         let cache = self.base.as_ref().unwrap_or(&self.durable).clone();
@@ -140,7 +144,7 @@ impl Content {
                 Change::Write { bytes, .. } if replay.truncation_lost => replay.lost += bytes.len() as u64,
                 Change::Write { offset, bytes, clean } => {
                     let sectors = (offset + bytes.len()).div_ceil(SECTOR) - offset / SECTOR;
-                    replay.write(*offset, bytes, fate(*clean, sectors));
+                    replay.write(*offset, bytes, survival(*clean, sectors));
                 }
                 Change::SetLen(_) if replay.truncation_lost => {}
                 Change::SetLen(len) => replay.set_len(*len, keeps_len(*len)),
@@ -161,17 +165,17 @@ struct Replay {
 }
 
 impl Replay {
-    fn write(&mut self, offset: usize, bytes: &[u8], mut fate: Fate) {
+    fn write(&mut self, offset: usize, bytes: &[u8], mut survival: WriteSurvival) {
         put(&mut self.cache, offset, bytes);
         let first = offset / SECTOR;
         let end = offset + bytes.len();
-        if fate.keeps_len() && end > self.found.len() {
+        if survival.keeps_len() && end > self.found.len() {
             self.found.resize(self.cache.len(), 0);
         }
         for sector in first..end.div_ceil(SECTOR) {
             let start = sector * SECTOR;
             let stop = (sector + 1) * SECTOR;
-            if fate.keeps(sector - first) {
+            if survival.keeps(sector - first) {
                 self.keep(start, stop.min(self.cache.len()));
             } else {
                 self.lost += (stop.min(end) - start.max(offset)) as u64;
@@ -196,29 +200,29 @@ impl Replay {
     }
 }
 
-impl Fate {
-    fn draw(loss: Loss, sectors: usize, rng: &mut Rng) -> Fate {
+impl WriteSurvival {
+    fn draw(loss: PowerLossSeverity, sectors: usize, rng: &mut Rng) -> WriteSurvival {
         match (loss, rng.below(10)) {
-            (Loss::Everything, _) | (Loss::Some, 0..3) => Fate::Lost,
-            (Loss::Nothing, _) | (Loss::Some, 3..6) => Fate::Kept,
-            (Loss::Some, 6..8) => Fate::Prefix(rng.below(sectors as u64) as usize),
-            (Loss::Some, 8) => Fate::Scattered(rng.fork()),
-            (Loss::Some, _) => Fate::LengthOnly,
+            (PowerLossSeverity::Everything, _) | (PowerLossSeverity::Some, 0..3) => WriteSurvival::Lost,
+            (PowerLossSeverity::Nothing, _) | (PowerLossSeverity::Some, 3..6) => WriteSurvival::Kept,
+            (PowerLossSeverity::Some, 6..8) => WriteSurvival::Prefix(rng.below(sectors as u64) as usize),
+            (PowerLossSeverity::Some, 8) => WriteSurvival::Scattered(rng.fork()),
+            (PowerLossSeverity::Some, _) => WriteSurvival::LengthOnly,
         }
     }
 
     /// Returns whether the new file length survives.
     fn keeps_len(&self) -> bool {
-        matches!(self, Fate::Kept | Fate::Scattered(_) | Fate::LengthOnly)
+        matches!(self, WriteSurvival::Kept | WriteSurvival::Scattered(_) | WriteSurvival::LengthOnly)
     }
 
     /// Returns whether the given sector of the write survives.
     fn keeps(&mut self, sector: usize) -> bool {
         match self {
-            Fate::Lost | Fate::LengthOnly => false,
-            Fate::Kept => true,
-            Fate::Prefix(sectors) => sector < *sectors,
-            Fate::Scattered(rng) => rng.percent(50),
+            WriteSurvival::Lost | WriteSurvival::LengthOnly => false,
+            WriteSurvival::Kept => true,
+            WriteSurvival::Prefix(sectors) => sector < *sectors,
+            WriteSurvival::Scattered(rng) => rng.percent(50),
         }
     }
 }

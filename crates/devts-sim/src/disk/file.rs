@@ -49,7 +49,7 @@ impl File {
     /// Returns `NotConnected` if the process that opened the file has crashed. The same applies to all other
     /// methods.
     pub fn len(&self) -> io::Result<u64> {
-        Ok(self.state()?.stored(self.file).content.len())
+        Ok(self.state()?.stored_file(self.file).content.len())
     }
 
     /// Reads bytes starting at `offset` and returns how many were read. A short read only occurs at the end
@@ -59,7 +59,7 @@ impl File {
     ///
     /// See [`len`](File::len).
     pub fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<usize> {
-        Ok(self.state()?.stored(self.file).content.read(offset, out))
+        Ok(self.state()?.stored_file(self.file).content.read(offset, out))
     }
 
     /// Reads exactly enough bytes to fill `out`, starting at `offset`.
@@ -93,7 +93,7 @@ impl File {
     /// See [`write_at`](File::write_at).
     pub fn append(&self, bytes: &[u8]) -> io::Result<u64> {
         let mut state = self.state()?;
-        let offset = state.stored(self.file).content.len();
+        let offset = state.stored_file(self.file).content.len();
         state.write(self.file, offset, bytes)?;
         Ok(offset)
     }
@@ -131,7 +131,7 @@ impl File {
 impl Drop for File {
     fn drop(&mut self) {
         let Ok(mut state) = self.state() else { return };
-        state.stored(self.file).handles -= 1;
+        state.stored_file(self.file).handles -= 1;
         state.collect();
     }
 }

@@ -58,18 +58,18 @@ impl devts_rt::Disk for Folder {
         }
         let process = state.process;
         drop(state);
-        Ok(Box::new(Locked { disk, path, process }))
+        Ok(Box::new(FileLock { disk, path, process }))
     }
 }
 
 /// A file lock, which is released when it is dropped or when its process exits.
-struct Locked {
+struct FileLock {
     disk: Disk,
     path: String,
     process: u64,
 }
 
-impl Drop for Locked {
+impl Drop for FileLock {
     fn drop(&mut self) {
         let mut state = self.disk.lock();
         if state.process == self.process {

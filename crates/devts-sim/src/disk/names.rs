@@ -1,12 +1,12 @@
 //! Models a disk's directory entries: the current entries, and those that would survive a power loss.
 
-use super::Loss;
+use super::PowerLossSeverity;
 use crate::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of unsynced directory changes. The kernel writes older changes back, which also bounds
 /// the memory held by removed files.
-const WRITE_BACK: usize = 64;
+const WRITE_BACK_CHANGES: usize = 64;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
@@ -41,7 +41,7 @@ impl Change {
         }
     }
 
-    fn touches(&self) -> impl Iterator<Item = &String> {
+    fn affected_names(&self) -> impl Iterator<Item = &String> {
         let (one, other) = match self {
             Change::Create { name, .. } | Change::Remove { name, .. } => (name, None),
             Change::Rename { from, to, .. } => (from, Some(to)),
@@ -88,20 +88,20 @@ impl Names {
     fn change(&mut self, change: Change) {
         change.apply(&mut self.current);
         self.changes.push(change);
-        if self.changes.len() > WRITE_BACK {
+        if self.changes.len() > WRITE_BACK_CHANGES {
             self.changes.remove(0).apply(&mut self.durable);
         }
     }
 
     /// Returns whether a directory entry refers to `file`.
-    pub(super) fn has(&self, file: u64) -> bool {
+    pub(super) fn refers_to(&self, file: u64) -> bool {
         self.current.values().any(|current| *current == file)
     }
 
     /// Returns whether a directory entry refers to `file`, or could do so after a power loss.
-    pub(super) fn may_have(&self, file: u64) -> bool {
+    pub(super) fn may_refer_to(&self, file: u64) -> bool {
         let changing = self.changes.iter().any(|change| change.file() == file);
-        changing || self.has(file) || self.durable.values().any(|durable| *durable == file)
+        changing || self.refers_to(file) || self.durable.values().any(|durable| *durable == file)
     }
 
     pub(super) fn sync_all(&mut self) {
@@ -115,8 +115,8 @@ impl Names {
         let mut durable = Vec::new();
         let mut rest = Vec::new();
         for change in std::mem::take(&mut self.changes).into_iter().rev() {
-            if change.file() == file || change.touches().any(|name| names.contains(name)) {
-                names.extend(change.touches().cloned());
+            if change.file() == file || change.affected_names().any(|name| names.contains(name)) {
+                names.extend(change.affected_names().cloned());
                 durable.push(change);
             } else {
                 rest.push(change);
@@ -129,16 +129,16 @@ impl Names {
 
     /// Discards a random subset of the unsynced changes. If a change is lost, so are all later changes to the
     /// same names.
-    pub(super) fn crash(&mut self, loss: Loss, rng: &mut Rng) {
+    pub(super) fn crash(&mut self, loss: PowerLossSeverity, rng: &mut Rng) {
         let mut lost: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.changes) {
             let loses = match loss {
-                Loss::Everything => true,
-                Loss::Nothing => false,
-                Loss::Some => rng.percent(50),
+                PowerLossSeverity::Everything => true,
+                PowerLossSeverity::Nothing => false,
+                PowerLossSeverity::Some => rng.percent(50),
             };
-            if loses || change.touches().any(|name| lost.contains(name)) {
-                lost.extend(change.touches().cloned());
+            if loses || change.affected_names().any(|name| lost.contains(name)) {
+                lost.extend(change.affected_names().cloned());
             } else {
                 change.apply(&mut self.durable);
             }

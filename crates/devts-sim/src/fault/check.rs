@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Fault, MachineId, Nodes};
 
 /// The maximum duration in a fault or plan: one year. This keeps a plan from overflowing virtual time.
-pub(crate) const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// The maximum clock drift, in parts per thousand.
 pub(crate) const MAX_PER_MILLE: i32 = 500;
 
@@ -143,7 +143,7 @@ fn check_slow(latency: Duration, jitter: Duration, rate: Option<u64>) -> Result<
     if rate == Some(0) {
         return Err(FaultError::Zero { what: "the rate" });
     }
-    match latency.max(jitter) > LONGEST {
+    match latency.max(jitter) > MAX_DURATION {
         true => Err(FaultError::TooLong { what: "the latency" }),
         false => Ok(()),
     }
@@ -152,7 +152,7 @@ fn check_slow(latency: Duration, jitter: Duration, rate: Option<u64>) -> Result<
 fn check_time(what: &'static str, time: Duration) -> Result<(), FaultError> {
     match time {
         Duration::ZERO => Err(FaultError::Zero { what }),
-        time if time > LONGEST => Err(FaultError::TooLong { what }),
+        time if time > MAX_DURATION => Err(FaultError::TooLong { what }),
         _ => Ok(()),
     }
 }
@@ -186,9 +186,9 @@ mod tests {
             (Fault::lose(101, N1, N2), FaultError::Percent { percent: 101 }),
             (slow(zero, zero, None), FaultError::Zero { what: "the latency" }),
             (slow(SECOND, zero, Some(0)), FaultError::Zero { what: "the rate" }),
-            (slow(SECOND, LONGEST * 2, None), FaultError::TooLong { what: "the latency" }),
+            (slow(SECOND, MAX_DURATION * 2, None), FaultError::TooLong { what: "the latency" }),
             (Fault::pause(N1, zero), FaultError::Zero { what: "the pause" }),
-            (Fault::pause(N1, LONGEST + SECOND), FaultError::TooLong { what: "the pause" }),
+            (Fault::pause(N1, MAX_DURATION + SECOND), FaultError::TooLong { what: "the pause" }),
             (Fault::Starve { node: N1, delay: zero, time: SECOND }, FaultError::Zero { what: "the delay" }),
             (Fault::Starve { node: N1, delay: SECOND, time: zero }, FaultError::Zero { what: "the time" }),
             (Fault::ClockRate { node: N1, per_mille: -501 }, FaultError::Rate { per_mille: -501 }),

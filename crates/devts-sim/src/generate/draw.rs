@@ -13,7 +13,7 @@ type Ms = u64;
 /// The maximum number of groups in a ring or chain. Real networks do not have longer ones.
 const MAX_GROUPS: usize = 20;
 
-pub(super) struct Draft {
+pub(super) struct PlanGenerator {
     rng: Rng,
     kinds: Vec<FaultKind>,
     machines: usize,
@@ -25,11 +25,11 @@ pub(super) struct Draft {
     plan: Plan,
 }
 
-impl Draft {
-    pub(super) fn new(faults: &Faults, seed: u64, machines: usize, during: Duration) -> Draft {
+impl PlanGenerator {
+    pub(super) fn new(faults: &Faults, seed: u64, machines: usize, during: Duration) -> PlanGenerator {
         let mut rng = Rng::new(seed);
-        Draft {
-            kinds: swarm(
+        PlanGenerator {
+            kinds: random_subset(
                 &mut rng,
                 faults.kinds.iter().copied().filter(|&kind| least(kind) <= machines).collect(),
             ),
@@ -84,7 +84,7 @@ impl Draft {
     }
 
     fn cut_one_way(&mut self, at: Ms) {
-        let (from, to) = self.any_sides();
+        let (from, to) = self.random_sides();
         let end = self.end(at, 1_000, 60_000);
         self.cut_between(at, end, from, to, false);
     }
@@ -111,7 +111,7 @@ impl Draft {
     }
 
     fn flap(&mut self, at: Ms) {
-        let (from, to) = self.any_sides();
+        let (from, to) = self.random_sides();
         let up = self.span(500, 20_000);
         let down = self.span(500, 20_000);
         let time = self.end(at, 5_000, 120_000) - at;
@@ -119,8 +119,8 @@ impl Draft {
     }
 
     fn lose(&mut self, at: Ms) {
-        let (from, to) = self.any_sides();
-        let both = self.both_ways();
+        let (from, to) = self.random_sides();
+        let both = self.is_symmetric();
         let percent = 5 + u8::try_from(self.rng.below(36)).expect("below 36");
         let end = self.end(at, 1_000, 60_000);
         self.step(at, Fault::Lose { from: from.clone(), to: to.clone(), both, percent });
@@ -128,8 +128,8 @@ impl Draft {
     }
 
     fn slow(&mut self, at: Ms) {
-        let (from, to) = self.any_sides();
-        let both = self.both_ways();
+        let (from, to) = self.random_sides();
+        let both = self.is_symmetric();
         let latency = self.span(20, 2_000);
         let jitter = if self.rng.percent(50) { latency / 4 } else { 0 };
         let rate = if self.rng.percent(25) { Some(self.span(12, 1_250) * 1_000) } else { None };
@@ -141,7 +141,7 @@ impl Draft {
     }
 
     fn reset(&mut self, at: Ms) {
-        let (from, to) = self.any_sides();
+        let (from, to) = self.random_sides();
         self.step(at, Fault::Reset { from, to });
     }
 
@@ -153,7 +153,7 @@ impl Draft {
     }
 
     /// Picks two random disjoint sets of machines.
-    fn any_sides(&mut self) -> (Nodes, Nodes) {
+    fn random_sides(&mut self) -> (Nodes, Nodes) {
         let kind = [FaultKind::Split, FaultKind::Isolate, FaultKind::Pair][self.below(3)];
         let (from, to) = self.sides(kind);
         if self.rng.percent(50) { (from, to) } else { (to, from) }
@@ -178,50 +178,50 @@ impl Draft {
     }
 
     /// Decides whether a fault is symmetric. It always is unless one-way faults are enabled.
-    fn both_ways(&mut self) -> bool {
+    fn is_symmetric(&mut self) -> bool {
         !(self.kinds.contains(&FaultKind::OneWay) && self.rng.percent(40))
     }
 
     // ---- machine faults -----------------------------------------------------------------------------------
 
     fn crash(&mut self, at: Ms, power: bool) {
-        let Some(node) = self.present(at, 1).pop() else { return };
+        let Some(node) = self.pick_running(at, 1).pop() else { return };
         let end = self.end(at, 50, 60_000);
-        self.die(node, at, end, power);
+        self.schedule_crash(node, at, end, power);
     }
 
     /// Kills as many machines as allowed within a second.
     fn crash_storm(&mut self, at: Ms) {
-        for node in self.present(at, self.machines) {
+        for node in self.pick_running(at, self.machines) {
             let later = self.rng.below(1 + (self.during - at).min(1_000) / 20) * 10;
             let end = self.end(at + later, 50, 30_000);
             let power = self.kinds.contains(&FaultKind::PowerOff) && self.rng.percent(50);
-            self.die(node, at + later, end, power);
+            self.schedule_crash(node, at + later, end, power);
         }
     }
 
     /// Kills one machine repeatedly, shortly after each restart.
     fn crash_loop(&mut self, at: Ms) {
-        let Some(node) = self.present(at, 1).pop() else { return };
+        let Some(node) = self.pick_running(at, 1).pop() else { return };
         let mut at = at;
         for _ in 0..2 + self.below(4) {
             if at >= self.during {
                 break;
             }
             let end = self.end(at, 50, 5_000);
-            self.die(node, at, end, false);
+            self.schedule_crash(node, at, end, false);
             at = end + self.span(100, 5_000);
         }
     }
 
-    fn die(&mut self, node: MachineId, at: Ms, end: Ms, power: bool) {
+    fn schedule_crash(&mut self, node: MachineId, at: Ms, end: Ms, power: bool) {
         self.step(at, if power { Fault::PowerOff { node } } else { Fault::Kill { node } });
         self.step(end, Fault::Start { node });
         self.down_until[node.0] = Some(end);
     }
 
     fn pause(&mut self, at: Ms) {
-        let Some(node) = self.present(at, 1).pop() else { return };
+        let Some(node) = self.pick_running(at, 1).pop() else { return };
         let end = self.end(at, 100, 20_000);
         self.step(at, Fault::Pause { node, time: ms(end - at) });
         self.down_until[node.0] = Some(end);
@@ -267,7 +267,7 @@ impl Draft {
     }
 
     /// Picks up to `wanted` random running machines that can go down at `at` without exceeding `most_down`.
-    fn present(&mut self, at: Ms, wanted: usize) -> Vec<MachineId> {
+    fn pick_running(&mut self, at: Ms, wanted: usize) -> Vec<MachineId> {
         let is_down = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
         let free =
             self.most_down.saturating_sub(self.down_until.iter().filter(|until| is_down(until)).count());
@@ -318,7 +318,7 @@ impl Draft {
 }
 
 /// Selects each kind with probability 1/2, but at least one kind.
-fn swarm(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
+fn random_subset(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
     let some: Vec<FaultKind> = all.iter().copied().filter(|_| rng.percent(50)).collect();
     if some.is_empty() && !all.is_empty() {
         let index = usize::try_from(rng.below(all.len() as u64)).expect("the bound fits in a usize");
@@ -344,5 +344,6 @@ fn ms(ms: Ms) -> Duration {
 
 /// Converts a duration to milliseconds, capped at one year.
 fn whole_ms(time: Duration) -> Ms {
-    u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year in milliseconds fits in a u64")
+    u64::try_from(time.min(crate::fault::MAX_DURATION).as_millis())
+        .expect("a year in milliseconds fits in a u64")
 }

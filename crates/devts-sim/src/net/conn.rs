@@ -2,9 +2,9 @@
 //! endpoints and one `Half` for each direction.
 
 use super::half::{Half, Segment};
-use super::{NetDue, RETRIES, backoff};
+use super::{MAX_RETRANSMISSIONS, NetEvent, backoff};
 use crate::shared::State;
-use crate::time::{Due, NEVER, Nanos};
+use crate::time::{Event, NEVER, Nanos};
 use crate::trace::{What, hash_bytes};
 use devts_rt::UNSENT;
 use std::io;
@@ -13,13 +13,13 @@ use std::task::{Poll, Waker};
 
 /// The state of one endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Held {
+pub(super) enum SocketState {
     /// The socket is held by a process.
     Open,
     /// The process dropped the socket or was killed, so the kernel closes the connection.
     Dropped,
     /// The machine lost power, so the peer is not notified.
-    Silent,
+    PoweredOff,
 }
 
 #[derive(Debug)]
@@ -27,14 +27,14 @@ pub(super) struct End {
     pub(super) machine: usize,
     pub(super) life: u32,
     pub(super) address: SocketAddr,
-    pub(super) held: Held,
+    pub(super) socket: SocketState,
     /// The error after a reset by the peer, or after too many retransmissions.
     pub(super) broken: Option<io::ErrorKind>,
 }
 
 impl End {
     pub(super) fn new(machine: usize, life: u32, address: SocketAddr) -> End {
-        End { machine, life, address, held: Held::Open, broken: None }
+        End { machine, life, address, socket: SocketState::Open, broken: None }
     }
 }
 
@@ -54,14 +54,14 @@ impl Conn {
         Conn { ends, halves: [Half::default(), Half::default()], encrypted: None }
     }
 
-    fn way(&self, half: u8) -> (usize, usize) {
+    fn machines_of(&self, half: u8) -> (usize, usize) {
         let half = usize::from(half);
         (self.ends[half].machine, self.ends[1 - half].machine)
     }
 
     /// Returns whether both endpoints are closed and no data is in flight.
-    fn is_over(&self) -> bool {
-        let gone = self.ends.iter().all(|end| end.held != Held::Open);
+    fn is_finished(&self) -> bool {
+        let gone = self.ends.iter().all(|end| end.socket != SocketState::Open);
         gone && self.halves.iter().all(Half::is_empty)
     }
 }
@@ -153,7 +153,7 @@ impl State {
     /// with TCP.
     fn max_segment(&mut self, id: u32, end: u8) -> usize {
         const SEGMENT: u64 = 1460;
-        let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
+        let Some((from, to)) = self.net.conn(id).map(|conn| conn.machines_of(end)) else { return 0 };
         let rate = self.net.path(from, to).rate;
         rate.map_or(usize::MAX, |rate| (rate / 100).max(SEGMENT) as usize)
     }
@@ -161,7 +161,7 @@ impl State {
     /// Returns the number of bytes queued at the sender because the path is busy or partitioned.
     fn unsent(&mut self, id: u32, end: u8) -> usize {
         let now = self.now;
-        let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
+        let Some((from, to)) = self.net.conn(id).map(|conn| conn.machines_of(end)) else { return 0 };
         let path = *self.net.path(from, to);
         let half = &self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         if path.is_cut() {
@@ -173,7 +173,7 @@ impl State {
 
     fn record_write(&mut self, id: u32, end: u8, bytes: &[u8]) {
         let conn = self.net.conn(id).expect("the connection exists");
-        let (from, to) = conn.way(end);
+        let (from, to) = conn.machines_of(end);
         let encrypted = *conn.encrypted.get_or_insert(bytes.starts_with(&[0x16, 0x03]));
         let hash = if encrypted { 0 } else { hash_bytes(bytes) };
         let len = u32::try_from(bytes.len()).expect("a window has fewer than 2^32 bytes");
@@ -193,10 +193,10 @@ impl State {
     pub(super) fn close_socket(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
-        if conn.ends[side].held != Held::Open {
+        if conn.ends[side].socket != SocketState::Open {
             return;
         }
-        conn.ends[side].held = Held::Dropped;
+        conn.ends[side].socket = SocketState::Dropped;
         let incoming = &mut conn.halves[1 - side];
         let unread = incoming.unread() > 0;
         incoming.discard();
@@ -212,10 +212,10 @@ impl State {
     }
 
     /// Abandons an endpoint after a power loss, without notifying the peer.
-    pub(super) fn silence(&mut self, id: u32, end: u8) {
+    pub(super) fn abandon(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
-        conn.ends[side].held = Held::Silent;
+        conn.ends[side].socket = SocketState::PoweredOff;
         conn.halves[side].abort();
         conn.halves[1 - side].discard();
         let old = [conn.halves[1 - side].reader.take(), conn.halves[side].writer.take()];
@@ -231,7 +231,7 @@ impl State {
     }
 
     fn forget(&mut self, id: u32) {
-        if self.net.conn(id).is_some_and(|conn| conn.is_over()) {
+        if self.net.conn(id).is_some_and(|conn| conn.is_finished()) {
             self.net.conns[id as usize] = None;
         }
     }
@@ -243,15 +243,15 @@ impl State {
     /// Sends a segment, or queues it if the half is stalled.
     fn transmit(&mut self, id: u32, end: u8, segment: Segment) {
         let Some(conn) = self.net.conn(id) else { return };
-        let ((from, to), side) = (conn.way(end), usize::from(end));
+        let ((from, to), side) = (conn.machines_of(end), usize::from(end));
         if conn.halves[side].stalled.is_some() {
             return conn.halves[side].push(NEVER, segment);
         }
-        if !self.passes(from, to) {
+        if !self.is_delivered(from, to) {
             let half = &mut self.net.conn(id).expect("the connection exists").halves[side];
             half.stalled = Some(0);
             half.push(NEVER, segment);
-            self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+            self.put(self.now + backoff(0), Event::Net(NetEvent::Retry { conn: id, half: end }));
             return;
         }
         let len = if let Segment::Bytes(bytes) = &segment { bytes.len() } else { 0 };
@@ -262,13 +262,13 @@ impl State {
 
     /// Returns the arrival time of a segment that is sent now.
     fn arrival(&mut self, id: u32, end: u8, len: usize) -> Nanos {
-        let (from, to) = self.net.conn(id).expect("the connection exists").way(end);
-        let travel = self.travel(from, to);
-        let Some(rate) = self.net.path(from, to).rate else { return self.now + travel };
+        let (from, to) = self.net.conn(id).expect("the connection exists").machines_of(end);
+        let transit_time = self.transit_time(from, to);
+        let Some(rate) = self.net.path(from, to).rate else { return self.now + transit_time };
         let now = self.now;
         let half = &mut self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         half.busy_until = half.busy_until.max(now) + len as u64 * 1_000_000_000 / rate.max(1);
-        half.busy_until + travel
+        half.busy_until + transit_time
     }
 
     /// Schedules the next arrival, unless it is scheduled already.
@@ -279,7 +279,7 @@ impl State {
             return;
         };
         half.expected = Some(at);
-        self.put(at, Due::Net(NetDue::Arrive { conn: id, half: end }));
+        self.put(at, Event::Net(NetEvent::Arrive { conn: id, half: end }));
     }
 
     pub(super) fn arrive(&mut self, id: u32, end: u8) {
@@ -289,11 +289,11 @@ impl State {
         let other = 1 - usize::from(end);
         conn.halves[side].expected = None;
         let to = conn.ends[other].machine;
-        if conn.ends[other].held == Held::Silent {
+        if conn.ends[other].socket == SocketState::PoweredOff {
             return self.arrive_without_power(id, end, to);
         }
         let arrival = conn.halves[side].arrive(now);
-        let gone = conn.ends[other].held == Held::Dropped;
+        let gone = conn.ends[other].socket == SocketState::Dropped;
         if gone {
             conn.halves[side].discard();
         }
@@ -302,7 +302,7 @@ impl State {
         if arrival.reset {
             self.break_end(id, 1 - end, io::ErrorKind::ConnectionReset);
         } else if gone && arrival.bytes {
-            self.answer_with_reset(id, end);
+            self.respond_with_reset(id, end);
         }
         self.expect(id, end);
         self.forget(id);
@@ -312,21 +312,21 @@ impl State {
     /// know the connection and responds with a reset. Otherwise the sender retransmits.
     fn arrive_without_power(&mut self, id: u32, end: u8, to: usize) {
         if self.machines[to].up {
-            self.answer_with_reset(id, end);
+            self.respond_with_reset(id, end);
             return self.forget(id);
         }
         let Some(conn) = self.net.conn(id) else { return };
         conn.halves[usize::from(end)].hold();
-        self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.put(self.now + backoff(0), Event::Net(NetEvent::Retry { conn: id, half: end }));
     }
 
     /// Sends a reset in response to data for a closed endpoint, unless the sender has already been reset or
     /// closed.
-    fn answer_with_reset(&mut self, id: u32, end: u8) {
+    fn respond_with_reset(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         conn.halves[usize::from(end)].abort();
-        let ended =
-            conn.halves[usize::from(1 - end)].closed && conn.ends[usize::from(end)].held != Held::Open;
+        let ended = conn.halves[usize::from(1 - end)].closed
+            && conn.ends[usize::from(end)].socket != SocketState::Open;
         if conn.ends[usize::from(end)].broken.is_none() && !ended {
             self.transmit(id, 1 - end, Segment::Reset);
         }
@@ -345,12 +345,12 @@ impl State {
     /// Retransmits on a stalled half, or gives up after too many attempts.
     pub(super) fn retry(&mut self, id: u32, end: u8) {
         let side = usize::from(end);
-        let Some((way, attempt)) =
-            self.net.conn(id).and_then(|conn| Some((conn.way(end), conn.halves[side].stalled?)))
+        let Some((machines_of, attempt)) =
+            self.net.conn(id).and_then(|conn| Some((conn.machines_of(end), conn.halves[side].stalled?)))
         else {
             return;
         };
-        if self.passes(way.0, way.1) {
+        if self.is_delivered(machines_of.0, machines_of.1) {
             let lens: Vec<usize> =
                 self.net.conn(id).expect("the connection exists").halves[side].stalled_lens().collect();
             let times = lens.into_iter().map(|len| self.arrival(id, end, len));
@@ -359,19 +359,19 @@ impl State {
             self.net.conn(id).expect("the connection exists").halves[side].unstall(times);
             return self.expect(id, end);
         }
-        if attempt >= RETRIES {
+        if attempt >= MAX_RETRANSMISSIONS {
             self.break_end(id, end, io::ErrorKind::TimedOut);
             return self.forget(id);
         }
         self.net.conn(id).expect("the connection exists").halves[side].stalled = Some(attempt + 1);
-        self.put(self.now + backoff(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.put(self.now + backoff(attempt + 1), Event::Net(NetEvent::Retry { conn: id, half: end }));
     }
 
     /// Acknowledges the bytes read from a half, which frees the writer's window. Retries with backoff while
     /// the reverse path is partitioned.
     pub(super) fn acknowledge(&mut self, id: u32, end: u8) {
         let side = usize::from(end);
-        let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return };
+        let Some((from, to)) = self.net.conn(id).map(|conn| conn.machines_of(end)) else { return };
         let reaches = !self.net.path(to, from).is_cut();
         let Some(conn) = self.net.conn(id) else { return };
         let half = &mut conn.halves[side];
@@ -383,10 +383,10 @@ impl State {
         }
         let attempt = half.ack_retries.map_or(0, |attempt| attempt + 1);
         half.ack_retries = Some(attempt);
-        if attempt > RETRIES {
+        if attempt > MAX_RETRANSMISSIONS {
             return self.break_end(id, end, io::ErrorKind::TimedOut);
         }
-        self.put(self.now + backoff(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
+        self.put(self.now + backoff(attempt), Event::Net(NetEvent::Acknowledge { conn: id, half: end }));
     }
 
     // ---- operations on many connections -------------------------------------------------------------------
@@ -400,16 +400,16 @@ impl State {
 
     /// Closes all connections of a machine. If `silent` is set, as after a power loss, the peers are not
     /// notified.
-    pub(crate) fn end_conns(&mut self, machine: usize, silent: bool) {
+    pub(crate) fn close_connections(&mut self, machine: usize, silent: bool) {
         for id in self.conns_of(|ends| ends.iter().any(|end| end.0 == machine)) {
             for end in [0, 1] {
                 let holds = self.net.conn(id).is_some_and(|conn| {
                     let end = &conn.ends[usize::from(end)];
-                    end.machine == machine && end.held == Held::Open
+                    end.machine == machine && end.socket == SocketState::Open
                 });
                 match (holds, silent) {
                     (false, _) => {}
-                    (true, true) => self.silence(id, end),
+                    (true, true) => self.abandon(id, end),
                     (true, false) => self.close_socket(id, end),
                 }
             }

@@ -1,9 +1,9 @@
 //! Simulates connection establishment: listening, connecting and accepting.
 
-use super::NetDue;
+use super::NetEvent;
 use super::conn::{End, store_waker};
 use crate::shared::{State, ip_of, machine_of};
-use crate::time::{Due, Nanos};
+use crate::time::{Event, Nanos};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ enum Stage {
     /// The SYN is waiting to be sent or retransmitted.
     Sending,
     /// The SYN is in flight.
-    Travelling,
+    InFlight,
     /// The response is in flight.
     Answered(Result<u32, io::ErrorKind>),
     /// The response has arrived.
@@ -117,7 +117,7 @@ impl State {
     }
 
     /// Frees all ports of a machine.
-    pub(crate) fn end_listening(&mut self, machine: usize) {
+    pub(crate) fn close_listeners(&mut self, machine: usize) {
         let ip = ip_of(machine);
         let ports = self.net.listening.iter().filter(|(at, _)| at.ip() == ip);
         let ports: Vec<_> = ports.map(|(at, listening)| (*at, listening.life)).collect();
@@ -134,7 +134,7 @@ impl State {
         let dial = Dial { from: (machine, life), source, to, attempt: 0, stage: Stage::Sending, waker: None };
         self.net.dials.push(Some(dial));
         let id = u32::try_from(self.net.dials.len() - 1).expect("fewer than 2^32 dials in a run");
-        self.dial_arrives(id);
+        self.advance_dial(id);
         id
     }
 
@@ -143,23 +143,23 @@ impl State {
     }
 
     /// Advances a connection attempt by sending its SYN, or by delivering the SYN that is in flight.
-    pub(super) fn dial_arrives(&mut self, id: u32) {
+    pub(super) fn advance_dial(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let from = dial.from.0;
         let to = dial.to;
         match dial.stage {
             Stage::Sending => {
-                dial.stage = Stage::Travelling;
+                dial.stage = Stage::InFlight;
                 let target = machine_of(to.ip(), self.machines.len());
                 match target {
-                    Some(target) if self.passes(from, target) => {
-                        let at = self.now + self.travel(from, target);
-                        self.put(at, Due::Net(NetDue::Dial { dial: id }));
+                    Some(target) if self.is_delivered(from, target) => {
+                        let at = self.now + self.transit_time(from, target);
+                        self.put(at, Event::Net(NetEvent::Dial { dial: id }));
                     }
                     _ => self.retry_dial(id),
                 }
             }
-            Stage::Travelling => self.receive_syn(id),
+            Stage::InFlight => self.receive_syn(id),
             Stage::Answered(_) | Stage::Done(_) => {}
         }
     }
@@ -171,10 +171,10 @@ impl State {
         dial.attempt += 1;
         if dial.attempt > SYN_RETRIES {
             dial.stage = Stage::Answered(Err(io::ErrorKind::TimedOut));
-            return self.put(self.now + timeout, Due::Net(NetDue::Answer { dial: id }));
+            return self.put(self.now + timeout, Event::Net(NetEvent::Answer { dial: id }));
         }
         dial.stage = Stage::Sending;
-        self.put(self.now + timeout, Due::Net(NetDue::Dial { dial: id }));
+        self.put(self.now + timeout, Event::Net(NetEvent::Dial { dial: id }));
     }
 
     /// Handles a SYN arriving at the target machine.
@@ -186,7 +186,7 @@ impl State {
         let at = SocketAddr::new(ip_of(target), to.port());
         let dead = self.machines[target].silent;
         let full = self.net.listening.get(&at).is_some_and(|listening| listening.backlog.len() >= BACKLOG);
-        if dead || full || !self.passes(target, from) {
+        if dead || full || !self.is_delivered(target, from) {
             return self.retry_dial(id);
         }
         let result = match self.net.listening.get(&at).map(|listening| listening.life) {
@@ -201,12 +201,12 @@ impl State {
             }
         };
         self.dialled(id).expect("the dial exists").stage = Stage::Answered(result);
-        let at = self.now + self.travel(target, from);
-        self.put(at, Due::Net(NetDue::Answer { dial: id }));
+        let at = self.now + self.transit_time(target, from);
+        self.put(at, Event::Net(NetEvent::Answer { dial: id }));
     }
 
     /// Handles the response to a SYN arriving at the initiator.
-    pub(super) fn dial_answered(&mut self, id: u32) {
+    pub(super) fn on_dial_response(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         if let Stage::Answered(result) = dial.stage {
             dial.stage = Stage::Done(result);

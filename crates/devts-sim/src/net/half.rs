@@ -11,7 +11,7 @@ pub(crate) const WINDOW: usize = 256 * 1024;
 
 /// The capacity of the largest buffer that is reused. With larger buffers, short segments stalled by a
 /// partition would pin too much memory.
-const SPARE: usize = 4 * 1024;
+const MAX_SPARE_CAPACITY: usize = 4 * 1024;
 
 /// A TCP segment.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) enum Segment {
 #[derive(Debug, Default)]
 pub(crate) struct Half {
     /// The segments in flight with their arrival times, in order. Stalled segments have the time [`NEVER`].
-    flight: VecDeque<(Nanos, Segment)>,
+    in_flight: VecDeque<(Nanos, Segment)>,
     arrived: VecDeque<Vec<u8>>,
     /// The read offset into the first buffer in `arrived`.
     read: usize,
@@ -67,27 +67,27 @@ impl Half {
         if let Segment::Bytes(bytes) = &segment {
             self.outstanding += bytes.len();
         }
-        let after = self.flight.back().map_or(0, |(at, _)| *at);
-        self.flight.push_back((at.max(after), segment));
+        let after = self.in_flight.back().map_or(0, |(at, _)| *at);
+        self.in_flight.push_back((at.max(after), segment));
     }
 
     /// Returns the arrival time of the next segment, unless it is stalled.
     pub(super) fn next_at(&self) -> Option<Nanos> {
-        self.flight.front().map(|(at, _)| *at).filter(|at| *at < NEVER)
+        self.in_flight.front().map(|(at, _)| *at).filter(|at| *at < NEVER)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.flight.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Returns the lengths of the stalled segments.
     pub(super) fn stalled_lens(&self) -> impl Iterator<Item = usize> {
-        self.flight.iter().filter(|(at, _)| *at == NEVER).map(|(_, segment)| segment.len())
+        self.in_flight.iter().filter(|(at, _)| *at == NEVER).map(|(_, segment)| segment.len())
     }
 
     /// Resumes after a stall, assigning new arrival times to the stalled segments.
     pub(super) fn unstall(&mut self, times: Vec<Nanos>) {
-        let stalled = self.flight.iter_mut().filter(|(at, _)| *at == NEVER);
+        let stalled = self.in_flight.iter_mut().filter(|(at, _)| *at == NEVER);
         stalled.zip(times).for_each(|((at, _), time)| *at = time);
         self.stalled = None;
     }
@@ -95,8 +95,8 @@ impl Half {
     /// Delivers all segments that are due by `now`.
     pub(super) fn arrive(&mut self, now: Nanos) -> Arrival {
         let mut arrival = Arrival::default();
-        while self.flight.front().is_some_and(|(at, _)| *at <= now) {
-            match self.flight.pop_front().expect("the queue is not empty").1 {
+        while self.in_flight.front().is_some_and(|(at, _)| *at <= now) {
+            match self.in_flight.pop_front().expect("the queue is not empty").1 {
                 Segment::Bytes(bytes) => {
                     self.unread += bytes.len();
                     self.arrived.push_back(bytes);
@@ -124,7 +124,7 @@ impl Half {
             self.read += part;
             if self.read == front.len() {
                 self.read = 0;
-                spare.extend(self.arrived.pop_front().filter(|bytes| bytes.capacity() <= SPARE));
+                spare.extend(self.arrived.pop_front().filter(|bytes| bytes.capacity() <= MAX_SPARE_CAPACITY));
             }
         }
         self.unread -= len;
@@ -139,13 +139,13 @@ impl Half {
 
     /// Stalls all segments in flight because the receiver is not responding.
     pub(super) fn hold(&mut self) {
-        self.flight.iter_mut().for_each(|(at, _)| *at = NEVER);
+        self.in_flight.iter_mut().for_each(|(at, _)| *at = NEVER);
         self.stalled = Some(0);
     }
 
     /// Discards all segments in flight after the connection has failed.
     pub(super) fn abort(&mut self) {
-        self.flight.clear();
+        self.in_flight.clear();
         self.stalled = None;
     }
 }

@@ -8,7 +8,7 @@ mod stream;
 pub(crate) use stream::SimTransport;
 
 use crate::shared::State;
-use crate::time::{Due, Nanos};
+use crate::time::{Event, Nanos};
 use crate::world::Settings;
 use conn::Conn;
 use dial::{Dial, Listening};
@@ -16,16 +16,16 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The initial retransmission timeout, which is Linux's minimum. It doubles after each attempt (RFC 6298).
-pub(crate) const RETRANSMIT: Nanos = 200_000_000;
+pub(crate) const INITIAL_RTO: Nanos = 200_000_000;
 /// The maximum retransmission timeout, as in Linux.
-pub(crate) const RETRANSMIT_MAX: Nanos = 120_000_000_000;
+pub(crate) const MAX_RTO: Nanos = 120_000_000_000;
 /// The number of retransmissions after which a connection fails, which takes about 15 minutes (Linux's
 /// `tcp_retries2`).
-pub(crate) const RETRIES: u32 = 15;
+pub(crate) const MAX_RETRANSMISSIONS: u32 = 15;
 
 /// A scheduled network event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NetDue {
+pub(crate) enum NetEvent {
     /// A segment arrives.
     Arrive { conn: u32, half: u8 },
     /// A stalled half retransmits.
@@ -120,7 +120,7 @@ impl Net {
 
 impl State {
     /// Decides whether a packet that is sent now is delivered or lost.
-    fn passes(&mut self, from: usize, to: usize) -> bool {
+    fn is_delivered(&mut self, from: usize, to: usize) -> bool {
         let path = *self.net.path(from, to);
         if path.is_cut() || self.machines[to].silent {
             return false;
@@ -129,19 +129,19 @@ impl State {
     }
 
     /// Returns a packet's transit time: the latency plus random jitter.
-    fn travel(&mut self, from: usize, to: usize) -> Nanos {
+    fn transit_time(&mut self, from: usize, to: usize) -> Nanos {
         let path = *self.net.path(from, to);
         path.latency + if path.jitter == 0 { 0 } else { self.rng.below(path.jitter + 1) }
     }
 
     /// Handles a scheduled network event.
-    pub(crate) fn net_due(&mut self, due: NetDue) {
+    pub(crate) fn on_net_event(&mut self, due: NetEvent) {
         match due {
-            NetDue::Arrive { conn, half } => self.arrive(conn, half),
-            NetDue::Retry { conn, half } => self.retry(conn, half),
-            NetDue::Acknowledge { conn, half } => self.acknowledge(conn, half),
-            NetDue::Dial { dial } => self.dial_arrives(dial),
-            NetDue::Answer { dial } => self.dial_answered(dial),
+            NetEvent::Arrive { conn, half } => self.arrive(conn, half),
+            NetEvent::Retry { conn, half } => self.retry(conn, half),
+            NetEvent::Acknowledge { conn, half } => self.acknowledge(conn, half),
+            NetEvent::Dial { dial } => self.advance_dial(dial),
+            NetEvent::Answer { dial } => self.on_dial_response(dial),
         }
     }
 
@@ -157,25 +157,25 @@ impl State {
         }
         if !over {
             let at = (self.now + pause).min(self.net.flaps[index].until);
-            self.put(at, Due::Flap(index));
+            self.put(at, Event::Flap(index));
         }
     }
 }
 
 /// Returns the retransmission timeout for an attempt, using exponential backoff.
 fn backoff(attempt: u32) -> Nanos {
-    RETRANSMIT.checked_shl(attempt).unwrap_or(RETRANSMIT_MAX).min(RETRANSMIT_MAX)
+    INITIAL_RTO.checked_shl(attempt).unwrap_or(MAX_RTO).min(MAX_RTO)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{RETRANSMIT_MAX, RETRIES, backoff};
+    use super::{MAX_RETRANSMISSIONS, MAX_RTO, backoff};
 
     #[test]
     fn retransmission_backoff_matches_tcp() {
         assert_eq!([0, 1, 2].map(backoff), [200_000_000, 400_000_000, 800_000_000]);
-        assert_eq!(backoff(40), RETRANSMIT_MAX);
-        let minutes = (0..RETRIES).map(backoff).sum::<u64>() / 60_000_000_000;
+        assert_eq!(backoff(40), MAX_RTO);
+        let minutes = (0..MAX_RETRANSMISSIONS).map(backoff).sum::<u64>() / 60_000_000_000;
         assert!((13..=17).contains(&minutes), "{minutes}");
     }
 }

@@ -25,7 +25,7 @@ impl SimTransport {
         let Machine { id, life, shared, .. } = &self.machine;
         shared.check_thread("the network was used", Some(*id));
         shared.with(|state| {
-            if !state.lives(*id, *life) {
+            if !state.is_running(*id, *life) {
                 return Err(io::Error::new(io::ErrorKind::NetworkDown, "the simulated machine is down"));
             }
             act(state)
@@ -50,7 +50,7 @@ impl Transport for SimTransport {
             let id = this.machine.id;
             let life = this.machine.life;
             let dial = this.act(|state| Ok(state.dial(id, life, address)))?;
-            let dialling = Dialling { shared: this.machine.shared.clone(), dial };
+            let dialling = DialGuard { shared: this.machine.shared.clone(), dial };
             let shared = &this.machine.shared;
             let conn = poll_fn(|cx| shared.with(|state| state.poll_dial(dial, cx.waker()))).await?;
             drop(dialling);
@@ -101,12 +101,12 @@ impl State {
 }
 
 /// A guard that cancels a connection attempt when dropped.
-struct Dialling {
+struct DialGuard {
     shared: Arc<Shared>,
     dial: u32,
 }
 
-impl Drop for Dialling {
+impl Drop for DialGuard {
     fn drop(&mut self) {
         self.shared.with(|state| state.drop_dial(self.dial));
     }

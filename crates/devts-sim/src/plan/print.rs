@@ -14,30 +14,30 @@ impl fmt::Display for Plan {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at {} {}", Plain(self.at), self.fault)
+        write!(f, "at {} {}", PlanDuration(self.at), self.fault)
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Cut { from, to, both } => write!(f, "cut {}", Sides(from, to, *both)),
+            Fault::Cut { from, to, both } => write!(f, "cut {}", Sides { from, to, both: *both }),
             Fault::Heal => write!(f, "heal"),
-            Fault::Mend { from, to, both } => write!(f, "mend {}", Sides(from, to, *both)),
+            Fault::Mend { from, to, both } => write!(f, "mend {}", Sides { from, to, both: *both }),
             Fault::Slow { from, to, both, latency, jitter, rate } => {
-                write!(f, "slow {} latency {}", Sides(from, to, *both), Plain(*latency))?;
+                write!(f, "slow {} latency {}", Sides { from, to, both: *both }, PlanDuration(*latency))?;
                 slow_extras(f, *jitter, *rate)
             }
             Fault::Lose { from, to, both, percent } => {
-                write!(f, "lose {percent}% {}", Sides(from, to, *both))
+                write!(f, "lose {percent}% {}", Sides { from, to, both: *both })
             }
             Fault::Reset { from, to } => write!(f, "reset {from} from {to}"),
             Fault::Kill { node } => write!(f, "kill {node}"),
             Fault::PowerOff { node } => write!(f, "power off {node}"),
             Fault::Start { node } => write!(f, "start {node}"),
-            Fault::Pause { node, time } => write!(f, "pause {node} for {}", Plain(*time)),
+            Fault::Pause { node, time } => write!(f, "pause {node} for {}", PlanDuration(*time)),
             Fault::Starve { node, delay, time } => {
-                write!(f, "starve {node} by {} for {}", Plain(*delay), Plain(*time))
+                write!(f, "starve {node} by {} for {}", PlanDuration(*delay), PlanDuration(*time))
             }
             Fault::ClockRate { node, per_mille: 0 } => write!(f, "clock {node} true"),
             Fault::ClockRate { node, per_mille } => {
@@ -46,14 +46,14 @@ impl fmt::Display for Fault {
             }
             Fault::WallJump { node, by_ms } => {
                 let sign = if *by_ms < 0 { '-' } else { '+' };
-                write!(f, "wall {node} {sign}{}", Plain(Duration::from_millis(by_ms.unsigned_abs())))
+                write!(f, "wall {node} {sign}{}", PlanDuration(Duration::from_millis(by_ms.unsigned_abs())))
             }
             Fault::DiskFull { node, full: true } => write!(f, "disk full {node}"),
             Fault::DiskFull { node, full: false } => write!(f, "disk free {node}"),
             Fault::Flap { from, to, up, down, time } => {
-                let up = Plain(*up);
-                let down = Plain(*down);
-                let time = Plain(*time);
+                let up = PlanDuration(*up);
+                let down = PlanDuration(*down);
+                let time = PlanDuration(*time);
                 write!(f, "flap {from} from {to} up {up} down {down} for {time}")
             }
         }
@@ -62,26 +62,30 @@ impl fmt::Display for Fault {
 
 fn slow_extras(f: &mut fmt::Formatter<'_>, jitter: Duration, rate: Option<u64>) -> fmt::Result {
     if !jitter.is_zero() {
-        write!(f, " jitter {}", Plain(jitter))?;
+        write!(f, " jitter {}", PlanDuration(jitter))?;
     }
     rate.map_or(Ok(()), |rate| write!(f, " rate {rate}"))
 }
 
 /// Formats the sides of a network fault: `A from B` if it is symmetric, and `A to B` otherwise.
-struct Sides<'a>(&'a Nodes, &'a Nodes, bool);
+struct Sides<'a> {
+    from: &'a Nodes,
+    to: &'a Nodes,
+    both: bool,
+}
 
 impl fmt::Display for Sides<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Sides(from, to, both) = self;
+        let Sides { from, to, both } = self;
         write!(f, "{from} {} {to}", if *both { "from" } else { "to" })
     }
 }
 
 /// Formats a duration as in a plan: `250ms`, `12.5s`, `10m` or `24h`. Durations under ten minutes are not
 /// converted to minutes, which makes them easier to compare.
-pub(crate) struct Plain(pub(crate) Duration);
+pub(crate) struct PlanDuration(pub(crate) Duration);
 
-impl fmt::Display for Plain {
+impl fmt::Display for PlanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0.as_secs();
         let nanos = self.0.subsec_nanos();
@@ -118,7 +122,7 @@ mod tests {
         ];
         for (nanos, text) in table {
             let span = Duration::from_nanos(nanos);
-            assert_eq!(Plain(span).to_string(), text);
+            assert_eq!(PlanDuration(span).to_string(), text);
             assert_eq!(time(text), Some(span));
         }
     }

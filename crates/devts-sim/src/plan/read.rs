@@ -75,14 +75,14 @@ pub(crate) fn parse_fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<
 fn fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<Fault>, Reason> {
     let verb = words.take("a fault, such as `cut` or `kill`")?;
     let fault = match verb {
-        "cut" if words.has("ring") => return several(Fault::ring(machines), machines, 4),
-        "cut" if words.has("chain") => return several(Fault::chain(machines), machines, 3),
-        "cut" => sides(words, machines).map(|(from, to, both)| Fault::Cut { from, to, both }),
+        "cut" if words.accept("ring") => return check_machine_count(Fault::ring(machines), machines, 4),
+        "cut" if words.accept("chain") => return check_machine_count(Fault::chain(machines), machines, 3),
+        "cut" => sides(words, machines).map(|Sides { from, to, both }| Fault::Cut { from, to, both }),
         "heal" => Ok(Fault::Heal),
-        "mend" => sides(words, machines).map(|(from, to, both)| Fault::Mend { from, to, both }),
+        "mend" => sides(words, machines).map(|Sides { from, to, both }| Fault::Mend { from, to, both }),
         "slow" => slow(words, machines),
         "lose" => lose(words, machines),
-        "reset" => two_sides(words, machines).map(|(from, to)| Fault::Reset { from, to }),
+        "reset" => symmetric_sides(words, machines).map(|(from, to)| Fault::Reset { from, to }),
         "kill" => words.node(machines).map(Fault::kill),
         "power" => words.one_of(&["off"]).and_then(|_| words.node(machines)).map(Fault::power_off),
         "start" => words.node(machines).map(Fault::start),
@@ -97,37 +97,45 @@ fn fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<Fault>, Reason> {
     fault.map(|fault| vec![fault])
 }
 
-fn several(cuts: Vec<Fault>, machines: usize, least: usize) -> Result<Vec<Fault>, Reason> {
+fn check_machine_count(cuts: Vec<Fault>, machines: usize, least: usize) -> Result<Vec<Fault>, Reason> {
     if cuts.is_empty() { Err(FaultError::TooFew { machines, least }.into()) } else { Ok(cuts) }
 }
 
+/// The two sides of a network fault.
+struct Sides {
+    from: Nodes,
+    to: Nodes,
+    /// Whether the fault affects both directions.
+    both: bool,
+}
+
 /// Parses `A from B` (both directions) or `A to B` (one direction).
-fn sides(words: &mut Words<'_>, machines: usize) -> Result<(Nodes, Nodes, bool), Reason> {
+fn sides(words: &mut Words<'_>, machines: usize) -> Result<Sides, Reason> {
     let a = words.nodes(machines)?;
     let both = words.one_of(&["from", "to"])? == "from";
-    let b = far_side(words, &a, machines)?;
-    Ok((a, b, both))
+    let b = other_side(words, &a, machines)?;
+    Ok(Sides { from: a, to: b, both })
 }
 
 /// Parses `A from B` for a fault that is always symmetric.
-fn two_sides(words: &mut Words<'_>, machines: usize) -> Result<(Nodes, Nodes), Reason> {
+fn symmetric_sides(words: &mut Words<'_>, machines: usize) -> Result<(Nodes, Nodes), Reason> {
     let a = words.nodes(machines)?;
     words.one_of(&["from"])?;
-    let b = far_side(words, &a, machines)?;
+    let b = other_side(words, &a, machines)?;
     Ok((a, b))
 }
 
-fn far_side(words: &mut Words<'_>, a: &Nodes, machines: usize) -> Result<Nodes, Reason> {
-    if words.has("others") { Ok(a.others(machines)) } else { words.nodes(machines) }
+fn other_side(words: &mut Words<'_>, a: &Nodes, machines: usize) -> Result<Nodes, Reason> {
+    if words.accept("others") { Ok(a.others(machines)) } else { words.nodes(machines) }
 }
 
 fn slow(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
-    let (from, to, both) = sides(words, machines)?;
+    let Sides { from, to, both } = sides(words, machines)?;
     words.one_of(&["latency"])?;
     let latency = words.time("the latency, such as 50ms")?;
     let jitter =
-        if words.has("jitter") { words.time("the jitter, such as 10ms")? } else { Default::default() };
-    let rate = if words.has("rate") {
+        if words.accept("jitter") { words.time("the jitter, such as 10ms")? } else { Default::default() };
+    let rate = if words.accept("rate") {
         Some(words.number("the rate in bytes per second", (1, u64::MAX))?)
     } else {
         None
@@ -140,7 +148,7 @@ fn slow(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 
 fn lose(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let percent = u8::try_from(words.percent((1, 100))?).expect("the value was range-checked");
-    let (from, to, both) = sides(words, machines)?;
+    let Sides { from, to, both } = sides(words, machines)?;
     Ok(Fault::Lose { from, to, both, percent })
 }
 
@@ -195,7 +203,7 @@ fn disk(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 }
 
 fn flap(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
-    let (from, to) = two_sides(words, machines)?;
+    let (from, to) = symmetric_sides(words, machines)?;
     words.one_of(&["up"])?;
     let up = words.time("the time up, such as 20s")?;
     words.one_of(&["down"])?;

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::print::Plain;
-use crate::fault::{FaultError, LONGEST, MachineId, Nodes};
+use super::print::PlanDuration;
+use crate::fault::{FaultError, MAX_DURATION, MachineId, Nodes};
 
 /// The reason why a line is invalid. Its `Display` output includes a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +53,8 @@ impl fmt::Display for Reason {
                 write!(f, "`{word}` is out of range: write a number from {least} to {most}")
             }
             Reason::Backwards { at, before } => {
-                let at = Plain(*at);
-                let before = Plain(*before);
+                let at = PlanDuration(*at);
+                let before = PlanDuration(*before);
                 write!(f, "{at} is before {before} in the line above: sort the lines by time")
             }
             Reason::Fault(error) => write!(f, "{error}"),
@@ -107,7 +107,7 @@ impl<'a> Words<'a> {
     }
 
     /// Consumes the next word and returns `true` if it equals `word`.
-    pub(crate) fn has(&mut self, word: &str) -> bool {
+    pub(crate) fn accept(&mut self, word: &str) -> bool {
         let found = self.peek() == Some(word);
         self.next += usize::from(found);
         found
@@ -151,7 +151,7 @@ impl<'a> Words<'a> {
 
     /// Parses a set of machines: `n1`, `n1,n3`, `n2..n5` or `all`.
     pub(crate) fn nodes(&mut self, machines: usize) -> Result<Nodes, Reason> {
-        if self.has("all") {
+        if self.accept("all") {
             return Ok(Nodes::all(machines));
         }
         let mut ids = Vec::new();
@@ -222,7 +222,7 @@ pub(crate) fn time(word: &str) -> Option<Duration> {
         rest = after;
     }
     let time = Duration::from_nanos(nanos);
-    (!word.is_empty() && time <= LONGEST).then_some(time)
+    (!word.is_empty() && time <= MAX_DURATION).then_some(time)
 }
 
 fn split_where(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn parse_errors_suggest_a_fix() {
         let mut words = Words::of("at # now");
-        assert!(words.has("at"));
+        assert!(words.accept("at"));
         assert_eq!(words.time("a time").unwrap_err().to_string(), "the line ends too early: add a time");
         let off = Words::of("of").one_of(&["off"]).unwrap_err().to_string();
         assert_eq!(off, "`of` is not known here: did you mean `off`?");

@@ -12,13 +12,13 @@ pub(super) fn units(plan: &Plan) -> (Vec<Unit>, Unit) {
     let mut taken = vec![false; plan.steps.len()];
     let mut units = Vec::new();
     let mut fixed = Vec::new();
-    for (index, step) in plan.steps.iter().enumerate().filter(|(_, step)| !is_end(&step.fault)) {
-        let end = end_of(plan, index).filter(|&end| !std::mem::replace(&mut taken[end], true));
+    for (index, step) in plan.steps.iter().enumerate().filter(|(_, step)| !is_repair(&step.fault)) {
+        let end = repair_of(plan, index).filter(|&end| !std::mem::replace(&mut taken[end], true));
         let end = end.map(|end| (end, plan.steps[end].clone()));
         units.push([Some((index, step.clone())), end].into_iter().flatten().collect());
     }
     for (index, step) in plan.steps.iter().enumerate() {
-        if is_end(&step.fault) && !taken[index] {
+        if is_repair(&step.fault) && !taken[index] {
             fixed.push((index, step.clone()));
         }
     }
@@ -26,13 +26,13 @@ pub(super) fn units(plan: &Plan) -> (Vec<Unit>, Unit) {
 }
 
 /// Returns the index of the step that repairs exactly the fault at `index`, if there is one.
-pub(super) fn end_of(plan: &Plan, index: usize) -> Option<usize> {
+pub(super) fn repair_of(plan: &Plan, index: usize) -> Option<usize> {
     let begins = &plan.steps[index].fault;
     let later = plan.steps.iter().enumerate().skip(index + 1);
-    later.filter(|(_, step)| ends(&step.fault, begins)).map(|(index, _)| index).next()
+    later.filter(|(_, step)| repairs(&step.fault, begins)).map(|(index, _)| index).next()
 }
 
-fn is_end(fault: &Fault) -> bool {
+fn is_repair(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Heal
@@ -43,7 +43,7 @@ fn is_end(fault: &Fault) -> bool {
     )
 }
 
-fn ends(end: &Fault, begin: &Fault) -> bool {
+fn repairs(end: &Fault, begin: &Fault) -> bool {
     match (end, begin) {
         (Fault::Start { node }, Fault::Kill { node: dead } | Fault::PowerOff { node: dead }) => node == dead,
         (Fault::ClockRate { node, per_mille: 0 }, Fault::ClockRate { node: wrong, .. }) => node == wrong,

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use super::pairs::end_of;
+use super::pairs::repair_of;
 use crate::fault::{Fault, Nodes};
 use crate::plan::{Plan, Step};
 
 /// Durations up to this length are not halved, because that would not make the plan easier to understand.
-const SHORT: Duration = Duration::from_millis(100);
+const MIN_HALVED_DURATION: Duration = Duration::from_millis(100);
 
 /// Returns variants of the plan in which the step at `index` is simpler, simplest first. The matching repair
 /// step is adjusted too.
 pub(super) fn plans(plan: &Plan, index: usize) -> Vec<Plan> {
     let step = &plan.steps[index];
-    let end = end_of(plan, index);
-    let milder = sides(&step.fault).into_iter().chain(less(&step.fault));
+    let end = repair_of(plan, index);
+    let milder = sides(&step.fault).into_iter().chain(weaker_faults(&step.fault));
     let replaced = milder.map(|fault| replace(plan, index, end, fault));
-    sooner(plan, index, end).into_iter().chain(replaced).collect()
+    earlier_repairs(plan, index, end).into_iter().chain(replaced).collect()
 }
 
 /// Returns the plan with all step times rounded down to whole seconds.
@@ -26,7 +26,7 @@ pub(super) fn rounded(plan: &Plan) -> Plan {
 }
 
 /// Returns variants in which the fault is repaired immediately, or after half the time.
-fn sooner(plan: &Plan, index: usize, end: Option<usize>) -> Vec<Plan> {
+fn earlier_repairs(plan: &Plan, index: usize, end: Option<usize>) -> Vec<Plan> {
     let Some(end) = end else { return Vec::new() };
     let begin = plan.steps[index].at;
     let over = plan.steps[end].at;
@@ -39,7 +39,7 @@ fn sooner(plan: &Plan, index: usize, end: Option<usize>) -> Vec<Plan> {
     };
     let gap = over.saturating_sub(begin);
     let mut gaps = vec![Duration::ZERO, half(gap)];
-    gaps.retain(|shorter| *shorter < gap && (gap > SHORT || shorter.is_zero()));
+    gaps.retain(|shorter| *shorter < gap && (gap > MIN_HALVED_DURATION || shorter.is_zero()));
     gaps.into_iter().map(|gap| moved(begin + gap)).collect()
 }
 
@@ -55,13 +55,13 @@ fn replace(plan: &Plan, index: usize, end: Option<usize>, fault: Fault) -> Plan 
 /// Returns variants of a network fault that involve fewer machines.
 fn sides(fault: &Fault) -> Vec<Fault> {
     let Some((from, to, _)) = fault.link() else { return Vec::new() };
-    let fewer_from = fewer(from).into_iter().map(|from| with_sides(fault, &from, to));
-    let fewer_to = fewer(to).into_iter().map(|to| with_sides(fault, from, &to));
+    let fewer_from = subsets(from).into_iter().map(|from| with_sides(fault, &from, to));
+    let fewer_to = subsets(to).into_iter().map(|to| with_sides(fault, from, &to));
     fewer_from.chain(fewer_to).collect()
 }
 
 /// Returns each half of the set, followed by each subset that omits one machine.
-fn fewer(nodes: &Nodes) -> Vec<Nodes> {
+fn subsets(nodes: &Nodes) -> Vec<Nodes> {
     let ids: Vec<_> = nodes.iter().collect();
     if ids.len() < 2 {
         return Vec::new();
@@ -92,15 +92,17 @@ fn with_sides(fault: &Fault, from: &Nodes, to: &Nodes) -> Fault {
 }
 
 /// Returns weaker variants of a fault.
-fn less(fault: &Fault) -> Vec<Fault> {
+fn weaker_faults(fault: &Fault) -> Vec<Fault> {
     match fault {
         Fault::PowerOff { node } => vec![Fault::Kill { node: *node }],
-        Fault::Slow { .. } => less_slow(fault),
+        Fault::Slow { .. } => weaker_slow(fault),
         Fault::Lose { from, to, both, percent } if *percent > 1 => {
             vec![Fault::Lose { from: from.clone(), to: to.clone(), both: *both, percent: percent / 2 }]
         }
-        Fault::Pause { node, time } if *time > SHORT => vec![Fault::Pause { node: *node, time: half(*time) }],
-        Fault::Starve { node, delay, time } => less_starved(*delay, *time)
+        Fault::Pause { node, time } if *time > MIN_HALVED_DURATION => {
+            vec![Fault::Pause { node: *node, time: half(*time) }]
+        }
+        Fault::Starve { node, delay, time } => weaker_starve(*delay, *time)
             .into_iter()
             .map(|(delay, time)| Fault::Starve { node: *node, delay, time })
             .collect(),
@@ -111,7 +113,7 @@ fn less(fault: &Fault) -> Vec<Fault> {
             let grain = if by_ms.abs() >= 2_000 { 1_000 } else { 1 };
             vec![Fault::WallJump { node: *node, by_ms: by_ms / 2 / grain * grain }]
         }
-        Fault::Flap { from, to, up, down, time } if *time > SHORT => {
+        Fault::Flap { from, to, up, down, time } if *time > MIN_HALVED_DURATION => {
             let from = from.clone();
             let to = to.clone();
             vec![Fault::Flap { from, to, up: *up, down: *down, time: half(*time) }]
@@ -120,7 +122,7 @@ fn less(fault: &Fault) -> Vec<Fault> {
     }
 }
 
-fn less_slow(fault: &Fault) -> Vec<Fault> {
+fn weaker_slow(fault: &Fault) -> Vec<Fault> {
     let Fault::Slow { from, to, both, latency, jitter, rate } = fault else { return Vec::new() };
     let slow = |latency, jitter, rate| {
         let from = from.clone();
@@ -141,8 +143,8 @@ fn less_slow(fault: &Fault) -> Vec<Fault> {
     milder
 }
 
-fn less_starved(delay: Duration, time: Duration) -> Vec<(Duration, Duration)> {
-    let shorter = (time > SHORT).then(|| (delay, half(time)));
+fn weaker_starve(delay: Duration, time: Duration) -> Vec<(Duration, Duration)> {
+    let shorter = (time > MIN_HALVED_DURATION).then(|| (delay, half(time)));
     let lighter = (delay > Duration::from_millis(1)).then(|| (half(delay), time));
     [shorter, lighter].into_iter().flatten().collect()
 }

@@ -5,19 +5,19 @@ use super::facts::Facts;
 use super::glyph;
 use super::layout::{LINE, Layout, MARGIN, SMALL, WIDTH};
 use super::legend;
-use super::lives::{self, Lives};
 use super::marks;
 use super::rows;
 use super::shades;
 use super::spans::Faults;
 use super::svg::{Svg, shortened, text_width};
 use super::track::Track;
+use super::uptime::{self, Uptime};
 
 /// The inputs shared by all layers of the timeline.
 pub(super) struct Picture<'a> {
     pub(super) facts: &'a Facts,
     pub(super) faults: &'a Faults,
-    pub(super) lives: Vec<Lives>,
+    pub(super) uptime: Vec<Uptime>,
     pub(super) layout: Layout,
 }
 
@@ -67,8 +67,8 @@ pub(super) fn picture(facts: &Facts, faults: &Faults, title: &str, subtitle: &st
     layout.top = faults_top + track.height() + 8.0;
 
     let lanes = facts.lanes.iter().enumerate();
-    let lives = lanes.map(|(i, lane)| lives::of(i, lane, faults, facts.until)).collect();
-    let picture = Picture { facts, faults, lives, layout };
+    let uptime = lanes.map(|(i, lane)| uptime::of(i, lane, faults, facts.until)).collect();
+    let picture = Picture { facts, faults, uptime, layout };
     let mut svg = Svg::default();
     svg.raw(HATCHES);
     let legend = legend::entries(&picture);

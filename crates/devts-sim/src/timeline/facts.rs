@@ -1,12 +1,13 @@
 //! Summarises a trace for rendering. Events are counted per time bucket, and are also kept individually if
 //! there are few of them.
 
+use super::spans::Transition;
 use crate::trace::{Change, Line, What};
 
 /// The number of time buckets (columns) for a run with fewer than 100 machines.
 const COLUMNS: usize = 600;
 /// The maximum number of events to draw individually. Above this, events are drawn as a histogram.
-const FEW: usize = 400;
+const MAX_INDIVIDUAL_EVENTS: usize = 400;
 
 /// The summary of one run.
 #[derive(Default)]
@@ -15,8 +16,8 @@ pub(super) struct Facts {
     /// The number of time buckets.
     pub(super) columns: usize,
     pub(super) lanes: Vec<Lane>,
-    pub(super) emitted: Few<Emitted>,
-    pub(super) handled: Few<Handled>,
+    pub(super) emitted: BoundedList<Emitted>,
+    pub(super) handled: BoundedList<Handled>,
     pub(super) gaps: Vec<Gap>,
     pub(super) views: Vec<View>,
     pub(super) notes: Vec<Note>,
@@ -30,8 +31,8 @@ pub(super) struct Lane {
     pub(super) name: String,
     /// The time of the machine's first trace line.
     pub(super) first: Option<u64>,
-    /// The times at which the machine's node joined (`true`) or stopped (`false`).
-    pub(super) transitions: Vec<(u64, bool)>,
+    /// The times at which the machine's node joined or stopped.
+    pub(super) transitions: Vec<(u64, Transition)>,
     pub(super) emitted: Density,
     pub(super) handled: Density,
     pub(super) traffic: Density,
@@ -73,21 +74,21 @@ pub(super) struct Note {
     pub(super) text: Box<str>,
 }
 
-/// A list that discards all of its items once it would exceed `FEW`.
-pub(super) struct Few<T> {
+/// A list that discards all of its items once it would exceed `MAX_INDIVIDUAL_EVENTS`.
+pub(super) struct BoundedList<T> {
     items: Vec<T>,
     many: bool,
 }
 
-impl<T> Default for Few<T> {
-    fn default() -> Few<T> {
-        Few { items: Vec::new(), many: false }
+impl<T> Default for BoundedList<T> {
+    fn default() -> BoundedList<T> {
+        BoundedList { items: Vec::new(), many: false }
     }
 }
 
-impl<T> Few<T> {
+impl<T> BoundedList<T> {
     fn push(&mut self, item: T) {
-        if self.items.len() == FEW {
+        if self.items.len() == MAX_INDIVIDUAL_EVENTS {
             self.items = Vec::new();
             self.many = true;
         }
@@ -140,7 +141,7 @@ impl Facts {
         self.until / self.columns as u64
     }
 
-    pub(super) fn see(&mut self, line: &Line) {
+    pub(super) fn record(&mut self, line: &Line) {
         match &line.what {
             What::Fault(text) => self.faults.push((line.at, text.clone())),
             What::Failed(text) if self.failure.is_none() => self.failure = Some((line.at, text.clone())),
@@ -150,13 +151,13 @@ impl Facts {
             what => {
                 let lane = what.machine().map_or(usize::MAX, usize::from);
                 if lane < self.lanes.len() {
-                    self.see_at(lane, line.at, what);
+                    self.record_in_lane(lane, line.at, what);
                 }
             }
         }
     }
 
-    fn see_at(&mut self, lane: usize, at: u64, what: &What) {
+    fn record_in_lane(&mut self, lane: usize, at: u64, what: &What) {
         let column = self.column(at);
         let here = &mut self.lanes[lane];
         here.first.get_or_insert(at);
@@ -174,8 +175,8 @@ impl Facts {
             What::Gap { origin, first, last, .. } => {
                 self.gaps.push(Gap { at, lane, origin: origin.into(), first, last });
             }
-            What::Joined { .. } => here.transitions.push((at, true)),
-            What::Stopped { .. } => here.transitions.push((at, false)),
+            What::Joined { .. } => here.transitions.push((at, Transition::Started)),
+            What::Stopped { .. } => here.transitions.push((at, Transition::Stopped)),
             What::Member { about, change, .. } => {
                 self.views.push(View { at, lane, about: about.into(), change });
             }

@@ -102,7 +102,10 @@ fn views(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
 
 fn transitions(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
     for (transition, class, verb) in marks::TRANSITION_STYLES {
-        if picture.lives.iter().any(|lives| lives.transitions.iter().any(|happened| happened.1 == transition))
+        if picture
+            .uptime
+            .iter()
+            .any(|uptime| uptime.transitions.iter().any(|happened| happened.1 == transition))
         {
             entries.push(entry(class, verb, move |x, y| marks::transition_shape(transition, x, y, 5.0)));
         }

@@ -12,14 +12,14 @@ use super::svg::Svg;
 use crate::trace::Change;
 
 /// The maximum number of marks of each kind that get individual tooltips.
-const VIEWS: usize = 1000;
-const GAPS: usize = 250;
-const NOTES: usize = 150;
-const TRANSITIONS: usize = 200;
+const MAX_VIEW_TOOLTIPS: usize = 1000;
+const MAX_GAP_TOOLTIPS: usize = 250;
+const MAX_NOTE_TOOLTIPS: usize = 150;
+const MAX_TRANSITION_TOOLTIPS: usize = 200;
 /// The maximum number of marks of one kind.
 const MAX_MARKS: usize = 6000;
 /// The minimum distance between two marks, in pixels.
-const APART: f64 = 3.0;
+const MIN_SPACING: f64 = 3.0;
 
 pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
     handled(svg, picture);
@@ -46,7 +46,7 @@ fn scatter<T, K: Ord>(
     tooltip: usize,
     mark: impl Fn(&[&T]) -> Mark,
 ) {
-    for pixels in [APART, 2.0 * APART] {
+    for pixels in [MIN_SPACING, 2.0 * MIN_SPACING] {
         let groups = grouped(items, &key, pixels);
         if groups.len() <= tooltip {
             groups
@@ -56,7 +56,7 @@ fn scatter<T, K: Ord>(
             return;
         }
     }
-    let widths = (0..12).map(|doubled| APART * f64::from(1 << doubled));
+    let widths = (0..12).map(|doubled| MIN_SPACING * f64::from(1 << doubled));
     let mut groups = widths.map(|pixels| grouped(items, &key, pixels));
     let Some(groups) = groups.find(|groups| groups.len() <= MAX_MARKS) else { return };
     let mut paths: BTreeMap<&str, String> = BTreeMap::new();
@@ -103,7 +103,7 @@ fn emitted(svg: &mut Svg, picture: &Picture<'_>) {
 fn gaps(svg: &mut Svg, picture: &Picture<'_>) {
     let Picture { facts, layout, .. } = picture;
     let key = |gap: &Gap| (gap.lane, layout.x(gap.at));
-    scatter(svg, &facts.gaps, key, GAPS, |gaps| {
+    scatter(svg, &facts.gaps, key, MAX_GAP_TOOLTIPS, |gaps| {
         let Gap { at, lane, .. } = *gaps[0];
         let shape = glyph::stroke(layout.x(at), layout.on_bar(lane, 0.36), 0.6 * layout.bar());
         let tooltip = |gap: &&Gap| format!("{} from {}", row(gap.first, gap.last), facts.name(gap.origin));
@@ -119,7 +119,7 @@ fn views(svg: &mut Svg, picture: &Picture<'_>) {
         facts.views.iter().copied().filter(|view| view.change != Change::Updated).collect();
     let radius = layout.radius(0.14, 2.2, 5.5);
     let key = |view: &View| ((view.change, view.lane), layout.x(view.at));
-    scatter(svg, &drawn, key, VIEWS, |views| {
+    scatter(svg, &drawn, key, MAX_VIEW_TOOLTIPS, |views| {
         let View { at, lane, change, .. } = *views[0];
         let shape = shape(change, layout.x(at), layout.on_bar(lane, 0.17), radius);
         let about = facts.names(views.iter().map(|view| view.about));
@@ -152,7 +152,7 @@ fn notes(svg: &mut Svg, picture: &Picture<'_>) {
     let Picture { facts, layout, .. } = picture;
     let radius = layout.radius(0.1, 2.2, 4.5);
     let key = |note: &Note| (note.lane, layout.x(note.at));
-    scatter(svg, &facts.notes, key, NOTES, |notes| {
+    scatter(svg, &facts.notes, key, MAX_NOTE_TOOLTIPS, |notes| {
         let Note { at, lane, .. } = *notes[0];
         let (y, who) = match lane {
             Some(lane) => (layout.on_bar(lane, 0.85), facts.name(lane)),
@@ -165,16 +165,16 @@ fn notes(svg: &mut Svg, picture: &Picture<'_>) {
 }
 
 fn transitions(svg: &mut Svg, picture: &Picture<'_>) {
-    let Picture { facts, layout, lives, .. } = picture;
-    let each = lives.iter().enumerate();
+    let Picture { facts, layout, uptime, .. } = picture;
+    let each = uptime.iter().enumerate();
     let transitions: Vec<(usize, u64, Transition)> = each
-        .flat_map(|(lane, lives)| {
-            lives.transitions.iter().map(move |&(at, transition)| (lane, at, transition))
+        .flat_map(|(lane, uptime)| {
+            uptime.transitions.iter().map(move |&(at, transition)| (lane, at, transition))
         })
         .collect();
     let radius = layout.radius(0.2, 3.0, 7.0);
     let key = |(lane, at, transition): &(usize, u64, Transition)| ((*transition, *lane), layout.x(*at));
-    scatter(svg, &transitions, key, TRANSITIONS, |transitions| {
+    scatter(svg, &transitions, key, MAX_TRANSITION_TOOLTIPS, |transitions| {
         let (lane, at, transition) = *transitions[0];
         let times = match transitions.len() {
             1 => String::new(),

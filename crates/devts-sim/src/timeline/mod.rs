@@ -6,7 +6,6 @@ mod facts;
 mod glyph;
 mod layout;
 mod legend;
-mod lives;
 mod marks;
 mod rows;
 mod shades;
@@ -15,6 +14,7 @@ mod svg;
 #[cfg(test)]
 mod tests;
 mod track;
+mod uptime;
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl Timeline {
     ) -> Timeline {
         let names = names.iter().map(|name| name.as_ref().to_string()).collect();
         let mut facts = Facts::new(names, nanos(until));
-        lines.into_iter().for_each(|line| facts.see(line));
+        lines.into_iter().for_each(|line| facts.record(line));
         Timeline {
             facts,
             title: title.into(),

@@ -7,10 +7,10 @@ use super::draw::Picture;
 use super::facts::{Density, Facts, Lane};
 use super::glyph;
 use super::layout::{Layout, MARGIN};
-use super::svg::{N, Svg, ending};
+use super::svg::{N, Svg, shortened_from_start};
 
 /// The maximum number of rows for which activity histograms are drawn.
-const DETAILED: usize = 250;
+const MAX_DETAILED_ROWS: usize = 250;
 
 /// Draws names and bars.
 pub(super) fn bars(svg: &mut Svg, picture: &Picture<'_>) {
@@ -23,7 +23,7 @@ pub(super) fn bars(svg: &mut Svg, picture: &Picture<'_>) {
 /// Draws histograms for the items that are too numerous for individual marks.
 pub(super) fn densities(svg: &mut Svg, picture: &Picture<'_>) {
     let facts = picture.facts;
-    if facts.lanes.len() <= DETAILED {
+    if facts.lanes.len() <= MAX_DETAILED_ROWS {
         traffic(svg, picture);
     }
     if facts.handled.get().is_none() {
@@ -49,19 +49,19 @@ pub(super) fn full(facts: &Facts, select: fn(&Lane) -> &Density) -> u32 {
 
 fn label(svg: &mut Svg, layout: &Layout, row: usize, name: &str) {
     let size = layout.label_size();
-    let text = ending(name, size, layout.left - MARGIN - 6.0);
+    let text = shortened_from_start(name, size, layout.left - MARGIN - 6.0);
     svg.text("end", [layout.left - 6.0, layout.middle(row) + 0.36 * size], size, &text);
 }
 
 fn bar(svg: &mut Svg, picture: &Picture<'_>, row: usize) {
     let Picture { facts, layout, .. } = picture;
-    let lives = &picture.lives[row];
+    let uptime = &picture.uptime[row];
     let y = layout.bar_top(row);
     let height = layout.bar();
     let mut alive = String::new();
     let mut dead = String::new();
     let mut end = layout.left;
-    for &(from, to) in &lives.alive {
+    for &(from, to) in &uptime.alive {
         let x0 = layout.x(from);
         let x1 = layout.x(to);
         gap(&mut dead, layout, row, end, x0);
@@ -70,7 +70,7 @@ fn bar(svg: &mut Svg, picture: &Picture<'_>, row: usize) {
     }
     gap(&mut dead, layout, row, end, layout.right);
     svg.path("dead", &dead, "");
-    let tooltip: Vec<_> = lives
+    let tooltip: Vec<_> = uptime
         .alive
         .iter()
         .take(6)

@@ -15,11 +15,11 @@ use super::track::ranges;
 /// per kind.
 const MAX_TOOLTIPS: usize = 100;
 /// The maximum number of areas in a merged path.
-const SHARED: usize = 1_000;
+const MAX_MERGED_AREAS: usize = 1_000;
 /// The maximum number of connecting lines.
-const LINKS: usize = 60;
-const ABREAST: u32 = 8;
-const APART: f64 = 9.0;
+const MAX_LINKS: usize = 60;
+const MAX_SIDE_BY_SIDE: u32 = 8;
+const MIN_SPACING: f64 = 9.0;
 
 /// One shaded area for all faults with the same time range and kind. Drawing them separately would make rows
 /// with many faults darker.
@@ -45,7 +45,7 @@ pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
         svg.path(&format!("{} far", class(shade.kind)), &shade.path(layout, &shade.far), &shade.tip);
     }
     for (kind, class, _) in KINDS {
-        let mine = rest.iter().filter(|shade| shade.kind == kind).take(SHARED);
+        let mine = rest.iter().filter(|shade| shade.kind == kind).take(MAX_MERGED_AREAS);
         let path: String = mine
             .flat_map(|shade| [shade.path(layout, &shade.near), shade.path(layout, &shade.far)])
             .collect();
@@ -90,11 +90,11 @@ pub(super) fn links(svg: &mut Svg, picture: &Picture<'_>) {
     let between = picture.faults.spans.iter().filter(|span| !span.others.is_empty());
     let mut begin = f64::MIN;
     let mut abreast = 0;
-    for span in between.take(LINKS) {
+    for span in between.take(MAX_LINKS) {
         let x = layout.x(span.from);
-        (begin, abreast) = if x - begin < APART { (begin, abreast + 1) } else { (x, 0) };
-        if abreast < ABREAST {
-            let x = begin + 5.0 + APART * f64::from(abreast);
+        (begin, abreast) = if x - begin < MIN_SPACING { (begin, abreast + 1) } else { (x, 0) };
+        if abreast < MAX_SIDE_BY_SIDE {
+            let x = begin + 5.0 + MIN_SPACING * f64::from(abreast);
             link(svg, layout, span, x.min(layout.right - 5.0));
         }
     }

@@ -71,7 +71,7 @@ pub(super) struct Faults {
 }
 
 /// A fault that is still active.
-struct Open {
+struct ActiveFault {
     span: Span,
     /// The network paths that the fault still affects.
     pairs: BTreeSet<(usize, usize)>,
@@ -80,7 +80,7 @@ struct Open {
 /// Collects faults, which must be added in chronological order.
 pub(super) struct Reader {
     until: u64,
-    open: Vec<Open>,
+    open: Vec<ActiveFault>,
     faults: Faults,
 }
 
@@ -97,7 +97,7 @@ impl Reader {
                 self.moment(at, None, fault);
             }
             Fault::Mend { .. } => {
-                self.part(at, &pairs(fault), |_| true);
+                self.remove_paths(at, &pairs(fault), |_| true);
                 self.moment(at, None, fault);
             }
             Fault::Cut { .. } => self.begin(at, SpanKind::Cut, fault),
@@ -151,12 +151,12 @@ impl Reader {
             None => (self::lanes(&fault.nodes()), Vec::new(), true),
         };
         let span = Span { from: at, to, kind, lanes, others, both, text: fault.to_string() };
-        self.open.push(Open { span, pairs: pairs(fault) });
+        self.open.push(ActiveFault { span, pairs: pairs(fault) });
     }
 
     /// Adds a network fault, replacing any fault of the same kind on the same paths.
     fn replace(&mut self, at: u64, kind: SpanKind, fault: &Fault) {
-        self.part(at, &pairs(fault), |span| span.kind == kind);
+        self.remove_paths(at, &pairs(fault), |span| span.kind == kind);
         self.begin(at, kind, fault);
     }
 
@@ -171,7 +171,7 @@ impl Reader {
     }
 
     /// Removes `pairs` from the matching active faults, and closes the faults that have no paths left.
-    fn part(&mut self, at: u64, pairs: &BTreeSet<(usize, usize)>, which: impl Fn(&Span) -> bool) {
+    fn remove_paths(&mut self, at: u64, pairs: &BTreeSet<(usize, usize)>, which: impl Fn(&Span) -> bool) {
         let mut over = vec![false; self.open.len()];
         for (open, over) in self.open.iter_mut().zip(&mut over) {
             if which(&open.span) && !open.pairs.is_empty() {
@@ -183,7 +183,7 @@ impl Reader {
         self.end(at, |_| over.next().unwrap_or(false));
     }
 
-    fn end(&mut self, at: u64, mut which: impl FnMut(&Open) -> bool) {
+    fn end(&mut self, at: u64, mut which: impl FnMut(&ActiveFault) -> bool) {
         for mut open in self.open.extract_if(.., |open| which(open)) {
             open.span.to = open.span.to.min(at).max(open.span.from);
             self.faults.spans.push(open.span);

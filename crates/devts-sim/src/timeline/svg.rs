@@ -100,16 +100,16 @@ impl Display for N {
 
 /// The width of a character relative to the font size. This is a slight overestimate, because sans-serif
 /// fonts vary.
-const LETTER: f64 = 0.6;
+const CHAR_WIDTH: f64 = 0.6;
 
 /// Estimates the width of a text in pixels.
 pub(super) fn text_width(text: &str, size: f64) -> f64 {
-    text.chars().count() as f64 * size * LETTER
+    text.chars().count() as f64 * size * CHAR_WIDTH
 }
 
 /// Truncates the end of a text so that it fits into `width`.
 pub(super) fn shortened(text: &str, size: f64, width: f64) -> String {
-    match letters(size, width) {
+    match chars_that_fit(size, width) {
         available if text.chars().count() <= available => text.to_string(),
         available => text.chars().take(available.saturating_sub(1)).chain(['…']).collect(),
     }
@@ -117,9 +117,9 @@ pub(super) fn shortened(text: &str, size: f64, width: f64) -> String {
 
 /// Truncates the start of a text so that it fits into `width`. This suits names, which often differ only in
 /// their suffix.
-pub(super) fn ending(text: &str, size: f64, width: f64) -> String {
+pub(super) fn shortened_from_start(text: &str, size: f64, width: f64) -> String {
     let count = text.chars().count();
-    let available = letters(size, width);
+    let available = chars_that_fit(size, width);
     match count <= available {
         true => text.to_string(),
         false => ['…'].into_iter().chain(text.chars().skip(count + 1 - available.max(1))).collect(),
@@ -127,6 +127,6 @@ pub(super) fn ending(text: &str, size: f64, width: f64) -> String {
 }
 
 /// Returns the number of characters that fit into `width`.
-fn letters(size: f64, width: f64) -> usize {
-    (width / (size * LETTER)) as usize
+fn chars_that_fit(size: f64, width: f64) -> usize {
+    (width / (size * CHAR_WIDTH)) as usize
 }

@@ -8,21 +8,21 @@ use super::spans::{Faults, SpanKind};
 use super::svg::{Svg, shortened, text_width};
 
 /// The maximum number of lines.
-const LINES: usize = 8;
+const MAX_LINES: usize = 8;
 /// The maximum number of labels.
-const WRITTEN: usize = 120;
+const MAX_LABELS: usize = 120;
 /// The candidate label widths in characters. The widest one at which all labels fit is used.
 const WIDTHS: [usize; 4] = [48, 28, 14, 0];
 
 /// The band of fault labels above the rows.
 pub(super) struct Track {
     lines: usize,
-    placed: Vec<Placed>,
+    placed: Vec<PlacedLabel>,
     left_out: usize,
 }
 
 /// A label with its assigned position.
-struct Placed {
+struct PlacedLabel {
     line: usize,
     x: [f64; 2],
     text_x: f64,
@@ -52,13 +52,13 @@ impl Track {
     fn packed(entries: &[Entry], layout: &Layout, width: usize) -> Track {
         let mut track = Track { lines: 0, placed: Vec::new(), left_out: 0 };
         let mut taken: Vec<f64> = Vec::new();
-        for entry in entries.iter().take(WRITTEN) {
-            let mut placed = Placed::new(entry, layout, width);
+        for entry in entries.iter().take(MAX_LABELS) {
+            let mut placed = PlacedLabel::new(entry, layout, width);
             let begin = placed.x[0].min(placed.text_x);
             let end = placed.x[1].max(placed.text_x + text_width(&placed.text, SMALL)) + 4.0;
             match taken.iter().position(|&until| until <= begin) {
                 Some(line) => placed.line = line,
-                None if taken.len() < LINES => placed.line = taken.len(),
+                None if taken.len() < MAX_LINES => placed.line = taken.len(),
                 None => {
                     track.left_out += 1;
                     continue;
@@ -70,7 +70,7 @@ impl Track {
             taken[placed.line] = end;
             track.placed.push(placed);
         }
-        track.left_out += entries.len().saturating_sub(WRITTEN);
+        track.left_out += entries.len().saturating_sub(MAX_LABELS);
         track.lines = taken.len() + usize::from(track.left_out > 0);
         track
     }
@@ -93,14 +93,14 @@ impl Track {
     }
 }
 
-impl Placed {
-    fn new(entry: &Entry, layout: &Layout, width: usize) -> Placed {
+impl PlacedLabel {
+    fn new(entry: &Entry, layout: &Layout, width: usize) -> PlacedLabel {
         let x0 = layout.x(entry.from).min(layout.right - 2.0);
         let x1 = layout.x(entry.to).max(x0 + 2.0);
         let text = if width == 0 { String::new() } else { entry.written(width) };
         let wide = text_width(&text, SMALL);
         let behind = x0 + 4.0 + wide < WIDTH - 4.0;
-        Placed {
+        PlacedLabel {
             line: 0,
             x: [x0, x1],
             text_x: if behind { x0 + 4.0 } else { x0 - 4.0 - wide },

@@ -7,9 +7,9 @@ use super::line::{Line, Name, Seconds, What};
 use super::lines::Lines;
 
 /// The number of common lines to show before the first difference.
-const BEFORE: u64 = 2;
+const CONTEXT_LINES: u64 = 2;
 /// The number of lines of each run to show, starting at the first difference.
-const SHOWN: usize = 3;
+const DIFFERING_LINES: usize = 3;
 
 /// Compares a run in progress with a completed run.
 #[derive(Debug)]
@@ -30,9 +30,9 @@ impl Comparison {
         Comparison { first, divergence: None }
     }
 
-    pub(super) fn see(&mut self, index: u64, line: Line) {
+    pub(super) fn record(&mut self, index: u64, line: Line) {
         if let Some(divergence) = &mut self.divergence {
-            if divergence.second.len() < SHOWN {
+            if divergence.second.len() < DIFFERING_LINES {
                 divergence.second.push(line);
             }
             return;
@@ -60,8 +60,8 @@ impl Comparison {
     fn difference_at(&self, index: u64, second: Vec<Line>, len: u64) -> Difference {
         Difference {
             index,
-            before: self.first.before(index, BEFORE),
-            first: self.first.from(index, SHOWN as u64),
+            before: self.first.before(index, CONTEXT_LINES),
+            first: self.first.from(index, DIFFERING_LINES as u64),
             second,
             lengths: [self.first.len(), len],
             beyond: false,

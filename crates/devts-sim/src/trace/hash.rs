@@ -3,21 +3,21 @@
 
 use super::line::What;
 
-const FIRST: u64 = 0x9E37_79B9_7F4A_7C15;
-const SECOND: u64 = 0xD6E8_FEB8_6659_FD93;
+const MULTIPLIER_1: u64 = 0x9E37_79B9_7F4A_7C15;
+const MULTIPLIER_2: u64 = 0xD6E8_FEB8_6659_FD93;
 
 /// A running hash of trace lines. Each step is a bijection, so two traces that differ in exactly one word
 /// never collide.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rolling(u64);
+pub(super) struct RollingHash(u64);
 
-impl Default for Rolling {
-    fn default() -> Rolling {
-        Rolling(FIRST)
+impl Default for RollingHash {
+    fn default() -> RollingHash {
+        RollingHash(MULTIPLIER_1)
     }
 }
 
-impl Rolling {
+impl RollingHash {
     #[inline]
     pub(super) fn line(&mut self, at: u64, what: &What) {
         let [kind, first, second] = what.words();
@@ -39,8 +39,8 @@ impl Rolling {
 /// ```
 pub fn hash_bytes(bytes: &[u8]) -> u64 {
     // Two independent lanes, which the processor computes in parallel.
-    let mut even = FIRST;
-    let mut odd = SECOND;
+    let mut even = MULTIPLIER_1;
+    let mut odd = MULTIPLIER_2;
     let mut pairs = bytes.chunks_exact(16);
     for pair in &mut pairs {
         even = step(even, word(&pair[..8]));
@@ -62,11 +62,11 @@ fn word(bytes: &[u8]) -> u64 {
 
 #[inline]
 fn step(state: u64, word: u64) -> u64 {
-    let mixed = (state ^ word).wrapping_mul(SECOND);
+    let mixed = (state ^ word).wrapping_mul(MULTIPLIER_2);
     mixed ^ (mixed >> 32)
 }
 
 fn finish(state: u64) -> u64 {
-    let mixed = (state ^ (state >> 29)).wrapping_mul(FIRST);
+    let mixed = (state ^ (state >> 29)).wrapping_mul(MULTIPLIER_1);
     mixed ^ (mixed >> 32)
 }

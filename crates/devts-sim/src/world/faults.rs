@@ -5,7 +5,7 @@ use crate::fault::{Fault, FaultError, MachineId, Nodes};
 use crate::machine::nanos;
 use crate::net::Flap;
 use crate::shared::State;
-use crate::time::{Due, Nanos};
+use crate::time::{Event, Nanos};
 use crate::trace::What;
 use std::time::Duration;
 
@@ -34,13 +34,14 @@ impl World {
         let (dead, disk) = self.shared.with(|state| {
             fault.check(state.machines.len())?;
             state.record(What::Fault(fault.to_string().into()));
-            let lives = |state: &State| -> Vec<(bool, u32)> {
-                state.machines.iter().map(|machine| (machine.up, machine.life)).collect()
+            // The incarnation of each machine, or `None` if the machine is down.
+            let running = |state: &State| -> Vec<Option<u32>> {
+                state.machines.iter().map(|machine| machine.up.then_some(machine.life)).collect()
             };
-            let before = lives(state);
+            let before = running(state);
             state.inject(fault);
-            let after = lives(state);
-            let died = |machine: usize, life| before[machine] == (true, life) && !after[machine].0;
+            let after = running(state);
+            let died = |machine: usize, life| before[machine] == Some(life) && after[machine].is_none();
             let dead = state.tasks.take_if(|owner| owner.is_some_and(|(machine, life)| died(machine, life)));
             let disk = match fault {
                 Fault::Kill { node } | Fault::PowerOff { node } => Some(state.machines[node.0].disk.clone()),
@@ -88,7 +89,7 @@ impl State {
             Fault::Pause { node, time } => {
                 let until = (now + nanos(*time)).max(self.machines[node.0].paused_until);
                 self.machines[node.0].paused_until = until;
-                self.put(until, Due::Resume(node.0));
+                self.put(until, Event::Resume(node.0));
             }
             Fault::Starve { node, delay, time } => {
                 self.machines[node.0].starved = (now + nanos(*time), nanos(*delay));
@@ -157,11 +158,11 @@ impl State {
         self.machines[machine].held.clear();
         self.machines[machine].paused_until = 0;
         if silent {
-            self.end_conns(machine, true);
-            self.end_listening(machine);
+            self.close_connections(machine, true);
+            self.close_listeners(machine);
         } else {
-            self.end_listening(machine);
-            self.end_conns(machine, false);
+            self.close_listeners(machine);
+            self.close_connections(machine, false);
         }
     }
 }

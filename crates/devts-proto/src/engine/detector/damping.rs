@@ -17,20 +17,20 @@ use core::time::Duration;
 /// The failure count is reset if a member's previous failure was at least this long ago.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum required uptime, as a multiple of `steady_after`.
-const MAX_FACTOR: u32 = 10;
+const MAX_UPTIME_FACTOR: u32 = 10;
 /// Failures within this time of each other count as simultaneous.
-const SIMULTANEOUS: Duration = Duration::from_secs(5);
+const SIMULTANEITY_WINDOW: Duration = Duration::from_secs(5);
 /// Number of grace periods that this node waits before it reports the removal of a damped member again.
-const REMIND_AFTER: u32 = 10;
+const REPORT_AGAIN_AFTER: u32 = 10;
 /// Maximum interval between the dials that probe a damped member.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A member's recent failures as seen by this node, and its uptime since the last one.
 #[derive(Debug)]
-pub(crate) struct Flaps {
+pub(crate) struct FlapRecord {
     count: u32,
     /// Whether the last failure is included in `count`.
-    counts: bool,
+    last_is_counted: bool,
     at: Instant,
     /// The first and the latest probe of the current streak of successful probes.
     reachable: Option<(Instant, Instant)>,
@@ -40,7 +40,7 @@ pub(crate) struct Flaps {
     notified: bool,
 }
 
-impl Flaps {
+impl FlapRecord {
     /// Returns the time since which the member has answered every probe. Returns `None` if there have been no
     /// recent probes, since the member may then have been down unnoticed.
     fn reachable_since(&self, now: Instant) -> Option<Instant> {
@@ -60,19 +60,26 @@ impl Detector {
             // counts as one earlier failure.
             None => {
                 let refuted = self.evidence.refuted_at(node).filter(|at| recent(*at));
-                refuted.is_some_and(|at| !self.refuted_with_many(env, at)).into()
+                refuted.is_some_and(|at| !self.is_mass_refutation(env, at)).into()
             }
         };
         // Do not blame the member if this node has lost many neighbours at once.
-        let counts = !is_isolated_here(env, node);
-        let count = before + u32::from(counts);
-        let flaps = Flaps { count, counts, at: now, reachable: None, probe_pending: false, notified: false };
+        let last_is_counted = !suspects_local_fault(env, node);
+        let count = before + u32::from(last_is_counted);
+        let flaps = FlapRecord {
+            count,
+            last_is_counted,
+            at: now,
+            reachable: None,
+            probe_pending: false,
+            notified: false,
+        };
         self.flaps.insert(node, flaps);
     }
 
     /// Returns the members that failed while `peer` was out of the view. The peer may never have heard of
     /// those members, and would then not retain events for them.
-    pub(crate) fn failed_meanwhile(&mut self, env: &Env, peer: NodeId) -> Vec<Claim> {
+    pub(crate) fn take_failures_missed_by(&mut self, env: &Env, peer: NodeId) -> Vec<Claim> {
         let flaps = self.flaps.get_mut(&peer).filter(|_| env.is_mesh());
         let Some(flaps) = flaps.filter(|flaps| !flaps.notified) else { return Vec::new() };
         flaps.notified = true;
@@ -82,8 +89,8 @@ impl Detector {
 
     /// Returns whether more than an eighth of the members refuted an accusation around `when` or later. That
     /// suggests that the accusing node was the one with the network problem.
-    fn refuted_with_many(&self, env: &Env, when: Instant) -> bool {
-        let refuted = self.evidence.refuted_since(when - SIMULTANEOUS);
+    fn is_mass_refutation(&self, env: &Env, when: Instant) -> bool {
+        let refuted = self.evidence.refuted_since(when - SIMULTANEITY_WINDOW);
         (refuted - 1) * 8 >= env.members.count()
     }
 
@@ -92,11 +99,11 @@ impl Detector {
     pub(crate) fn required_uptime(&self, env: &Env, node: NodeId) -> Duration {
         let flaps = self.flaps.get(&node).filter(|flaps| flaps.count > 1);
         let out = env.members.alive(node).is_none();
-        let Some(flaps) = flaps.filter(|flaps| out && !self.failed_with_many(env, flaps.at)) else {
+        let Some(flaps) = flaps.filter(|flaps| out && !self.is_exempt_from_damping(env, flaps.at)) else {
             return Duration::ZERO;
         };
         // Exponential backoff, starting at `steady_after` for the second failure.
-        env.config.steady_after * (1 << (flaps.count - 2).min(4)).min(MAX_FACTOR)
+        env.config.steady_after * (1 << (flaps.count - 2).min(4)).min(MAX_UPTIME_FACTOR)
     }
 
     /// Returns whether a failure at `when` is exempt from damping.
@@ -104,8 +111,8 @@ impl Detector {
     /// A failure is exempt if more than an eighth of the members failed at the same time, which indicates a
     /// partition or a local fault. Clusters of up to nine members are never damped, because a view change
     /// affects few nodes.
-    fn failed_with_many(&self, env: &Env, when: Instant) -> bool {
-        let near = |other: &&Flaps| other.at.since(when).max(when.since(other.at)) < SIMULTANEOUS;
+    fn is_exempt_from_damping(&self, env: &Env, when: Instant) -> bool {
+        let near = |other: &&FlapRecord| other.at.since(when).max(when.since(other.at)) < SIMULTANEITY_WINDOW;
         let failed = self.flaps.values().filter(near).count();
         // Members that failed long ago do not count towards the cluster size.
         let all = env.members.count() + failed;
@@ -114,7 +121,7 @@ impl Detector {
 
     /// Records a dial of a failed member. If the previous probe went unanswered, the member's uptime is
     /// reset.
-    pub(crate) fn probe_sent(&mut self, node: NodeId) {
+    pub(crate) fn on_probe_sent(&mut self, node: NodeId) {
         let Some(flaps) = self.flaps.get_mut(&node) else { return };
         if core::mem::replace(&mut flaps.probe_pending, true) {
             flaps.reachable = None;
@@ -122,19 +129,19 @@ impl Detector {
     }
 
     /// Records a peer's `Hello` as a sign of reachability. Returns `false` if the peer is still damped.
-    pub(crate) fn check_return(&mut self, env: &Env, link: LinkId, life: Life) -> bool {
+    pub(crate) fn check_readmission(&mut self, env: &Env, link: LinkId, life: Life) -> bool {
         // A restarted process starts with a clean record.
         if env.peers.get(&life.node).is_none_or(|peer| peer.life != life) {
             return true;
         }
-        self.probe_answered(env, link, life.node);
-        self.may_return(env, life.node)
+        self.on_probe_response(env, link, life.node);
+        self.may_readmit(env, life.node)
     }
 
     /// Records that a damped member answered a probe. Only direct links dialled by this node count.
     ///
     /// A refusal counts as an answer. Otherwise two nodes that damp each other would wait forever.
-    pub(crate) fn probe_answered(&mut self, env: &Env, link: LinkId, node: NodeId) {
+    pub(crate) fn on_probe_response(&mut self, env: &Env, link: LinkId, node: NodeId) {
         let now = env.now;
         let wait = self.required_uptime(env, node);
         let asked = env.links.get(&link).is_some_and(|link| link.dialled && !link.relayed);
@@ -151,15 +158,15 @@ impl Detector {
     ///
     /// A node that probes the member decides by the uptime that it has measured. Every other node waits until
     /// a probing node has readmitted the member, or until the maximum damping period is over.
-    pub(crate) fn may_return(&self, env: &Env, node: NodeId) -> bool {
-        self.has_proven_uptime(env, node, env.config.steady_after * MAX_FACTOR)
+    pub(crate) fn may_readmit(&self, env: &Env, node: NodeId) -> bool {
+        self.has_proven_uptime(env, node, env.config.steady_after * MAX_UPTIME_FACTOR)
     }
 
     /// Returns whether a failed member may be readmitted because it is in other nodes' views.
     ///
     /// Nodes that probe the member rely on their probes instead. Otherwise a single node that can reach the
     /// member would bring it back, only for it to fail again.
-    pub(crate) fn may_return_by_gossip(&self, env: &Env, node: NodeId) -> bool {
+    pub(crate) fn may_readmit_by_gossip(&self, env: &Env, node: NodeId) -> bool {
         self.has_proven_uptime(env, node, self.required_uptime(env, node))
     }
 
@@ -168,16 +175,17 @@ impl Detector {
     /// It is useful if the member would be readmitted after refuting the report, or if the lack of a
     /// refutation would show other nodes that the member is dead.
     pub(crate) fn is_worth_reporting(&self, env: &Env, node: NodeId) -> bool {
-        let long_out = |flaps: &Flaps| env.now.since(flaps.at) >= self.required_uptime(env, node);
-        self.may_return_by_gossip(env, node) || (!env.is_mesh() && self.flaps.get(&node).is_none_or(long_out))
+        let long_out = |flaps: &FlapRecord| env.now.since(flaps.at) >= self.required_uptime(env, node);
+        self.may_readmit_by_gossip(env, node)
+            || (!env.is_mesh() && self.flaps.get(&node).is_none_or(long_out))
     }
 
     /// Returns whether this node recently reported a member that is still damped. Used for rate limiting,
     /// since every report and every refutation is gossiped to all nodes.
     pub(crate) fn was_recently_reported(&self, env: &Env, node: NodeId) -> bool {
         let reported_at = self.evidence.reported_at(env.own_life().node, node);
-        let just = |at: Instant| env.now < at + env.config.grace * REMIND_AFTER;
-        !self.may_return_by_gossip(env, node) && reported_at.is_some_and(just)
+        let just = |at: Instant| env.now < at + env.config.grace * REPORT_AGAIN_AFTER;
+        !self.may_readmit_by_gossip(env, node) && reported_at.is_some_and(just)
     }
 
     /// Returns whether a failed member has been reachable for long enough, or has been out of the view for
@@ -190,7 +198,7 @@ impl Detector {
         let now = env.now;
         let wait = self.required_uptime(env, node);
         let Some(flaps) = self.flaps.get(&node).filter(|_| !wait.is_zero()) else { return true };
-        let longest = env.config.steady_after * MAX_FACTOR;
+        let longest = env.config.steady_after * MAX_UPTIME_FACTOR;
         let enough = if env.is_responsible_for(node) { longest } else { unseen };
         let steady = flaps.reachable_since(now).is_some_and(|since| now.since(since) >= wait);
         steady || now.since(flaps.at) >= enough
@@ -199,20 +207,20 @@ impl Detector {
     /// Removes the last failure from a returning member's count if it was part of a mass failure.
     pub(crate) fn forgive_mass_failure(&mut self, env: &Env, node: NodeId) {
         let was_mass_failure =
-            self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
+            self.flaps.get(&node).is_some_and(|flaps| self.is_exempt_from_damping(env, flaps.at));
         if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| was_mass_failure) {
-            // Clearing `counts` makes this idempotent, which matters because it runs for every new link to
-            // the member.
-            flaps.count -= u32::from(core::mem::take(&mut flaps.counts));
+            // Clearing `last_is_counted` makes this idempotent, which matters because it runs for every new
+            // link to the member.
+            flaps.count -= u32::from(core::mem::take(&mut flaps.last_is_counted));
         }
     }
 }
 
 /// Returns whether more than an eighth of the other neighbours recently went silent, which points to a fault
 /// in this node's own network.
-fn is_isolated_here(env: &Env, besides: NodeId) -> bool {
+fn suspects_local_fault(env: &Env, except: NodeId) -> bool {
     let now = env.now;
-    let others = |(node, _): &(&NodeId, &Peer)| **node != besides && env.members.alive(**node).is_some();
+    let others = |(node, _): &(&NodeId, &Peer)| **node != except && env.members.alive(**node).is_some();
     let near = || env.peers.iter().filter(others).filter(|(node, _)| env.is_neighbour(**node));
     let silent = |peer: &Peer| peer.direct_link.health(now, &env.config) == Health::Silent;
     let lately = |peer: &Peer| now < peer.direct_link.silent_at(FLAP_WINDOW);

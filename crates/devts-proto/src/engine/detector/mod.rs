@@ -23,23 +23,23 @@ use crate::wire::Frame;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-use damping::Flaps;
+use damping::FlapRecord;
 use observations::OK_INTERVAL;
 use processes::Crash;
 
 /// More simultaneous accusations than this indicate a partition. The accused members are then removed in
 /// batches.
-const MASS_FAILURE: usize = 3;
+const MASS_FAILURE_THRESHOLD: usize = 3;
 /// While at most this many members are accused, this node may dial an accused member to check on it before
 /// removing it.
-const MAX_DIALLED: usize = 64;
+const MAX_ACCUSED_TO_DIAL: usize = 64;
 
 /// The state of the failure detector.
 #[derive(Debug)]
 pub(super) struct Detector {
     pub(super) evidence: Evidence,
     /// The failure history of the members that this node has removed.
-    pub(super) flaps: BTreeMap<NodeId, Flaps>,
+    pub(super) flaps: BTreeMap<NodeId, FlapRecord>,
     /// The accused members, possibly including this node, and when each is evaluated next.
     pub(super) accused: BTreeMap<NodeId, Instant>,
     /// During a mass failure, the time at which all pending verdicts take effect together.
@@ -84,7 +84,7 @@ impl Detector {
             report.observer.node != me && known(report.observer.node) && known(report.subject.node)
         };
         let mut subjects = BTreeSet::new();
-        let mut news = Vec::new();
+        let mut new_reports = Vec::new();
         let mut outdated = Vec::new();
         let mesh = env.neighbours.is_mesh();
         for report in reports {
@@ -103,27 +103,27 @@ impl Detector {
             match heard {
                 Novelty::Old => outdated.push(*report),
                 Novelty::RepeatedRemoval if !mesh => {}
-                _ => news.push(*report),
+                _ => new_reports.push(*report),
             }
             if matches!(heard, Novelty::New | Novelty::RepeatedRemoval) {
                 subjects.insert(report.subject.node);
             }
         }
         view_sync::correct_reports(env, self, id, &outdated);
-        if news.is_empty() && subjects.is_empty() {
+        if new_reports.is_empty() && subjects.is_empty() {
             return Vec::new();
         }
-        env.counters.reports_heard += news.len() as u64;
+        env.counters.reports_heard += new_reports.len() as u64;
         // Get fresh evidence. On a link with the longer heartbeat interval, the accused member might
         // otherwise send nothing for seconds.
         subjects.iter().for_each(|subject| env.expect_heartbeats(*subject));
-        self.forward_reports(env, id, &news);
-        self.correct_witnesses(env, id, &news);
+        self.forward_reports(env, id, &new_reports);
+        self.correct_ok_reports(env, id, &new_reports);
         let mut due = Vec::new();
         for subject in subjects {
             // During a mass failure, leave the evaluation to the timer instead of running it for every frame.
             match self.batch_at {
-                Some(_) => self.evaluate_by(subject, now),
+                Some(_) => self.schedule_evaluation(subject, now),
                 None => due.push(subject),
             }
         }
@@ -132,8 +132,8 @@ impl Detector {
 
     /// Responds to `Ok` reports about members that this node has removed. The peer gossips the removal, so
     /// that the removed member learns of it and can refute it.
-    fn correct_witnesses(&mut self, env: &mut Env, id: LinkId, news: &[Report]) {
-        let heard = news.iter().filter(|report| report.sight == Sight::Ok);
+    fn correct_ok_reports(&mut self, env: &mut Env, id: LinkId, new_reports: &[Report]) {
+        let heard = new_reports.iter().filter(|report| report.sight == Sight::Ok);
         let known = heard.filter_map(|report| Some((report, &env.members.get(report.subject.node)?.claim)));
         let same = known.filter(|(report, claim)| {
             claim.life == report.subject && claim.incarnation == report.incarnation
@@ -147,11 +147,11 @@ impl Detector {
 
     /// Forwards new reports. In a full mesh the observer has already sent its reports to every member that it
     /// can reach, so they are forwarded only to members that have no link to the observer.
-    fn forward_reports(&mut self, env: &mut Env, except: LinkId, news: &[Report]) {
+    fn forward_reports(&mut self, env: &mut Env, except: LinkId, new_reports: &[Report]) {
         if !env.is_mesh() {
-            return gossip::add_reports(env, Some(except), news);
+            return gossip::add_reports(env, Some(except), new_reports);
         }
-        let mut observers: Vec<NodeId> = news.iter().map(|report| report.observer.node).collect();
+        let mut observers: Vec<NodeId> = new_reports.iter().map(|report| report.observer.node).collect();
         observers.sort_unstable();
         observers.dedup();
         let observers: Vec<&Claim> =
@@ -165,7 +165,7 @@ impl Detector {
             let cut = observers.iter().filter(|observer| self.evidence.is_cut(to, observer));
             let cut: Vec<NodeId> = cut.map(|observer| observer.life.node).collect();
             if !cut.is_empty() {
-                let reports = news.iter().filter(|report| cut.contains(&report.observer.node));
+                let reports = new_reports.iter().filter(|report| cut.contains(&report.observer.node));
                 unheard.push((link.id, reports.copied().collect()));
             }
         }
@@ -197,7 +197,8 @@ impl Detector {
         self.batch_at.filter(|at| now < *at)
     }
 
-    /// Returns whether the accused members and `also` belong to more than [`MASS_FAILURE`] OS processes.
+    /// Returns whether the accused members and `also` belong to more than [`MASS_FAILURE_THRESHOLD`] OS
+    /// processes.
     ///
     /// Nodes that run in one OS process share an address and fail together, which does not count as a mass
     /// failure. Members that have already been removed are not counted.
@@ -205,7 +206,7 @@ impl Detector {
         let mut addresses = BTreeSet::new();
         self.accused.keys().chain(&also).filter_map(|node| env.members.alive(*node)).any(|member| {
             addresses.insert(member.address);
-            addresses.len() > MASS_FAILURE
+            addresses.len() > MASS_FAILURE_THRESHOLD
         })
     }
 
@@ -219,7 +220,7 @@ impl Detector {
     /// An observer that never reached the member is replaced by a substitute, but only if some node has heard
     /// from the member since. Otherwise the member and the substitutes could all be dead, and each verdict
     /// would wait for reports that never come.
-    fn counting_observers(
+    fn effective_observers(
         &self,
         env: &Env,
         subject: NodeId,
@@ -254,7 +255,7 @@ impl Detector {
         self.accused.remove(&node);
         let me = env.own_life().node;
         if now < self.suspended_until {
-            self.evaluate_by(node, self.suspended_until);
+            self.schedule_evaluation(node, self.suspended_until);
             return None;
         }
         if node == me {
@@ -267,11 +268,11 @@ impl Detector {
             return None;
         };
         if let Some(verdict) = self.crash_verdict(env, &claim) {
-            self.evaluate_gone(env);
+            self.schedule_gone_members(env);
             return Some(verdict);
         }
         let observers = self.update_substitutes(env, &claim);
-        let later = self.verdict_waits_until(env, node);
+        let later = self.verdict_postponed_until(env, node);
         // Only a direct link is evidence of life. A refused dial overrides earlier frames, since it shows
         // that the process is gone.
         let liveness = env.peers.get(&node).map(|peer| &peer.direct_link);
@@ -290,7 +291,7 @@ impl Detector {
                 // remove the member.
                 let heard = self.evidence.observation(me, &claim).filter(|(sight, _)| *sight == Sight::Ok);
                 let again = heard.map_or(Instant::NEVER, |(_, at)| at + env.config.grace * OK_INTERVAL);
-                self.evaluate_by(node, if again > now { at.min(again) } else { at });
+                self.schedule_evaluation(node, if again > now { at.min(again) } else { at });
                 env.expect_heartbeats(node);
                 None
             }
@@ -303,7 +304,7 @@ impl Detector {
                     }
                     return Some((rule, tally));
                 };
-                self.evaluate_by(node, at);
+                self.schedule_evaluation(node, at);
                 None
             }
         }
@@ -314,11 +315,11 @@ impl Detector {
     fn update_substitutes(&mut self, env: &mut Env, subject: &Claim) -> Vec<NodeId> {
         let node = subject.life.node;
         let with_substitutes = self.substitutes(env, node);
-        let takes_a_place =
+        let is_substitute =
             with_substitutes.as_ref().is_some_and(|candidates| candidates.contains(&env.own_life().node));
-        let observers = self.counting_observers(env, node, with_substitutes);
-        match takes_a_place {
-            true if !env.neighbours.observes(node) => becomes_substitute(env, node),
+        let observers = self.effective_observers(env, node, with_substitutes);
+        match is_substitute {
+            true if !env.neighbours.observes(node) => start_substituting(env, node),
             // This node never reached the member either, and another substitute has taken over.
             false if self.gave_up_dialling(env, subject) => env.neighbours.remove(node),
             _ => {}
@@ -330,7 +331,7 @@ impl Detector {
     ///
     /// A verdict waits for the current batch of removals. If the member was just asked to resume the normal
     /// heartbeat rate, the verdict also waits one grace period for its response.
-    fn verdict_waits_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
+    fn verdict_postponed_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
         let together = self.batched_until(env, node);
         let awaited_since =
             env.direct_link_to(node).and_then(|_| env.peers.get(&node)?.direct_link.awaited_since());
@@ -345,7 +346,7 @@ impl Detector {
     /// itself. Returns when to evaluate again, or `None` if the member can be removed now.
     fn dials_before_removal(&mut self, env: &mut Env, node: NodeId, tally: &Tally) -> Option<Instant> {
         let is_second_hand = tally.lost.is_empty() && !tally.undialable.contains(&env.own_life().node);
-        let may_be_alone = is_second_hand && !env.is_mesh() && self.accused.len() <= MAX_DIALLED;
+        let may_be_alone = is_second_hand && !env.is_mesh() && self.accused.len() <= MAX_ACCUSED_TO_DIAL;
         let until = may_be_alone.then(|| neighbours::link_temporarily(env, node) + env.config.grace);
         until.filter(|at| env.now < *at)
     }
@@ -361,7 +362,7 @@ impl Detector {
     ///
     /// These members are not added to `accused`. Most of them are healthy, and adding them would look like a
     /// mass failure and delay real verdicts.
-    pub(super) fn unscheduled(&self, env: &Env) -> Vec<NodeId> {
+    pub(super) fn unscheduled_accused(&self, env: &Env) -> Vec<NodeId> {
         let unscheduled =
             |node: &NodeId| !self.accused.contains_key(node) && env.members.alive(*node).is_some();
         self.evidence.accused().filter(unscheduled).collect()
@@ -379,7 +380,7 @@ impl Detector {
     }
 
     /// Schedules an evaluation of `node` no later than `at`.
-    pub(super) fn evaluate_by(&mut self, node: NodeId, at: Instant) {
+    pub(super) fn schedule_evaluation(&mut self, node: NodeId, at: Instant) {
         let due = self.accused.entry(node).or_insert(at);
         // Never postpone: a stream of reports must not delay the verdict.
         *due = at.min(*due);
@@ -390,12 +391,12 @@ impl Detector {
     fn refute_if_needed(&mut self, env: &mut Env) {
         let now = env.now;
         let me = env.members.me().clone();
-        let observers = self.counting_observers(env, me.life.node, self.substitutes(env, me.life.node));
+        let observers = self.effective_observers(env, me.life.node, self.substitutes(env, me.life.node));
         let members = &env.members;
         let at = self.evidence.refutes_at(now, &me, &observers, |life| members.is_alive(life));
         let Some(at) = at.map(|at| at.max(self.refuted_at + env.config.grace)) else { return };
         if now < at {
-            return self.evaluate_by(me.life.node, at);
+            return self.schedule_evaluation(me.life.node, at);
         }
         self.refuted_at = now;
         if env.refute(me.incarnation) {
@@ -407,12 +408,12 @@ impl Detector {
 }
 
 /// Gossips this node's own reports.
-fn broadcast_own_reports(env: &mut Env, news: Vec<Report>) {
-    if news.is_empty() {
+fn broadcast_own_reports(env: &mut Env, new_reports: Vec<Report>) {
+    if new_reports.is_empty() {
         return;
     }
-    env.counters.reports_told += news.len() as u64;
-    gossip::add_reports(env, None, &news);
+    env.counters.reports_told += new_reports.len() as u64;
+    gossip::add_reports(env, None, &new_reports);
 }
 
 /// Returns whether reports from any of these nodes can reach this node, possibly through a tunnel.
@@ -428,12 +429,12 @@ fn can_hear_any(env: &Env, nodes: &[NodeId]) -> bool {
 }
 
 /// Starts observing a member in place of an observer that cannot reach it.
-fn becomes_substitute(env: &mut Env, node: NodeId) {
+fn start_substituting(env: &mut Env, node: NodeId) {
     let was_near = env.is_neighbour(node);
-    env.neighbours.add(node);
+    env.neighbours.add_substitute(node);
     match was_near {
         true => env.expect_heartbeats(node),
-        false => neighbours::added(env, node),
+        false => neighbours::on_added(env, node),
     }
 }
 

@@ -19,7 +19,7 @@ impl Detector {
     pub(crate) fn report_changes(&mut self, env: &mut Env) -> Vec<NodeId> {
         let now = env.now;
         let me = env.own_life();
-        let mut news = Vec::new();
+        let mut new_reports = Vec::new();
         let seen = |(node, peer): (&NodeId, &Peer)| {
             Some((*node, self.changed_observation(env, *node, peer, OK_INTERVAL)?))
         };
@@ -33,25 +33,25 @@ impl Detector {
         }
         for (node, sight) in sights {
             let claim = env.members.alive(node).expect("observations exist only for members of the view");
-            news.push(self.evidence.report(now, me, claim, sight));
+            new_reports.push(self.evidence.report(now, me, claim, sight));
             if sight == Sight::Lost {
                 self.evidence.explain_loss(me.node, node, env.peers[&node].direct_link.loss(now));
             }
             self.accused.insert(node, now);
         }
-        broadcast_own_reports(env, news);
+        broadcast_own_reports(env, new_reports);
         self.accused.iter().filter(|(_, at)| **at <= now).map(|(node, _)| *node).collect()
     }
 
     /// Schedules an `Ok` report, if one is needed, after a frame from an accused member arrived on a direct
     /// link.
-    pub(crate) fn heard_accused(&mut self, env: &mut Env, node: NodeId) {
+    pub(crate) fn on_frame_from_accused(&mut self, env: &mut Env, node: NodeId) {
         let now = env.now;
         let Some(peer) = env.peers.get(&node) else { return };
         if now >= self.suspended_until
             && self.changed_observation(env, node, peer, OK_INTERVAL) == Some(Sight::Ok)
         {
-            self.evaluate_by(node, now);
+            self.schedule_evaluation(node, now);
         }
     }
 
@@ -117,7 +117,7 @@ impl Detector {
         let instead = || self.substitutes(env, subject).is_some_and(|fit| fit.contains(&env.own_life().node));
         // In a large cluster, rely on the recorded role. Computing substitutes for every neighbour would be
         // slow after a large partition.
-        let may_stand_in = env.is_mesh() || env.neighbours.substitute_for.contains(&subject);
-        env.is_observer_by_view(subject) || (may_stand_in && instead())
+        let may_substitute = env.is_mesh() || env.neighbours.substitute_for.contains(&subject);
+        env.is_observer_by_view(subject) || (may_substitute && instead())
     }
 }

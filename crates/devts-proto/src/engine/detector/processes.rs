@@ -73,22 +73,22 @@ impl Detector {
         for sibling in
             env.members.others().filter(|other| other.address == address && other.life != member.life)
         {
-            self.evaluate_if_crashed(env, sibling.life.node);
+            self.schedule_if_crashed(env, sibling.life.node);
         }
-        self.evaluate_gone(env);
+        self.schedule_gone_members(env);
     }
 
     /// Schedules the evaluations whose result may have changed because `node` has refused a dial.
     pub(crate) fn on_refused_dial(&mut self, env: &Env, node: NodeId) {
-        self.evaluate_if_crashed(env, node);
+        self.schedule_if_crashed(env, node);
         if is_confirmed_gone(env, node) {
-            self.evaluate_gone(env);
+            self.schedule_gone_members(env);
         }
     }
 
     /// Schedules the accused members that are gone, because their verdicts may have been waiting for the
     /// reports of a member that has crashed too.
-    pub(super) fn evaluate_gone(&mut self, env: &Env) {
+    pub(super) fn schedule_gone_members(&mut self, env: &Env) {
         if self.batch_at.is_some() {
             return; // during a mass failure, the verdicts wait for their batch anyway
         }
@@ -98,9 +98,9 @@ impl Detector {
     }
 
     /// Schedules an evaluation of `node` if its process is now known to have crashed.
-    fn evaluate_if_crashed(&mut self, env: &Env, node: NodeId) {
+    fn schedule_if_crashed(&mut self, env: &Env, node: NodeId) {
         if env.members.alive(node).is_some_and(|member| self.crash_verdict(env, member).is_some()) {
-            self.evaluate_by(node, env.now);
+            self.schedule_evaluation(node, env.now);
         }
     }
 

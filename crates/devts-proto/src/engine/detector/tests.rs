@@ -17,7 +17,7 @@ fn start() -> (Env, Detector) {
 #[test]
 fn a_silent_member_is_reported_to_all_others() {
     let (mut env, mut detector) = start();
-    env.pass(env.config.silent_after, &[2, 3]);
+    env.advance(env.config.silent_after, &[2, 3]);
     detector.report_changes(&mut env);
     let reports = env.take_sent(2);
     let Some(Frame::Reports(reports)) = reports.last() else { panic!("{reports:?}") };
@@ -31,9 +31,9 @@ fn accused_member_is_kept_while_its_frames_arrive_locally() {
     let reports = [lost(2, life(4), 1), lost(3, life(4), 1)];
     assert_eq!(detector.on_reports(&mut env, link(2), &reports), [accused]);
     assert_eq!(detector.evaluate_member(&mut env, accused), None);
-    env.pass(env.config.grace * 2, &[4]);
+    env.advance(env.config.grace * 2, &[4]);
     assert_eq!(detector.evaluate_member(&mut env, accused), None);
-    env.pass(env.config.grace * 3, &[]);
+    env.advance(env.config.grace * 3, &[]);
     let verdict = detector.evaluate_member(&mut env, accused);
     assert_eq!(
         verdict.map(|(rule, _)| rule),
@@ -49,7 +49,7 @@ fn suspected_node_raises_its_incarnation_number() {
     detector.on_reports(&mut env, link(2), &[lost(2, me, 1)]);
     detector.evaluate_member(&mut env, me.node);
     assert_eq!(env.members.me().incarnation, 0, "other members get half a grace period to vouch for it");
-    env.pass(env.config.grace / 2, &[]);
+    env.advance(env.config.grace / 2, &[]);
     detector.evaluate_member(&mut env, me.node);
     assert_eq!(env.members.me().incarnation, 1);
     let claim = env.members.me().clone();

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 /// No corrections are sent while this many bytes are queued for the peer. The limit is large enough to hold
 /// the whole view of a large cluster.
-const MAX_QUEUED_ANSWER: usize = 16 * MAX_FRAME;
+const MAX_QUEUED_CORRECTIONS: usize = 16 * MAX_FRAME;
 /// Number of new neighbours with which the view is compared per grace period.
 const CHECKS_PER_GRACE: u32 = 16;
 
@@ -73,14 +73,14 @@ pub(crate) fn on_digest(env: &mut Env, detector: &mut Detector, id: LinkId, view
     let waits = is_congested(env, id, MAX_FRAME);
     if let Some(link) = env.links.get_mut(&id) {
         link.needs_view_check = false;
-        link.owes_view_check |= differs && waits;
+        link.view_check_deferred |= differs && waits;
     }
     env.counters.digests_differed += u64::from(differs);
     if !differs || waits {
         return;
     }
     send_view(env, id);
-    send_standing_reports(env, detector, id, resend_from(env));
+    send_current_reports(env, detector, id, resend_from(env));
     // Our digest triggers the peer's half of the exchange. The flag keeps it from replying with another
     // digest.
     if !sent_claims {
@@ -113,7 +113,7 @@ pub(crate) fn resend_from(env: &Env) -> Instant {
 ///
 /// In a large cluster, reports about a removed member are sent only once it turns out that the peer still has
 /// that member in its view.
-pub(crate) fn send_standing_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
+pub(crate) fn send_current_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let mesh = env.is_mesh();
     let me = env.own_life().node;
     let concerns = |node: NodeId| mesh || node == me || env.members.alive(node).is_some();
@@ -135,7 +135,7 @@ pub(crate) fn send_recent_reports(env: &mut Env, detector: &mut Detector, id: Li
 pub(crate) fn resume_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId) {
     let Some(link) = env.links.get_mut(&id) else { return };
     let since = link.end_suppression();
-    if core::mem::take(&mut link.owes_view_check) {
+    if core::mem::take(&mut link.view_check_deferred) {
         schedule_view_check(env, id);
     }
     if let Some(since) = since {
@@ -175,7 +175,7 @@ fn send_reports(env: &mut Env, id: LinkId, reports: Vec<Report>) {
 /// For a failed member the peer gets the removal report and gossips it, so that the member either refutes or
 /// is removed everywhere. For a member that left or restarted, the peer gets the newer claim.
 pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId, claims: &[Claim]) {
-    if is_congested(env, id, MAX_QUEUED_ANSWER) {
+    if is_congested(env, id, MAX_QUEUED_CORRECTIONS) {
         // Safe to skip: the next digest will differ as well.
         return;
     }
@@ -183,16 +183,17 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
     // Our reports refer to that incarnation number, so the peer could not apply them otherwise.
     let missed =
         |claim| env.members.unrefuted_failure(claim).filter(|known| known.incarnation > claim.incarnation);
-    let news = claims.iter().flat_map(|claim| env.members.corrections(claim).chain(missed(claim).cloned()));
-    let news: Vec<Claim> = news.collect();
-    if !news.is_empty() {
-        env.send_frame(id, &Frame::Members(news));
+    let corrections =
+        claims.iter().flat_map(|claim| env.members.corrections(claim).chain(missed(claim).cloned()));
+    let corrections: Vec<Claim> = corrections.collect();
+    if !corrections.is_empty() {
+        env.send_frame(id, &Frame::Members(corrections));
     }
     let mut out = Vec::new();
     for claim in claims {
         let Some(known) = env.members.unrefuted_failure(claim) else { continue };
         if let Some(peer) = env.peers.get_mut(&claim.life.node) {
-            peer.note_seen_elsewhere(env.now, env.config.grace);
+            peer.record_seen_elsewhere(env.now, env.config.grace);
         }
         if !detector.is_worth_reporting(env, known.life.node)
             || detector.was_recently_reported(env, known.life.node)
@@ -238,12 +239,12 @@ pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeI
     }
     let due = seen.since + if unreported { grace / 4 } else { grace };
     if now < due {
-        return detector.evaluate_by(node, due);
+        return detector.schedule_evaluation(node, due);
     }
     if unreported {
         let report = report_removal(env, detector, node);
         gossip::add_reports(env, None, &[report]);
-        return detector.evaluate_by(node, now + grace * 3 / 4);
+        return detector.schedule_evaluation(node, now + grace * 3 / 4);
     }
     let reports = accusations(env, detector, node);
     gossip::add_reports(env, None, &reports);

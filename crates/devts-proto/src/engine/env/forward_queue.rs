@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 /// Maximum number of forwarded bytes queued per link.
 pub(crate) const MAX_QUEUED: usize = 1 << 20;
 /// Capacity that an empty queue retains.
-const KEPT_CAPACITY: usize = 4096;
+const RETAINED_CAPACITY: usize = 4096;
 
 /// Encoded frames waiting to be written to one link.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl ForwardQueue {
         }
         if self.ends.is_empty() {
             self.encoded.clear();
-            self.encoded.shrink_to(KEPT_CAPACITY);
+            self.encoded.shrink_to(RETAINED_CAPACITY);
             self.taken = 0;
         }
     }

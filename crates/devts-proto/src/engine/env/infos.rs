@@ -17,14 +17,14 @@ use alloc::vec::Vec;
 /// Info schemas, keyed by node and info checksum. The checksum is needed because a partitioned member may
 /// still gossip an old info, whose schema must not replace the current one.
 #[derive(Debug, Default)]
-pub(crate) struct Infos(BTreeMap<(NodeId, u32), String>);
+pub(crate) struct InfoSchemas(BTreeMap<(NodeId, u32), String>);
 
-impl Infos {
+impl InfoSchemas {
     /// Encodes a frame, preceded by the schemas of any infos in it.
     pub(crate) fn encode(&self, checksum: Checksum, frame: &Frame, out: &mut Vec<u8>) {
         if let Frame::Members(claims) | Frame::Remembered(claims) = frame {
             for claim in claims {
-                if let Some((of, info, shape)) = self.of(checksum, claim) {
+                if let Some((of, info, shape)) = self.schema_of(checksum, claim) {
                     Hint::Info { of, info, shape }.encode(checksum, out);
                 }
             }
@@ -33,7 +33,7 @@ impl Infos {
     }
 
     /// Returns a claim's node id, info checksum and info schema, if the schema is known.
-    fn of(&self, checksum: Checksum, claim: &Claim) -> Option<(NodeId, u32, String)> {
+    fn schema_of(&self, checksum: Checksum, claim: &Claim) -> Option<(NodeId, u32, String)> {
         let of = claim.life.node;
         let info = checksum(0, &claim.info);
         Some((of, info, self.0.get(&(of, info))?.clone()))
@@ -66,7 +66,7 @@ pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
 
 /// Outputs the schema of a claim's info, if it is known.
 pub(crate) fn report(env: &mut Env, claim: &Claim) {
-    if let Some((of, info, shape)) = env.infos.of(env.config.checksum, claim) {
+    if let Some((of, info, shape)) = env.infos.schema_of(env.config.checksum, claim) {
         env.out.push_back(Output::Info { of, info, shape });
     }
 }

@@ -56,7 +56,7 @@ pub(crate) enum Phase {
 const SUPPRESS_REPORTS_ABOVE: usize = 16 * 1024;
 
 /// Minimum size of a stream's first write, which exceeds the payload of an Ethernet packet.
-const FIRST_WRITE: usize = 1500;
+const MIN_FIRST_WRITE: usize = 1500;
 
 /// Identifies a link at both ends, by the dialling process and its dial number.
 pub(crate) type ConnectionId = (Life, u64);
@@ -78,7 +78,7 @@ pub(crate) struct Link {
     /// The previous link that the dialler had lost when it dialled this one.
     pub(crate) replaces: Option<ConnectionId>,
     /// The most recent link that the accepting node had to the dialling node when it accepted this link.
-    pub(crate) accepted_beside: Option<ConnectionId>,
+    pub(crate) acceptor_last_link: Option<ConnectionId>,
     /// Whether the link is a tunnel through other members.
     pub(crate) relayed: bool,
     /// A better link has replaced this one. Frames keep arriving here until the peer switches over.
@@ -86,7 +86,7 @@ pub(crate) struct Link {
     /// The views of the two ends have not been compared yet.
     pub(crate) needs_view_check: bool,
     /// The peer's view differed, but the link was too congested to send corrections.
-    pub(crate) owes_view_check: bool,
+    pub(crate) view_check_deferred: bool,
     /// The peer is joining the cluster through this node.
     pub(crate) joining: bool,
     /// The peer is a guest, so emitters do not wait for it.
@@ -96,7 +96,7 @@ pub(crate) struct Link {
     /// The feature bits in the peer's `Hello`.
     pub(crate) features: u64,
     /// The names in the peer's verified certificate, if any.
-    pub(crate) names: Vec<String>,
+    pub(crate) certificate_names: Vec<String>,
     pub(crate) decoder: Decoder,
     /// Encoded control frames, which are written before any payload.
     pub(crate) control: Vec<u8>,
@@ -118,8 +118,8 @@ pub(crate) struct Link {
     pub(crate) announced_relaxed: bool,
     /// The peer accepts heartbeats from this node at the relaxed interval.
     pub(crate) peer_is_relaxed: bool,
-    pub(crate) flow: EventPeer,
-    pub(crate) acks: OwedAcks,
+    pub(crate) flow: EventFlow,
+    pub(crate) acks: PendingAcks,
     /// For each origin, the event after which to request an immediate acknowledgement.
     pub(crate) ack_requests: BTreeMap<Life, u64>,
     checksum: Checksum,
@@ -129,7 +129,7 @@ pub(crate) struct Link {
 
 /// The event state of one link: the peer's positions, this node's cursors, and the credit in both directions.
 #[derive(Debug, Default)]
-pub(crate) struct EventPeer {
+pub(crate) struct EventFlow {
     /// This node has sent its positions on the link.
     pub(crate) synced: bool,
     /// This node has sent its positions for the origins that departed more than `forget_after` ago.
@@ -154,7 +154,7 @@ pub(crate) struct EventPeer {
     pub(crate) rewound_to: BTreeMap<Life, u64>,
     pub(crate) types_sent: Table<Life, u16>,
     /// When a repair request on this link last timed out.
-    pub(crate) unanswered_at: Instant,
+    pub(crate) request_timed_out_at: Instant,
     /// The next origin in the round-robin order of writes.
     pub(crate) next_origin: Option<Life>,
     /// Cumulative event bytes sent. Never exceeds `limit`, the credit that the peer has granted.
@@ -190,7 +190,7 @@ const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Delayed acknowledgements, waiting to be batched or piggybacked on another frame.
 #[derive(Debug, Default)]
-pub(crate) struct OwedAcks {
+pub(crate) struct PendingAcks {
     /// When the oldest unacknowledged data arrived, indexed by [`AckKind`].
     pub(crate) since: [Option<Instant>; 2],
     pub(crate) bytes: usize,
@@ -200,7 +200,7 @@ pub(crate) struct OwedAcks {
     pub(crate) origins: Vec<Life>,
 }
 
-impl OwedAcks {
+impl PendingAcks {
     /// Marks events of this origin for acknowledgement.
     pub(crate) fn add_origin(&mut self, origin: Life) {
         if !self.origins.contains(&origin) {
@@ -219,8 +219,8 @@ impl OwedAcks {
     }
 
     /// Returns the time at which acknowledgements of this kind must be sent even without other frames.
-    pub(crate) fn due(&self, what: AckKind) -> Instant {
-        self.since[what as usize].map_or(Instant::NEVER, |since| since + what.max_delay())
+    pub(crate) fn due(&self, kind: AckKind) -> Instant {
+        self.since[kind as usize].map_or(Instant::NEVER, |since| since + kind.max_delay())
     }
 }
 
@@ -255,16 +255,16 @@ impl Link {
             since: now,
             connection: None,
             replaces: None,
-            accepted_beside: None,
+            acceptor_last_link: None,
             relayed: false,
             draining: false,
             needs_view_check: false,
-            owes_view_check: false,
+            view_check_deferred: false,
             joining: false,
             is_guest: false,
             sent_hello_as_joiner: false,
             features: 0,
-            names: Vec::new(),
+            certificate_names: Vec::new(),
             decoder: Decoder::new(checksum),
             control: Vec::new(),
             suppressed_since: None,
@@ -277,8 +277,8 @@ impl Link {
             relaxed: false,
             announced_relaxed: false,
             peer_is_relaxed: false,
-            flow: EventPeer::default(),
-            acks: OwedAcks::default(),
+            flow: EventFlow::default(),
+            acks: PendingAcks::default(),
             ack_requests: BTreeMap::new(),
             checksum,
             encrypted: false,
@@ -311,10 +311,10 @@ impl Link {
     ///
     /// On a path that drops large packets (an MTU black hole), heartbeats would arrive but events would not.
     /// With padding the handshake fails instead, and the path is treated as down.
-    pub(crate) fn fill_first_packet(&mut self, out: &mut Vec<u8>, start: usize) {
+    pub(crate) fn pad_first_write(&mut self, out: &mut Vec<u8>, start: usize) {
         let written = out.len() - start;
         if !self.relayed && written > 0 && !core::mem::replace(&mut self.has_written, true) {
-            Hint::Padding { len: FIRST_WRITE.saturating_sub(written) }.encode(self.checksum, out);
+            Hint::Padding { len: MIN_FIRST_WRITE.saturating_sub(written) }.encode(self.checksum, out);
         }
     }
 
@@ -385,8 +385,8 @@ impl Link {
     }
 
     /// Records that `bytes` received bytes need to be acknowledged.
-    pub(crate) fn owe_ack(&mut self, now: Instant, what: AckKind, bytes: usize) {
-        self.acks.since[what as usize].get_or_insert(now);
+    pub(crate) fn schedule_ack(&mut self, now: Instant, kind: AckKind, bytes: usize) {
+        self.acks.since[kind as usize].get_or_insert(now);
         self.acks.bytes += bytes;
     }
 }

@@ -43,14 +43,14 @@ impl Env {
             link.flow.synced = true;
             link.flow.granted = 1 << 30;
             env.peers.get_mut(&other.life.node).expect("the peer was added above").link = Some(link.id);
-            env.hear(other.life);
+            env.simulate_frame_from(other.life);
         }
         env.neighbours = Neighbours::of(&env.members, env.config.full_mesh);
         env
     }
 
     /// Simulates the arrival of a frame from `peer`.
-    pub(crate) fn hear(&mut self, peer: Life) {
+    pub(crate) fn simulate_frame_from(&mut self, peer: Life) {
         let now = self.now;
         let peer = self.peers.get_mut(&peer.node).expect("a peer");
         peer.any_link.linked(now);
@@ -58,9 +58,9 @@ impl Env {
     }
 
     /// Advances the time, and then simulates a frame from each peer in `heard`.
-    pub(crate) fn pass(&mut self, time: Duration, heard: &[u64]) {
+    pub(crate) fn advance(&mut self, time: Duration, heard: &[u64]) {
         self.now = self.now + time;
-        heard.iter().for_each(|number| self.hear(life(*number)));
+        heard.iter().for_each(|number| self.simulate_frame_from(life(*number)));
     }
 
     /// Drains and decodes the control frames queued for the peer with this number.

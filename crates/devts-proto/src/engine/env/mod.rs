@@ -30,7 +30,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use gossip::Gossip;
-use infos::Infos;
+use infos::InfoSchemas;
 use link::{DialPurpose, Link, Phase};
 use neighbours::Neighbours;
 use peer::Peer;
@@ -52,7 +52,7 @@ pub(super) struct Env {
     /// Unconsumed event and call bytes from nodes whose peer record has been removed.
     pub(super) orphaned_backlog: BTreeMap<NodeId, (usize, usize)>,
     /// Total bytes that handlers have not consumed yet and that came from nodes that now have no link.
-    pub(super) absent_backlog: usize,
+    pub(super) disconnected_backlog: usize,
     pub(super) next_link: u64,
     /// The number of the next dial.
     pub(super) next_dial: u64,
@@ -61,13 +61,13 @@ pub(super) struct Env {
     pub(super) stable: u64,
     /// Claims and reports waiting to be gossiped.
     pub(super) gossip: Gossip,
-    pub(super) infos: Infos,
+    pub(super) infos: InfoSchemas,
     pub(super) counters: Counters,
     /// The last peer that has reported that it had removed this node from its view.
     pub(super) removed_by: Option<NodeId>,
     pub(super) out: VecDeque<Output>,
     /// Links that have closed and are waiting for the engine to clean up their state.
-    pub(super) closed: VecDeque<Closed>,
+    pub(super) closed: VecDeque<ClosedLink>,
     /// Set if data is queued for a member that has no link. The member must be dialled before the next
     /// output.
     pub(super) needs_dial: bool,
@@ -75,7 +75,7 @@ pub(super) struct Env {
 
 /// A closed link that is waiting for cleanup.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedLink {
     pub(super) link: Link,
     /// The final frames to send, if the link is a tunnel.
     pub(super) last: Vec<u8>,
@@ -94,10 +94,10 @@ impl Env {
             links: Table::default(),
             peers: Peers::default(),
             orphaned_backlog: BTreeMap::new(),
-            absent_backlog: 0,
+            disconnected_backlog: 0,
             next_link: 1,
             gossip: Gossip::new(),
-            infos: Infos::default(),
+            infos: InfoSchemas::default(),
             next_dial: 1,
             stable: 0,
             counters: Counters::default(),
@@ -131,17 +131,17 @@ impl Env {
         if !link.relayed && link.phase != Phase::Dialling {
             self.out.push_back(Output::Close { link: id, reason, last: core::mem::take(&mut last) });
         }
-        self.closed.push_back(Closed { link, last, lost: false });
+        self.closed.push_back(ClosedLink { link, last, lost: false });
     }
 
     /// Removes a link that the peer closed or that broke.
-    pub(super) fn lose(&mut self, id: LinkId) {
+    pub(super) fn remove_lost_link(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
-            self.closed.push_back(Closed { link, last: Vec::new(), lost: true });
+            self.closed.push_back(ClosedLink { link, last: Vec::new(), lost: true });
         }
     }
 
-    pub(super) fn stage_is_joining(&self) -> bool {
+    pub(super) fn is_joining(&self) -> bool {
         matches!(self.stage, Stage::Joining { .. })
     }
 
@@ -176,7 +176,7 @@ impl Env {
     }
 
     /// Returns whether there is a healthy direct link to `node`.
-    pub(super) fn hears_directly(&self, node: NodeId) -> bool {
+    pub(super) fn has_healthy_direct_link(&self, node: NodeId) -> bool {
         let now = self.now;
         let fine = |peer: &Peer| peer.direct_link.health(now, &self.config) == Health::Fine;
         self.direct_link_to(node).is_some() && self.peers.get(&node).is_some_and(fine)
@@ -211,7 +211,7 @@ impl Env {
         let node = self.links.get(&id).and_then(Link::peer).map(|life| life.node);
         self.close(id, CloseReason::Misbehaved(String::from(how)));
         if let Some(peer) = node.and_then(|node| self.peers.get_mut(&node)) {
-            peer.redial.pause = peer.redial.pause.max(Duration::from_secs(1));
+            peer.redial.delay = peer.redial.delay.max(Duration::from_secs(1));
             let longest = self.config.redial.1;
             let jitter = self.rng.below(512);
             peer.redial.back_off(now, longest, jitter);

@@ -22,16 +22,16 @@ use core::time::Duration;
 /// send its last message.
 const IDLE_LINK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long this node keeps a direct link to an origin whose events did not arrive through the tree.
-const TEMPORARY_LINK: Duration = Duration::from_secs(30);
+const TEMPORARY_LINK_LIFETIME: Duration = Duration::from_secs(30);
 /// When two nodes become neighbours, the one with the higher id waits this long for the other to dial. This
 /// avoids simultaneous connections.
-pub(crate) const YIELD_DIAL: Duration = Duration::from_millis(500);
+pub(crate) const HIGHER_ID_DIAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The members to which this node keeps permanent links.
 #[derive(Debug)]
 pub(crate) struct Neighbours {
     /// The value of [`Members::changes`] when this set was computed.
-    as_of: Option<u64>,
+    computed_at_change: Option<u64>,
     /// Whether the cluster is a full mesh.
     mesh: bool,
     /// The members that this node observes or is observed by.
@@ -45,7 +45,7 @@ pub(crate) struct Neighbours {
 impl Neighbours {
     pub(crate) fn new() -> Neighbours {
         Neighbours {
-            as_of: None,
+            computed_at_change: None,
             mesh: true,
             nodes: BTreeSet::new(),
             subjects: BTreeSet::new(),
@@ -59,7 +59,7 @@ impl Neighbours {
         let subjects = members.subjects(me);
         let observers = members.observers(me, |_| false).into_iter();
         Neighbours {
-            as_of: Some(members.changes()),
+            computed_at_change: Some(members.changes()),
             mesh: members.count() <= full_mesh,
             nodes: observers.chain(subjects.iter().copied()).collect(),
             subjects,
@@ -68,7 +68,7 @@ impl Neighbours {
     }
 
     /// Returns this node's observers and subjects.
-    pub(crate) fn on_rings(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn ring_neighbours(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().copied()
     }
 
@@ -93,7 +93,7 @@ impl Neighbours {
     }
 
     /// Starts observing a member as a substitute, until the view changes or another node takes over.
-    pub(crate) fn add(&mut self, node: NodeId) {
+    pub(crate) fn add_substitute(&mut self, node: NodeId) {
         self.substitute_for.insert(node);
     }
 
@@ -116,7 +116,7 @@ impl Env {
 
     /// Returns whether the view has changed since the neighbours were computed.
     pub(crate) fn neighbours_outdated(&self) -> bool {
-        self.neighbours.as_of != Some(self.members.changes())
+        self.neighbours.computed_at_change != Some(self.members.changes())
     }
 
     /// Returns whether this node is a regular observer of `node`, or would be if `node` were in the view.
@@ -155,15 +155,15 @@ impl Env {
 }
 
 /// Sets up a member that has just become a neighbour. Its earlier silence is not held against it.
-pub(crate) fn added(env: &mut Env, node: NodeId) {
+pub(crate) fn on_added(env: &mut Env, node: NodeId) {
     let now = env.now;
     let me = env.own_life();
     ensure_tracked(env, node);
     let Some(peer) = env.peers.get_mut(&node) else { return };
     let Some(link) = peer.link else {
-        peer.begin_silence(now);
+        peer.reset_liveness(now);
         // The node with the lower id dials first.
-        peer.redial.at = if me.node < node { now } else { now + YIELD_DIAL };
+        peer.redial.at = if me.node < node { now } else { now + HIGHER_ID_DIAL_DELAY };
         return;
     };
     let flow = &mut env.links.get_mut(&link).expect("a peer's active link is in the link table").flow;
@@ -187,7 +187,7 @@ pub(crate) fn ensure_tracked(env: &mut Env, node: NodeId) {
 
 /// Dials a member immediately if a call is about to be sent to it and it has no link. Failed dials are
 /// retried with backoff.
-pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
+pub(crate) fn dial_on_demand(env: &mut Env, node: NodeId) {
     let idle = |peer: &&mut Peer| peer.session.is_idle();
     let Some(peer) = env.peers.get_mut(&node).filter(idle).filter(|_| !env.neighbours.mesh) else {
         return;
@@ -199,16 +199,17 @@ pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     }
 }
 
-/// Keeps a link to a member for [`TEMPORARY_LINK`], and returns the time at which that period started.
+/// Keeps a link to a member for [`TEMPORARY_LINK_LIFETIME`], and returns the time at which that period
+/// started.
 pub(crate) fn link_temporarily(env: &mut Env, node: NodeId) -> Instant {
     let now = env.now;
     ensure_tracked(env, node);
     let Some(peer) = env.peers.get_mut(&node) else { return Instant::ZERO };
     if now >= peer.linked_until {
-        peer.linked_until = now + TEMPORARY_LINK;
+        peer.linked_until = now + TEMPORARY_LINK_LIFETIME;
         peer.redial.at = now;
     }
-    peer.linked_until - TEMPORARY_LINK
+    peer.linked_until - TEMPORARY_LINK_LIFETIME
 }
 
 /// Closes the on-demand links that this node dialled and that have been idle for too long.

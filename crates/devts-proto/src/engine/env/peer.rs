@@ -25,7 +25,7 @@ pub(crate) struct Peer {
     pub(crate) direct_link: Liveness,
     /// The peer has refused a link from this node. Until the peer sends a `Resume`, its frames do not count
     /// as a sign of life, since it may have removed this node from its view long ago.
-    pub(crate) refuses: bool,
+    pub(crate) has_refused_us: bool,
     /// The peer has refused a send because it is stopping.
     pub(crate) is_stopping: bool,
     /// While a tunnel to the peer exists, no direct dial is attempted before this time. Set when either side
@@ -65,21 +65,21 @@ pub(crate) struct SeenElsewhere {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) at: Instant,
-    pub(crate) pause: Duration,
+    pub(crate) delay: Duration,
 }
 
 impl Backoff {
     /// Schedules a dial at `at`, with an initial delay of `shortest` after it.
     pub(crate) fn at(at: Instant, shortest: Duration) -> Backoff {
-        Backoff { at, pause: shortest }
+        Backoff { at, delay: shortest }
     }
 
     /// Schedules the next dial and doubles the delay. `jitter` is a random number in `0..512` that adds ±25 %
     /// of jitter.
     pub(crate) fn back_off(&mut self, now: Instant, longest: Duration, jitter: u64) {
-        let pause = self.pause.min(longest);
-        self.at = now + pause * (768 + jitter as u32) / 1024;
-        self.pause = (pause * 2).min(longest);
+        let delay = self.delay.min(longest);
+        self.at = now + delay * (768 + jitter as u32) / 1024;
+        self.delay = (delay * 2).min(longest);
     }
 }
 
@@ -92,7 +92,7 @@ impl Peer {
             last_link: None,
             any_link: Liveness::new(now),
             direct_link: Liveness::new(now),
-            refuses: false,
+            has_refused_us: false,
             is_stopping: false,
             tunnel_until: Instant::ZERO,
             redial,
@@ -114,7 +114,7 @@ impl Peer {
         self.any_link.linked(now);
         if !relayed {
             self.direct_link.linked(now);
-            self.redial.pause = shortest;
+            self.redial.delay = shortest;
         }
     }
 
@@ -125,25 +125,25 @@ impl Peer {
     }
 
     /// Resets the liveness of a peer without a link, so that its silence is measured from `now`.
-    pub(crate) fn begin_silence(&mut self, now: Instant) {
+    pub(crate) fn reset_liveness(&mut self, now: Instant) {
         self.any_link = Liveness::new(now);
         self.direct_link = Liveness::new(now);
     }
 
     /// Suspends direct dials for `longest` after an admission refusal, which may be temporary.
-    pub(crate) fn unwelcome(&mut self, now: Instant, longest: Duration) {
+    pub(crate) fn suspend_direct_dials(&mut self, now: Instant, longest: Duration) {
         self.tunnel_until = now + longest;
     }
 
     /// Records that this peer was seen in another node's view. `since` is reset if the peer has not been seen
     /// for two grace periods.
-    pub(crate) fn note_seen_elsewhere(&mut self, now: Instant, grace: Duration) {
+    pub(crate) fn record_seen_elsewhere(&mut self, now: Instant, grace: Duration) {
         let before = self.seen_elsewhere.filter(|seen| now < seen.last + grace * 2);
         self.seen_elsewhere = Some(SeenElsewhere { since: before.map_or(now, |seen| seen.since), last: now });
     }
 
     /// Records the last event that was sent on a link that has closed.
-    pub(crate) fn note_sent(&mut self, cursor: Option<&Cursor>) {
+    pub(crate) fn record_sent(&mut self, cursor: Option<&Cursor>) {
         self.sent_upto = cursor.map_or(self.sent_upto, |cursor| cursor.next - 1);
     }
 

@@ -32,7 +32,7 @@ impl Peers {
     #[inline]
     pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
         if self.changed.last() != Some(node) {
-            self.note(*node);
+            self.mark_changed(*node);
         }
         self.records.get_mut(node)
     }
@@ -49,7 +49,7 @@ impl Peers {
     }
 
     pub(crate) fn insert(&mut self, node: NodeId, peer: Peer) {
-        self.note(node);
+        self.mark_changed(node);
         self.records.insert(node, peer);
     }
 
@@ -57,7 +57,7 @@ impl Peers {
         self.records.remove(node)
     }
 
-    fn note(&mut self, node: NodeId) {
+    fn mark_changed(&mut self, node: NodeId) {
         if self.changed.len() > self.records.len() {
             // Recomputing all deadlines is now cheaper than working through the list.
             self.due = Instant::ZERO;
@@ -78,7 +78,7 @@ impl Peers {
     }
 
     /// Caches `due` as the earliest deadline of all peers except those in `changed`.
-    pub(crate) fn keep(&mut self, changed: Vec<NodeId>, due: Instant) {
+    pub(crate) fn cache_deadline(&mut self, changed: Vec<NodeId>, due: Instant) {
         self.changed = changed;
         self.due = due;
     }

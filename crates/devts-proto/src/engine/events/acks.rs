@@ -22,7 +22,7 @@ pub(crate) const MAX_ORIGINS: usize = 4096;
 
 impl EventDelivery {
     /// Acknowledges immediately if so many bytes are unacknowledged that the sender may be blocked.
-    pub(crate) fn ack_if_large(&mut self, env: &mut Env, id: LinkId) {
+    pub(crate) fn ack_if_threshold_reached(&mut self, env: &mut Env, id: LinkId) {
         if env.links.get(&id).is_some_and(|link| link.acks.bytes >= ACK_BYTES) {
             self.ack_now(env, id);
         }
@@ -56,7 +56,7 @@ impl EventDelivery {
     }
 
     /// Requests immediate acknowledgements of this node's events, because a caller is waiting for them.
-    pub(crate) fn hasten(&mut self, env: &mut Env) {
+    pub(crate) fn request_acks_now(&mut self, env: &mut Env) {
         // One request per emitted batch is enough, however often callers poll.
         if self.window.ack_requested == self.window.last {
             return;
@@ -71,7 +71,7 @@ impl EventDelivery {
 
     /// If an acknowledgement request for the events of `origin` is pending, applies it also to a link that
     /// has just started to carry those events.
-    pub(crate) fn request_ack_of_new(&mut self, env: &mut Env, id: LinkId, origin: Life) {
+    pub(crate) fn extend_ack_request_to(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let asked = match origin == env.own_life() {
             true => self.window.ack_requested,
             false => self.tree.ack_requested(origin),
@@ -87,14 +87,14 @@ impl EventDelivery {
         self.learn_positions(env, id, entries, false);
     }
 
-    /// Records the peer's position in each listed origin. `asks` is true if the peer wants to know whether
-    /// this node is ahead.
+    /// Records the peer's position in each listed origin. `is_query` is true if the peer wants to know
+    /// whether this node is ahead.
     pub(crate) fn learn_positions(
         &mut self,
         env: &mut Env,
         id: LinkId,
         entries: Vec<(Life, u64)>,
-        asks: bool,
+        is_query: bool,
     ) {
         let me = env.own_life();
         let mut own_position = None;
@@ -110,15 +110,15 @@ impl EventDelivery {
             self.tree.reattach(peer.node, origin, seq, position);
             if origin == me {
                 own_position = Some(seq);
-            } else if self.count_origin(env, id, origin) {
+            } else if self.charge_origin_quota(env, id, origin) {
                 needs_write = true;
-                if self.learn_position(env, id, (origin, seq), asks) {
+                if self.learn_position(env, id, (origin, seq), is_query) {
                     ahead.push((origin, position));
                 }
             }
         }
         if let Some(seq) = own_position {
-            needs_write |= self.own_events_acked(env, id, seq);
+            needs_write |= self.on_own_events_acked(env, id, seq);
         }
         if !ahead.is_empty() {
             // The peer is behind and no node is sending it these events. Notify it, so that it can start a
@@ -133,37 +133,43 @@ impl EventDelivery {
 
     /// Records that the peer has this node's events up to `seq`. Returns `true` if this is the first
     /// acknowledgement from a neighbour on this link, so that sending can now start.
-    fn own_events_acked(&mut self, env: &mut Env, id: LinkId, seq: u64) -> bool {
+    fn on_own_events_acked(&mut self, env: &mut Env, id: LinkId, seq: u64) -> bool {
         let me = env.own_life();
         let Some((link, life)) = env.links.get_mut(&id).and_then(Link::with_peer) else { return false };
-        let begins = env.neighbours.contains(life.node) && !link.flow.cursors.contains_key(&me);
+        let starts_sending = env.neighbours.contains(life.node) && !link.flow.cursors.contains_key(&me);
         // A neighbour's first `Have` on a link tells this node where to resume sending.
-        if begins {
+        if starts_sending {
             link.flow.cursors.insert(me, Cursor::at(seq + 1));
         }
         // In a broadcast tree, the peer's subtree may already have had these events, so any acknowledgement
         // can move the send window.
         let mut may_move_window = !Topology::of(&env.neighbours).has_direct_acks();
         if let Some(peer) = env.peers.get_mut(&life.node) {
-            if begins {
+            if starts_sending {
                 peer.resume_after(seq);
             }
             may_move_window |=
                 self.window.may_advance(peer.acked, seq) || peer.exclusion.is_excluded() || seq == 0;
             peer.acked = peer.acked.max(seq);
         }
-        if begins {
-            self.request_ack_of_new(env, id, me);
+        if starts_sending {
+            self.extend_ack_request_to(env, id, me);
         }
         if may_move_window {
             self.update_window(env);
         }
-        begins
+        starts_sending
     }
 
     /// Records the peer's position in the events of another origin. Returns whether the peer is behind and
     /// must be notified that this node has more.
-    fn learn_position(&mut self, env: &mut Env, id: LinkId, (origin, seq): (Life, u64), asks: bool) -> bool {
+    fn learn_position(
+        &mut self,
+        env: &mut Env,
+        id: LinkId,
+        (origin, seq): (Life, u64),
+        is_query: bool,
+    ) -> bool {
         if self.is_settled(env, origin, seq) {
             // Fast path: there can be thousands of departed origins.
             return false;
@@ -175,29 +181,29 @@ impl EventDelivery {
         if let Some(later) = known.filter(|known| *known > seq) {
             link.flow.positions.insert(origin, later);
         }
-        let gets_events = !asks && known.is_some_and(|known| seq > known);
+        let gets_events = !is_query && known.is_some_and(|known| seq > known);
         let is_forwarded = has_forwarders && link.flow.cursors.contains_key(&origin);
         let position = self.history.position(origin);
         if let Some(peer) = link.peer().filter(|_| seq > position) {
             // Only a higher position counts as a response to our query for the last events of a departed
             // origin. Any other `Have` may have been sent before the query.
-            self.ends.answered(origin, peer.node, seq);
+            self.open_streams.record_response(origin, peer.node, seq);
         }
         self.start_repair(env, origin);
         if seq > position && !self.repairs.contains_key(&origin) {
             // The parent in the broadcast tree is still delivering. Start the timer after which this node
             // switches to another parent, in case the current one stalls.
-            self.tree.others_are_ahead(origin);
+            self.tree.mark_others_ahead(origin);
         }
         self.trim_departed(env, origin);
-        self.include_if_current(env, id, origin);
+        self.readmit_if_caught_up(env, id, origin);
         self.subtree_changed(env, origin);
         position > seq && !is_forwarded && !gets_events
     }
 
     /// Counts an unknown origin against the peer's [`MAX_ORIGINS`] quota. Returns whether to track the peer's
     /// position in that origin.
-    fn count_origin(&mut self, env: &mut Env, id: LinkId, origin: Life) -> bool {
+    fn charge_origin_quota(&mut self, env: &mut Env, id: LinkId, origin: Life) -> bool {
         let known = self.knows(env, origin);
         let Some(link) = env.links.get_mut(&id) else { return false };
         let new = !known && !link.flow.positions.contains_key(&origin);
@@ -225,11 +231,11 @@ impl EventDelivery {
         if env.members.is_alive(origin) || !topology(env).has_direct_acks() || env.members.awaits_return() {
             return;
         }
-        let has = |peer: &Peer| {
+        let position_of = |peer: &Peer| {
             let link = peer.link.and_then(|link| env.links.get(&link));
             link.and_then(|link| link.flow.positions.get(&origin)).copied().unwrap_or(0)
         };
-        let all = env.peers.values().filter(|peer| peer.life != origin).map(has).min().unwrap_or(0);
+        let all = env.peers.values().filter(|peer| peer.life != origin).map(position_of).min().unwrap_or(0);
         self.history.retire(origin, all.min(self.history.position(origin)));
     }
 }

@@ -10,7 +10,7 @@
 use super::EventDelivery;
 use crate::engine::env::Env;
 use crate::id::{Life, LinkId};
-use crate::session::MAX_PLAIN;
+use crate::session::MAX_BODYLESS_MESSAGE;
 use crate::time::Instant;
 use crate::wire::Hint;
 use alloc::vec::Vec;
@@ -18,22 +18,22 @@ use core::time::Duration;
 
 /// Maximum number of ages buffered from peers. Far above any real cluster, it bounds the memory that a
 /// malicious peer can consume.
-const MAX_ANNOUNCED: usize = 1 << 16;
+const MAX_RECEIVED_AGES: usize = 1 << 16;
 /// How long a received age is buffered while waiting for the position or membership claim of its process,
 /// which may never arrive.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum number of departed processes to remember. A snapshot's version vector must be able to hold them,
 /// along with the members and the table of forgotten processes.
-const MAX_ENDED: usize = 1 << 15;
+const MAX_DEPARTED: usize = 1 << 15;
 /// Each entry of a version vector takes at most 26 bytes.
 const _: () = assert!(
-    (MAX_ENDED + 2000 + 4096) * 26 <= MAX_PLAIN,
+    (MAX_DEPARTED + 2000 + 4096) * 26 <= MAX_BODYLESS_MESSAGE,
     "the version vector of a snapshot must fit into one message"
 );
 
 /// The age of a process, received from a peer before the position or membership claim of that process.
 #[derive(Debug)]
-pub(crate) struct Announced {
+pub(crate) struct ReceivedAge {
     /// When the process is to be forgotten.
     until: Instant,
     since: Instant,
@@ -44,11 +44,11 @@ impl EventDelivery {
     /// be forgotten.
     pub(crate) fn age(&self, env: &Env, origin: Life) -> Duration {
         let unnoted = if self.history.knows(origin) { Duration::ZERO } else { env.config.forget_after * 2 };
-        self.noted_age(env, origin).unwrap_or(unnoted)
+        self.recorded_age(env, origin).unwrap_or(unnoted)
     }
 
     /// Returns how long ago `origin` departed, if this node saw the departure or a peer has reported it.
-    pub(crate) fn noted_age(&self, env: &Env, origin: Life) -> Option<Duration> {
+    pub(crate) fn recorded_age(&self, env: &Env, origin: Life) -> Option<Duration> {
         let until = self.departed.get(&origin).or_else(|| Some(&self.received_ages.get(&origin)?.until))?;
         Some((env.config.forget_after * 2).saturating_sub(until.since(env.now)))
     }
@@ -56,29 +56,29 @@ impl EventDelivery {
     /// Records a process that is outside the view and whose departure this node did not see.
     ///
     /// If no peer has reported its age, the process counts as expired, unless this node holds events of it.
-    pub(crate) fn note_ended(&mut self, env: &Env, origin: Life) {
+    pub(crate) fn record_departed(&mut self, env: &Env, origin: Life) {
         let announced = self.received_ages.remove(&origin).map(|life| life.until);
         let least = if self.holds_events(origin) { Duration::ZERO } else { env.config.forget_after };
         self.departed.entry(origin).or_insert(announced.unwrap_or(env.forget_at(least)));
     }
 
-    /// Calls [`Self::note_ended`] for every origin in the history that is not in the view.
-    pub(crate) fn note_all_ended(&mut self, env: &Env) {
+    /// Calls [`Self::record_departed`] for every origin in the history that is not in the view.
+    pub(crate) fn record_all_departed(&mut self, env: &Env) {
         for origin in self.history.vector().into_keys() {
             if !env.members.is_alive(origin) {
-                self.note_ended(env, origin);
+                self.record_departed(env, origin);
             }
         }
     }
 
-    /// Enforces [`MAX_ENDED`] by treating excess processes as older than they are. Processes without events,
-    /// such as CLI invocations, are chosen first, and then the oldest ones.
+    /// Enforces [`MAX_DEPARTED`] by treating excess processes as older than they are. Processes without
+    /// events, such as CLI invocations, are chosen first, and then the oldest ones.
     ///
     /// Processes beyond the limit are forgotten. Processes beyond half of the limit expire, so their
     /// positions are no longer announced. This margin is needed because other nodes may have forgotten
     /// slightly more processes, and must not receive the positions of those again.
-    pub(super) fn age_excess(&mut self, env: &Env) {
-        if self.departed.len() <= MAX_ENDED / 2 {
+    pub(super) fn expire_excess_departed(&mut self, env: &Env) {
+        if self.departed.len() <= MAX_DEPARTED / 2 {
             return;
         }
         let history = &self.history;
@@ -86,8 +86,8 @@ impl EventDelivery {
         let mut ended: Vec<(bool, &mut Instant)> =
             ended.map(|(origin, until)| (history.position(*origin) > 0, until)).collect();
         ended.sort_unstable_by(|a, b| b.cmp(a));
-        for (place, (_, until)) in ended.into_iter().enumerate().skip(MAX_ENDED / 2) {
-            let left = if place < MAX_ENDED { env.config.forget_after } else { Duration::ZERO };
+        for (place, (_, until)) in ended.into_iter().enumerate().skip(MAX_DEPARTED / 2) {
+            let left = if place < MAX_DEPARTED { env.config.forget_after } else { Duration::ZERO };
             *until = (env.now + left).min(*until);
         }
     }
@@ -105,11 +105,11 @@ impl EventDelivery {
 
     /// Buffers ages received from a peer, in seconds.
     pub(crate) fn learn_ages(&mut self, env: &Env, ages: Vec<(Life, u64)>) {
-        let capacity = MAX_ANNOUNCED.saturating_sub(self.received_ages.len());
+        let capacity = MAX_RECEIVED_AGES.saturating_sub(self.received_ages.len());
         for (origin, age) in ages.into_iter().take(capacity) {
             if !self.departed.contains_key(&origin) {
                 let until = env.forget_at(Duration::from_secs(age));
-                self.received_ages.insert(origin, Announced { until, since: env.now });
+                self.received_ages.insert(origin, ReceivedAge { until, since: env.now });
             }
         }
     }

@@ -5,24 +5,24 @@ use crate::id::Life;
 use alloc::collections::VecDeque;
 
 /// Minimum size of a cached run. For a shorter run, computing the checksum is faster than a lookup.
-const LONG: usize = 8 * 1024;
+const MIN_CACHED_LEN: usize = 8 * 1024;
 /// Number of cached checksums: several times the number of runs in one write.
 const CAPACITY: usize = 32;
 
 /// Cache key: origin, first sequence number, event count and length. This is unique because events are
 /// immutable.
-type Run = (Life, u64, u32, usize);
+type RunKey = (Life, u64, u32, usize);
 
 /// A FIFO cache of the checksums of recently sent runs.
 #[derive(Debug, Default)]
 pub(crate) struct ChecksumCache {
-    recent: VecDeque<(Run, u32)>,
+    recent: VecDeque<(RunKey, u32)>,
 }
 
 impl ChecksumCache {
     /// Returns the checksum of the run's frame, calling `sum` on a cache miss.
-    pub(crate) fn get_or_compute(&mut self, run: Run, sum: impl FnOnce() -> u32) -> u32 {
-        if run.3 < LONG {
+    pub(crate) fn get_or_compute(&mut self, run: RunKey, sum: impl FnOnce() -> u32) -> u32 {
+        if run.3 < MIN_CACHED_LEN {
             return sum();
         }
         if let Some((_, sum)) = self.recent.iter().find(|(known, _)| *known == run) {
@@ -54,17 +54,18 @@ mod tests {
         };
         let sum = crc32c(0, &frame);
         assert_eq!(
-            [checksum_of(1, LONG, &frame), checksum_of(1, LONG, &other)],
+            [checksum_of(1, MIN_CACHED_LEN, &frame), checksum_of(1, MIN_CACHED_LEN, &other)],
             [sum; 2],
             "the second lookup is a cache hit"
         );
-        assert_ne!(checksum_of(1, LONG + 1, &other), sum);
+        assert_ne!(checksum_of(1, MIN_CACHED_LEN + 1, &other), sum);
         assert_eq!(
             [checksum_of(1, 9, &frame), checksum_of(1, 9, &other)],
             [sum, crc32c(0, &other)],
             "short runs are not cached"
         );
-        (2..=CAPACITY as u64 + 1).for_each(|first| assert_eq!(checksum_of(first, LONG, &frame), sum));
-        assert_ne!(checksum_of(1, LONG, &other), sum);
+        (2..=CAPACITY as u64 + 1)
+            .for_each(|first| assert_eq!(checksum_of(first, MIN_CACHED_LEN, &frame), sum));
+        assert_ne!(checksum_of(1, MIN_CACHED_LEN, &other), sum);
     }
 }

@@ -23,17 +23,17 @@ const _: () = assert!(
 /// If the configured windows of all links exceed the budget, each link gets an equal share. Unconsumed bytes
 /// from disconnected nodes are subtracted from the budget first.
 pub(crate) fn receive_window(env: &Env) -> usize {
-    let budget = env.config.receive_budget.saturating_sub(env.absent_backlog);
+    let budget = env.config.receive_budget.saturating_sub(env.disconnected_backlog);
     // Each link has two windows, one for events and one for calls.
     let share = budget / (2 * env.links.len().max(1));
     env.config.receive_window.min(share.max(MIN_WINDOW))
 }
 
 /// Recomputes how many bytes from disconnected nodes are still waiting for handlers.
-fn count_absent(env: &mut Env) {
+fn recount_disconnected_backlog(env: &mut Env) {
     let absent = env.peers.values().filter(|peer| peer.link.is_none());
     let absent: usize = absent.map(|peer| peer.unconsumed + peer.session.unconsumed()).sum();
-    env.absent_backlog =
+    env.disconnected_backlog =
         absent + env.orphaned_backlog.values().map(|(events, calls)| events + calls).sum::<usize>();
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn keep_orphaned_backlog(env: &mut Env, peer: &Peer) {
 /// Sets the initial credit of a new link. It stays at the minimum until the first event or call, so that idle
 /// peers reserve little of the budget.
 pub(crate) fn initial_credit(env: &mut Env, id: LinkId) {
-    count_absent(env);
+    recount_disconnected_backlog(env);
     let window = receive_window(env).min(MIN_WINDOW);
     let Some(link) = env.links.get_mut(&id) else { return };
     let Some(peer) = link.peer().and_then(|life| env.peers.get_mut(&life.node)) else { return };
@@ -66,7 +66,7 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
     if let Some(peer) = env.peers.get_mut(&via).filter(|_| events > 0) {
         peer.consumed_at = env.now;
     }
-    let counts_absent = link.is_none() || !env.orphaned_backlog.is_empty();
+    let needs_recount = link.is_none() || !env.orphaned_backlog.is_empty();
     // Bytes are consumed in arrival order, so the backlog left by the node's previous processes is reduced
     // first.
     if let Some(left) = env.orphaned_backlog.get_mut(&via) {
@@ -81,8 +81,8 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
         peer.unconsumed = peer.unconsumed.saturating_sub(events);
         peer.session.consumed(calls);
     }
-    if counts_absent {
-        count_absent(env);
+    if needs_recount {
+        recount_disconnected_backlog(env);
     }
     if let Some(link) = link {
         grant(env, link);
@@ -90,7 +90,7 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
 }
 
 /// Returns whether the peer is low on credit, which means that local handlers are the bottleneck.
-pub(super) fn is_short(env: &Env, link: &Link) -> bool {
+pub(super) fn is_low_on_credit(env: &Env, link: &Link) -> bool {
     let credit = link.flow.granted.saturating_sub(link.flow.received);
     credit < receive_window(env) as u64 / 4
 }
@@ -108,7 +108,7 @@ pub(crate) fn charge_credit(env: &mut Env, id: LinkId, bytes: usize) -> bool {
 }
 
 /// Grants enough credit to complete a fragmented event.
-pub(crate) fn admit_rest_of_event(env: &mut Env, id: LinkId, missing: usize) {
+pub(crate) fn grant_rest_of_event(env: &mut Env, id: LinkId, missing: usize) {
     let Some(link) = env.links.get_mut(&id) else { return };
     // Handlers cannot consume a partial event, so an event larger than the window would otherwise deadlock.
     if link.flow.received + missing as u64 > link.flow.granted {

@@ -48,7 +48,7 @@ impl EventDelivery {
     /// Handles a peer's report of the progress of the receivers below it.
     pub(crate) fn on_behind(&mut self, env: &mut Env, id: LinkId, origin: Life, subtree: Subtree) {
         let me = env.own_life();
-        let Some(link) = env.links.get_mut(&id).filter(|link| link.feeds(origin)) else { return };
+        let Some(link) = env.links.get_mut(&id).filter(|link| link.carries_events_of(origin)) else { return };
         if subtree.members == 0 {
             link.flow.subtrees.remove(&origin);
         } else {
@@ -85,7 +85,8 @@ impl EventDelivery {
     /// Passes the parent's request for acknowledgements on to the receivers below this node.
     pub(crate) fn forward_ack_request(&mut self, env: &mut Env, id: LinkId) {
         for (origin, last) in self.tree.record_ack_request(&self.history, id) {
-            let is_behind = |link: &&Link| link.feeds(origin) && link.reached_by_others(origin) < last;
+            let is_behind =
+                |link: &&Link| link.carries_events_of(origin) && link.subtree_position(origin) < last;
             let behind = env.links.values().filter(is_behind).map(|link| link.id);
             acks::request_acks(env, behind.collect(), origin, last);
         }

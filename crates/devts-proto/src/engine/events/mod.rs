@@ -8,9 +8,9 @@ pub(super) mod acks;
 pub(super) mod ages;
 pub(super) mod checksums;
 pub(super) mod credit;
-pub(super) mod ends;
 pub(super) mod expired;
 mod forwarding;
+pub(super) mod open_streams;
 pub(super) mod pace;
 pub(super) mod positions;
 pub(super) mod repair;
@@ -31,12 +31,12 @@ use crate::table::Table;
 use crate::time::Instant;
 use crate::wire::Frame;
 use acks::{ACK_BYTES, MAX_ORIGINS};
-use ages::Announced;
+use ages::ReceivedAge;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use checksums::ChecksumCache;
-use ends::Ends;
+use open_streams::OpenStreams;
 use repair::Repair;
 use topology::topology;
 use tree::BroadcastTree;
@@ -58,8 +58,8 @@ pub(super) struct EventDelivery {
     pub(super) takes_states: bool,
     /// How long ago processes departed, as reported by peers. An entry is kept until the position or
     /// membership claim of its process arrives.
-    pub(super) received_ages: BTreeMap<Life, Announced>,
-    pub(super) ends: Ends,
+    pub(super) received_ages: BTreeMap<Life, ReceivedAge>,
+    pub(super) open_streams: OpenStreams,
     pub(super) window: SendWindow,
     /// Set if the send window must be recomputed. Deferring the recomputation batches the work when many
     /// members are removed at once.
@@ -81,7 +81,7 @@ impl EventDelivery {
             forgotten: Forgotten::default(),
             takes_states: false,
             received_ages: BTreeMap::new(),
-            ends: Ends::default(),
+            open_streams: OpenStreams::default(),
             window: SendWindow::default(),
             window_outdated: false,
             repairs: BTreeMap::new(),
@@ -144,8 +144,8 @@ impl EventDelivery {
                 self.deliver(env, id, origin, first, count, events);
             }
             FragmentAccepted::More { missing } => {
-                self.fragment_arrived(env, id, origin);
-                credit::admit_rest_of_event(env, id, missing);
+                self.on_fragment_progress(env, id, origin);
+                credit::grant_rest_of_event(env, id, missing);
             }
             FragmentAccepted::Known => self.on_duplicate(env, id, origin, 1),
             FragmentAccepted::Early { next } => self.on_out_of_order(env, id, origin, next, seq),
@@ -172,7 +172,7 @@ impl EventDelivery {
         let Some((link, Life { node: via, .. })) = env.links.get_mut(&id).and_then(Link::with_peer) else {
             return;
         };
-        link.owe_ack(env.now, AckKind::Events, events.len());
+        link.schedule_ack(env.now, AckKind::Events, events.len());
         link.acks.add_origin(origin);
         if let Some(peer) = env.peers.get_mut(&via) {
             peer.unconsumed += events.len();
@@ -183,12 +183,12 @@ impl EventDelivery {
         if self.forwards_events && request_event_writes(env, origin) {
             self.tree.track_receivers(env, origin);
         }
-        self.repair_progressed(env, origin);
+        self.on_repair_progress(env, origin);
         // `update_window` also evicts from the history.
         if self.history.is_full() {
             self.update_window(env);
         }
-        self.ack_if_large(env, id);
+        self.ack_if_threshold_reached(env, id);
     }
 
     /// Handles events that this node already has.
@@ -202,10 +202,10 @@ impl EventDelivery {
         if let Some(link) = env.links.get_mut(&id) {
             // Charging `ACK_BYTES` forces an immediate acknowledgement, since the sender's idea of our
             // position is stale.
-            link.owe_ack(env.now, AckKind::Events, ACK_BYTES);
+            link.schedule_ack(env.now, AckKind::Events, ACK_BYTES);
             link.acks.add_origin(origin);
         }
-        self.ack_if_large(env, id);
+        self.ack_if_threshold_reached(env, id);
     }
 
     /// Handles events that arrived out of order, by asking the sender to resend from `next`.
@@ -217,7 +217,7 @@ impl EventDelivery {
             return;
         };
         if let Some(repair) = self.repairs.get_mut(&origin) {
-            repair.owe_ack_after(id);
+            repair.defer_ack(id);
             // These events prove that the peer is ahead. Record that, so that the repair considers this peer
             // as a source.
             let have = link.flow.positions.entry(origin).or_default();

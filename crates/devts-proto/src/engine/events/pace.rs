@@ -17,10 +17,10 @@ use core::time::Duration;
 
 /// The slowest receiver is excluded if at least half of the other receivers are faster by more than this
 /// factor.
-const MUCH_FASTER: u128 = 2;
+const EXCLUSION_SPEED_FACTOR: u128 = 2;
 /// Maximum number of times that the interval between trials is doubled. The interval doubles after each trial
 /// that excludes no receiver.
-const DOUBLINGS: u32 = 6;
+const MAX_TRIAL_BACKOFF_DOUBLINGS: u32 = 6;
 /// A receiver counts as paused if more than this many bytes are emitted between two of its credit frames. An
 /// active receiver returns credit at least twice as often.
 const PAUSE_BYTES: u64 = 2 * ACK_BYTES as u64;
@@ -30,7 +30,7 @@ const PAUSE_BYTES: u64 = 2 * ACK_BYTES as u64;
 /// The slowest receiver has a backlog throughout this period, so the acknowledgement rate equals that
 /// receiver's throughput.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct Throttling {
     since: Instant,
     /// Cumulative acknowledged and emitted bytes at the start of the period.
     acked: u64,
@@ -47,9 +47,9 @@ struct Trial {
     /// Cumulative emitted bytes at the start of the trial.
     emitted: u64,
     /// How many bytes the emitter may exceed the send window by. Includes any overshoot of the last batch.
-    ahead: u64,
+    extra_bytes: u64,
     /// The sample size: how many bytes a receiver must consume for its speed to be known.
-    part: u64,
+    sample_bytes: u64,
 }
 
 /// The consumption of one receiver, as inferred from its credit frames.
@@ -64,33 +64,39 @@ struct Receiver {
     /// The total time for which the receiver was paused before that credit frame.
     paused: Duration,
     /// How long the receiver took to consume the trial's sample, once it has done so.
-    took: Option<Duration>,
+    sample_time: Option<Duration>,
 }
 
-impl Hold {
-    fn new(since: Instant, window: &SendWindow, trials: u32) -> Hold {
+impl Throttling {
+    fn new(since: Instant, window: &SendWindow, trials: u32) -> Throttling {
         let acked = window.acked();
         let emitted = window.emitted();
-        Hold { since, acked, emitted, trials, trial: None, receivers: BTreeMap::new() }
+        Throttling { since, acked, emitted, trials, trial: None, receivers: BTreeMap::new() }
     }
 
     /// Returns how many bytes the emitter may currently exceed the send window by.
-    pub(crate) fn ahead(&self) -> u64 {
-        self.trial.as_ref().map_or(0, |trial| trial.ahead)
+    pub(crate) fn extra_bytes(&self) -> u64 {
+        self.trial.as_ref().map_or(0, |trial| trial.extra_bytes)
     }
 
     /// Records a credit frame, which shows how many bytes the receiver has consumed.
-    fn credited(&mut self, now: Instant, link: &Link, emitted: u64) {
+    fn on_credit(&mut self, now: Instant, link: &Link, emitted: u64) {
         let limit = link.flow.limit;
         let trial = self.trial.as_ref();
-        let new =
-            Receiver { limit: 0, at: self.since, emitted: self.emitted, paused: Duration::ZERO, took: None };
+        let new = Receiver {
+            limit: 0,
+            at: self.since,
+            emitted: self.emitted,
+            paused: Duration::ZERO,
+            sample_time: None,
+        };
         let receiver = self.receivers.entry(link.id).or_insert(new);
         // The first credit frame of the trial is the baseline, and later ones are measured against it. The
-        // range excludes `now`, so that frames from the same read count as one and `took` is never zero.
+        // range excludes `now`, so that frames from the same read count as one and `sample_time` is never
+        // zero.
         if let Some(trial) = trial.filter(|trial| (trial.since..now).contains(&receiver.at)) {
-            let done = limit - receiver.limit >= trial.part;
-            receiver.took = receiver.took.or(done.then(|| now.since(receiver.at)));
+            let done = limit - receiver.limit >= trial.sample_bytes;
+            receiver.sample_time = receiver.sample_time.or(done.then(|| now.since(receiver.at)));
         } else if limit > receiver.limit {
             // Ignore the burst that the trial itself emits, which would otherwise look like a pause of the
             // receiver.
@@ -104,24 +110,25 @@ impl Hold {
         }
     }
 
-    /// Returns whether a receiver is more than [`MUCH_FASTER`] times as fast as the slowest receiver, or
-    /// `None` if it has not consumed the sample yet.
+    /// Returns whether a receiver is more than [`EXCLUSION_SPEED_FACTOR`] times as fast as the slowest
+    /// receiver, or `None` if it has not consumed the sample yet.
     ///
     /// A bursty receiver could consume the whole sample between two pauses, so its speed is scaled by the
     /// fraction of time in which it was not paused.
     fn is_much_faster(&self, now: Instant, acked: u64, receiver: &Receiver) -> Option<bool> {
-        let part = self.trial.as_ref()?.part;
-        let took = receiver.took?;
+        let sample_bytes = self.trial.as_ref()?.sample_bytes;
+        let sample_time = receiver.sample_time?;
         let active = now.since(self.since).saturating_sub(receiver.paused).as_nanos();
         let slowest = u128::from(acked - self.acked);
-        // part / took * (active / elapsed) > MUCH_FASTER * slowest / elapsed, rearranged to avoid division.
-        Some(u128::from(part) * active > MUCH_FASTER * slowest * took.as_nanos())
+        // The comparison is rearranged to avoid division:
+        // sample_bytes / sample_time * (active / elapsed) > EXCLUSION_SPEED_FACTOR * slowest / elapsed
+        Some(u128::from(sample_bytes) * active > EXCLUSION_SPEED_FACTOR * slowest * sample_time.as_nanos())
     }
 }
 
 impl EventDelivery {
     /// Starts a trial if the emitter has been throttled for long enough.
-    pub(crate) fn watch_pace(&mut self, env: &mut Env) {
+    pub(crate) fn start_trial_if_due(&mut self, env: &mut Env) {
         let now = env.now;
         let unacked = self.window.unacked();
         let emitted = self.window.emitted();
@@ -131,23 +138,23 @@ impl EventDelivery {
         let window = || if unacked > least { self.window.bound } else { self.window_bytes(env) };
         let Some(window) = busy.then(window).filter(|window| unacked > window / 2) else {
             // The backlog has drained, so the acknowledgement rate no longer measures the slowest receiver.
-            self.window.hold = None;
+            self.window.throttling = None;
             return;
         };
         // Measuring starts when the window is full and stops when it is half empty. This hysteresis keeps the
         // measurements across the short moments in which the emitter is unblocked.
         let blocked = unacked > window;
-        if blocked && self.window.hold.is_none() {
-            self.window.hold = Some(Hold::new(now, &self.window, 0));
+        if blocked && self.window.throttling.is_none() {
+            self.window.throttling = Some(Throttling::new(now, &self.window, 0));
         }
-        let Some(hold) = &mut self.window.hold else { return };
+        let Some(throttling) = &mut self.window.throttling else { return };
         // Back off exponentially while trials find that all receivers are similarly slow.
-        let pause = env.config.slow_after * (1 << hold.trials.min(DOUBLINGS));
-        if blocked && hold.trial.is_none() && now.since(hold.since) >= pause {
+        let pause = env.config.slow_after * (1 << throttling.trials.min(MAX_TRIAL_BACKOFF_DOUBLINGS));
+        if blocked && throttling.trial.is_none() && now.since(throttling.since) >= pause {
             // Allow `unacked + window / 2` bytes in flight, so that fast receivers get twice the sample size.
-            let ahead = unacked - window / 2;
-            let part = window / 4;
-            hold.trial = Some(Trial { since: now, emitted, ahead, part });
+            let extra_bytes = unacked - window / 2;
+            let sample_bytes = window / 4;
+            throttling.trial = Some(Trial { since: now, emitted, extra_bytes, sample_bytes });
         }
     }
 
@@ -155,13 +162,19 @@ impl EventDelivery {
     ///
     /// The slowest receiver is excluded as soon as half of the other receivers have proved much faster.
     /// Otherwise the trial ends when all receivers have consumed the sample, a quarter of the send window.
-    pub(crate) fn compare_pace(&mut self, env: &mut Env, id: LinkId) {
+    pub(crate) fn evaluate_trial(&mut self, env: &mut Env, id: LinkId) {
         let now = env.now;
         let emitted = self.window.emitted();
         let acked = self.window.acked();
-        let (Some(hold), Some(link)) = (&mut self.window.hold, env.links.get(&id)) else { return };
-        hold.credited(now, link, emitted);
-        let Some(hold) = self.window.hold.as_ref().filter(|hold| hold.trial.is_some()) else { return };
+        let (Some(throttling), Some(link)) = (&mut self.window.throttling, env.links.get(&id)) else {
+            return;
+        };
+        throttling.on_credit(now, link, emitted);
+        let Some(throttling) =
+            self.window.throttling.as_ref().filter(|throttling| throttling.trial.is_some())
+        else {
+            return;
+        };
         let window = self.window_bytes(env);
         let mut receivers = 0;
         let mut done = 0;
@@ -169,12 +182,13 @@ impl EventDelivery {
         for peer in env.peers.values().filter(|peer| !peer.exclusion.is_excluded()) {
             if is_awaited(&env.links, &env.members, &env.neighbours, peer) {
                 receivers += 1;
-                let receiver = peer.link.and_then(|link| hold.receivers.get(&link));
-                if let Some(is_fast) = receiver.and_then(|receiver| hold.is_much_faster(now, acked, receiver))
+                let receiver = peer.link.and_then(|link| throttling.receivers.get(&link));
+                if let Some(is_fast) =
+                    receiver.and_then(|receiver| throttling.is_much_faster(now, acked, receiver))
                 {
                     done += 1;
                     // A receiver that is itself about to be excluded does not count as a fast one.
-                    fast += usize::from(is_fast && !self.is_beyond(env, peer, window));
+                    fast += usize::from(is_fast && !self.is_beyond_window(env, peer, window));
                 }
             }
         }
@@ -184,8 +198,9 @@ impl EventDelivery {
         if !excludes && done < receivers {
             return;
         }
-        let trials = hold.trials + 1;
-        self.window.hold = if excludes { None } else { Some(Hold::new(now, &self.window, trials)) };
+        let trials = throttling.trials + 1;
+        self.window.throttling =
+            if excludes { None } else { Some(Throttling::new(now, &self.window, trials)) };
         if excludes {
             // The fast receivers have kept up during the trial, so those beyond the window are the slow ones.
             self.exclude_beyond_window(env);

@@ -19,7 +19,7 @@ impl EventDelivery {
         for (origin, seq) in vector.iter().filter(|(origin, _)| **origin != me) {
             if *seq > self.history.position(*origin) {
                 self.history.skip_to(*origin, *seq);
-                self.repair_progressed(env, *origin);
+                self.on_repair_progress(env, *origin);
                 if let Some(id) = env.link_to(origin.node).filter(|_| env.members.is_alive(*origin)) {
                     env.send_frame(id, &Frame::Have(alloc::vec![(*origin, *seq)]));
                 }
@@ -29,8 +29,8 @@ impl EventDelivery {
 
     /// Sends the version vector and the view digest to a random neighbour. This periodic exchange makes up
     /// for lost frames.
-    pub(crate) fn sync_with_one(&mut self, env: &mut Env) {
-        self.retry_stale(env);
+    pub(crate) fn sync_with_random_neighbour(&mut self, env: &mut Env) {
+        self.retry_stale_repairs(env);
         let links = env.active_links();
         if links.is_empty() {
             return;
@@ -86,10 +86,10 @@ impl EventDelivery {
         // An origin may have returned to the view, or may have been counted as departed only because its
         // events arrived before its membership claim.
         self.departed.retain(|origin, _| !env.members.is_alive(*origin));
-        self.note_all_ended(env);
+        self.record_all_departed(env);
         self.drop_partial_events();
         self.drop_excess_origins(env);
-        self.age_excess(env);
+        self.expire_excess_departed(env);
         self.drop_unused_ages(env);
         for (origin, until) in &self.departed {
             if now + env.config.forget_after >= *until {
@@ -144,14 +144,14 @@ impl EventDelivery {
                 env.links.values_mut().for_each(|link| link.forget_origin(origin));
             }
         }
-        self.end_read_cursors(env);
+        self.remove_finished_cursors(env);
     }
 
     /// Removes the send cursors that have nothing left to send.
     ///
     /// A cursor is removed if its origin has departed, the history retains none of the origin's events, and
     /// the cursor has passed the last event.
-    fn end_read_cursors(&self, env: &mut Env) {
+    fn remove_finished_cursors(&self, env: &mut Env) {
         for link in env.links.values_mut() {
             let is_over = |(origin, cursor): &(&Life, &Cursor)| {
                 !env.members.is_alive(**origin)

@@ -41,14 +41,14 @@ pub(crate) struct Repair {
     /// Time of the last request or progress. Timeouts are measured from here.
     since: Instant,
     /// When the repair started.
-    began: Instant,
+    started_at: Instant,
     /// Peers that responded with `Gap`, each with the oldest sequence number that it still retains.
     tried: Vec<(LinkId, u64)>,
     /// Peers that reported that they are missing the same events.
-    missing_too: Vec<LinkId>,
+    also_missing: Vec<LinkId>,
     /// Peers that sent later events, a `Gap` or a query. The acknowledgements to these peers are deferred
     /// until the repair completes.
-    owed_acks: Vec<LinkId>,
+    deferred_acks: Vec<LinkId>,
 }
 
 impl Repair {
@@ -56,17 +56,17 @@ impl Repair {
         Repair {
             link: None,
             since: now,
-            began: now,
+            started_at: now,
             tried: Vec::new(),
-            missing_too: Vec::new(),
-            owed_acks: Vec::new(),
+            also_missing: Vec::new(),
+            deferred_acks: Vec::new(),
         }
     }
 
     /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
         self.since = self.since + late;
-        self.began = self.began + late;
+        self.started_at = self.started_at + late;
     }
 
     /// Returns whether this peer has responded that it evicted the missing events.
@@ -75,9 +75,9 @@ impl Repair {
     }
 
     /// Defers the acknowledgement to this peer until the repair completes.
-    pub(crate) fn owe_ack_after(&mut self, link: LinkId) {
-        if !self.owed_acks.contains(&link) {
-            self.owed_acks.push(link);
+    pub(crate) fn defer_ack(&mut self, link: LinkId) {
+        if !self.deferred_acks.contains(&link) {
+            self.deferred_acks.push(link);
         }
     }
 }
@@ -95,7 +95,7 @@ impl EventDelivery {
         if let Some(link) = self.peer_ahead(env, origin) {
             self.start_request(env, link, origin);
             // If the origin has restarted, its old events must be delivered before those of its new process.
-            self.reopen_end(env, origin, link);
+            self.reopen_stream(env, origin, link);
         }
     }
 
@@ -123,7 +123,11 @@ impl EventDelivery {
                 && !repair.is_some_and(|repair| repair.has_tried(link.id))
                 && link.flow.positions.get(&origin).is_some_and(|have| *have > position)
         };
-        env.links.values().filter(is_ahead).min_by_key(|link| link.flow.unanswered_at).map(|link| link.id)
+        env.links
+            .values()
+            .filter(is_ahead)
+            .min_by_key(|link| link.flow.request_timed_out_at)
+            .map(|link| link.id)
     }
 
     /// Asks the peer of `link` to send all events of `origin` after this node's position.
@@ -143,8 +147,8 @@ impl EventDelivery {
 
     /// Counts a received fragment as progress. A large event on a slow link can take longer than
     /// [`REQUEST_TIMEOUT`].
-    pub(crate) fn fragment_arrived(&mut self, env: &Env, link: LinkId, origin: Life) {
-        self.ends.progressed(env.now, origin);
+    pub(crate) fn on_fragment_progress(&mut self, env: &Env, link: LinkId, origin: Life) {
+        self.open_streams.record_progress(env.now, origin);
         if let Some(repair) = self.repairs.get_mut(&origin).filter(|repair| repair.link == Some(link)) {
             repair.since = env.now;
         }
@@ -152,9 +156,9 @@ impl EventDelivery {
     }
 
     /// Completes the repair of `origin` if this node has caught up with the peer that it asked.
-    pub(crate) fn repair_progressed(&mut self, env: &mut Env, origin: Life) {
+    pub(crate) fn on_repair_progress(&mut self, env: &mut Env, origin: Life) {
         let now = env.now;
-        self.ends.progressed(now, origin);
+        self.open_streams.record_progress(now, origin);
         let (next, Some(repair)) = (self.history.position(origin) + 1, self.repairs.get_mut(&origin)) else {
             return;
         };
@@ -167,18 +171,18 @@ impl EventDelivery {
         // If the repair has no source yet, `upto` is 0, so any progress completes the repair. `resume_origin`
         // starts a new one if events are still missing.
         if self.history.position(origin) >= upto {
-            let owed = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.owed_acks);
-            self.ack_owed(env, origin, owed);
+            let deferred = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.deferred_acks);
+            self.send_deferred_acks(env, origin, deferred);
             self.resume_origin(env, origin);
         }
     }
 
     /// Sends the deferred acknowledgements, or hands them over to the next repair if one has started.
-    fn ack_owed(&mut self, env: &mut Env, origin: Life, owed: Vec<LinkId>) {
+    fn send_deferred_acks(&mut self, env: &mut Env, origin: Life, deferred: Vec<LinkId>) {
         let lacks = Frame::Lacks { origin, from: self.history.position(origin) + 1, told: true };
-        for id in owed {
+        for id in deferred {
             match self.repairs.get_mut(&origin) {
-                Some(repair) => repair.owe_ack_after(id),
+                Some(repair) => repair.defer_ack(id),
                 // The peer may be waiting for this response before it declares the departed origin's event
                 // stream complete.
                 None if topology(env).reaches_all_members() && self.departed.contains_key(&origin) => {
@@ -227,7 +231,7 @@ impl EventDelivery {
         // Keep one entry per link, with the latest response. The peer may have evicted more events since.
         repair.tried.retain(|(tried, _)| *tried != id);
         repair.tried.push((id, next));
-        repair.owe_ack_after(id);
+        repair.defer_ack(id);
         if repair.link.is_some_and(|asked| asked != id) {
             // A request to another peer is outstanding, and that peer may still deliver.
             return;
@@ -237,16 +241,16 @@ impl EventDelivery {
         repair.link = None;
         repair.since = now;
         self.start_repair(env, origin);
-        self.query_all(env, origin);
+        self.query_neighbours_for_repair(env, origin);
         self.conclude_repair(env, origin);
     }
 
     /// Sends a `Lacks` query to every neighbour that has not responded yet, unless a request is outstanding.
     ///
     /// A neighbour responds with `Have` if it has the events, and with `Lacks` if it is missing them too.
-    fn query_all(&mut self, env: &mut Env, origin: Life) {
+    fn query_neighbours_for_repair(&mut self, env: &mut Env, origin: Life) {
         let Some(repair) = self.repairs.get(&origin).filter(|repair| repair.link.is_none()) else { return };
-        let asked = |link: &LinkId| repair.has_tried(*link) || repair.missing_too.contains(link);
+        let asked = |link: &LinkId| repair.has_tried(*link) || repair.also_missing.contains(link);
         let unasked: Vec<LinkId> = env.active_links().into_iter().filter(|link| !asked(link)).collect();
         let lacks = Frame::Lacks { origin, from: self.history.position(origin) + 1, told: false };
         for link in unasked {
@@ -256,38 +260,38 @@ impl EventDelivery {
 
     /// Handles a `Lacks` frame: the peer is missing the events of `origin` starting at `from`.
     ///
-    /// `asks` is true for a query and false for a response. Responses are never answered, which prevents an
-    /// endless exchange.
-    pub(crate) fn on_lacks(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64, asks: bool) {
+    /// `is_query` is true for a query and false for a response. Responses are never answered, which prevents
+    /// an endless exchange.
+    pub(crate) fn on_lacks(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64, is_query: bool) {
         // A peer that is missing everything from `from` on has position `from - 1`.
-        let Some(has) = from.checked_sub(1) else {
+        let Some(peer_position) = from.checked_sub(1) else {
             return env.close_misbehaving(id, "reported the invalid sequence number 0 as missing");
         };
         // If this node is ahead, `learn_positions` responds with `Have`. If the peer is ahead, it starts a
         // repair.
-        self.learn_positions(env, id, alloc::vec![(origin, has)], asks);
+        self.learn_positions(env, id, alloc::vec![(origin, peer_position)], is_query);
         let position = self.history.position(origin);
         let Some(peer) = env.links.get(&id).and_then(|link| link.peer()) else { return };
-        self.ends.answered(origin, peer.node, has);
+        self.open_streams.record_response(origin, peer.node, peer_position);
         let is_arriving = self.is_arriving(env, origin);
         match self.repairs.get_mut(&origin) {
             Some(repair) if repair.link.is_some() => {
                 // Our own request may still succeed. Responding now could make the peer report a false gap.
-                return if asks {
-                    repair.owe_ack_after(id)
+                return if is_query {
+                    repair.defer_ack(id)
                 };
             }
             // The peer is ahead of this node, so it is a possible source and does not count as missing the
             // events.
-            _ if has > position => return,
-            Some(repair) if repair.missing_too.contains(&id) => {}
-            Some(repair) => repair.missing_too.push(id),
+            _ if peer_position > position => return,
+            Some(repair) if repair.also_missing.contains(&id) => {}
+            Some(repair) => repair.also_missing.push(id),
             // Either `Have` was sent above, or more events are about to arrive from the origin or the parent.
-            None if has < position || is_arriving => return,
+            None if peer_position < position || is_arriving => return,
             // Nothing is expected here either. Respond, so that the peer does not wait for this node.
             None => {}
         }
-        if asks && !view_sync::is_congested(env, id, MAX_FRAME) {
+        if is_query && !view_sync::is_congested(env, id, MAX_FRAME) {
             env.send_frame(id, &Frame::Lacks { origin, from: position + 1, told: true });
         }
         self.conclude_repair(env, origin);
@@ -295,7 +299,7 @@ impl EventDelivery {
 
     /// Decides whether a repair that has found no source for the missing events must report them as a gap.
     ///
-    /// The events are a gap once every member has evicted them, or after [`answer_timeout`]. If the origin
+    /// The events are a gap once every member has evicted them, or after [`response_timeout`]. If the origin
     /// itself has evicted the events, a member that never received them also counts as having responded.
     ///
     /// No gap is reported while the origin is alive and has not sent `Gap`, because the origin may still
@@ -308,7 +312,8 @@ impl EventDelivery {
         let direct = tried(origin.node);
         // A `Lacks` response is final only if the origin has evicted the events. Otherwise that peer could
         // still receive them.
-        let lacks = |node| direct && env.link_to(node).is_some_and(|link| repair.missing_too.contains(&link));
+        let lacks =
+            |node| direct && env.link_to(node).is_some_and(|link| repair.also_missing.contains(&link));
         let answered = |node: NodeId| tried(node) || lacks(node);
         let all_asked = match topology(env).reaches_all_members() {
             true => env.members.others().all(|member| answered(member.life.node)) && !others_may_return(env),
@@ -318,12 +323,12 @@ impl EventDelivery {
                 let done = |(node, peer): (&NodeId, &Peer)| {
                     answered(*node) || (peer.link.is_none() && !env.is_neighbour(*node))
                 };
-                now >= repair.began + MULTI_HOP_WAIT && env.peers.iter().all(done)
+                now >= repair.started_at + MULTI_HOP_WAIT && env.peers.iter().all(done)
             }
         };
-        // Evaluated lazily, because `answer_timeout` scans all members.
+        // Evaluated lazily, because `response_timeout` scans all members.
         let since = repair.since;
-        let late = || now >= since + answer_timeout(env);
+        let late = || now >= since + response_timeout(env);
         // A gap cannot be undone, so a live origin must confirm that it has evicted the events.
         let origin_may_deliver = env.members.is_alive(origin) && !direct;
         if origin_may_deliver && topology(env).reaches_all_members() {
@@ -348,39 +353,43 @@ impl EventDelivery {
     }
 
     /// Re-evaluates all repairs that have no source yet. Called on timeouts.
-    pub(crate) fn conclude_due(&mut self, env: &mut Env) {
+    pub(crate) fn conclude_due_repairs(&mut self, env: &mut Env) {
         for origin in origins_where(&self.repairs, |repair| repair.link.is_none()) {
             self.start_repair(env, origin);
             self.conclude_repair(env, origin);
         }
     }
 
-    /// Returns the time at which [`Self::conclude_due`] must next run.
+    /// Returns the time at which [`Self::conclude_due_repairs`] must next run.
     pub(crate) fn next_conclusion(&self, env: &Env) -> Instant {
         // Only repairs without a source have a deadline here. Outstanding requests are timed out by
-        // `retry_stale`.
+        // `retry_stale_repairs`.
         let mut waiting = self.repairs.values().filter(|repair| repair.link.is_none()).peekable();
         if waiting.peek().is_none() {
             return Instant::NEVER;
         }
         let is_multi_hop = !topology(env).reaches_all_members();
-        let timeout = answer_timeout(env);
-        let multi_hop_deadline =
-            |began: Instant| Some(began + MULTI_HOP_WAIT).filter(|at| is_multi_hop && env.now < *at);
-        let due = waiting.map(|repair| multi_hop_deadline(repair.began).unwrap_or(repair.since + timeout));
+        let timeout = response_timeout(env);
+        let multi_hop_deadline = |started_at: Instant| {
+            Some(started_at + MULTI_HOP_WAIT).filter(|at| is_multi_hop && env.now < *at)
+        };
+        let due =
+            waiting.map(|repair| multi_hop_deadline(repair.started_at).unwrap_or(repair.since + timeout));
         due.min().expect("at least one repair is searching")
     }
 
     /// Reports a gap for the events that no reachable node has, and requests the events after the gap.
     fn report_gap(&mut self, env: &mut Env, origin: Life) {
-        let Some(Repair { tried, owed_acks: mut owed, .. }) = self.repairs.remove(&origin) else { return };
+        let Some(Repair { tried, deferred_acks: mut deferred, .. }) = self.repairs.remove(&origin) else {
+            return;
+        };
         // Keep the gap as small as possible by continuing with the peer whose history reaches back furthest.
         let Some((link, next)) = tried.into_iter().min_by_key(|(_, next)| *next) else { return };
         let first = self.history.position(origin) + 1;
         // The position has advanced since that peer responded, so there is no gap after all.
         if next <= first {
             self.resume_origin(env, origin);
-            return self.ack_owed(env, origin, owed);
+            return self.send_deferred_acks(env, origin, deferred);
         }
         self.skip_as_gap(env, origin, first, next - 1);
         if !self.is_expired(env, origin) {
@@ -390,8 +399,8 @@ impl EventDelivery {
         }
         self.request_from(env, link, origin);
         // The `Want` above already serves as this peer's acknowledgement.
-        owed.retain(|waiting| *waiting != link);
-        self.ack_owed(env, origin, owed);
+        deferred.retain(|waiting| *waiting != link);
+        self.send_deferred_acks(env, origin, deferred);
         let has_later = |link: &Link| link.flow.positions.get(&origin).is_some_and(|last| *last >= next);
         // Events that the origin sent during the repair were dropped as out of order, and an idle origin does
         // not resend them unprompted. Keep a repair open, so that its completion resubscribes to the origin.
@@ -413,9 +422,9 @@ impl EventDelivery {
 
     /// Abandons the current request for events of `origin` and starts over.
     fn restart_repair(&mut self, env: &mut Env, origin: Life) {
-        let owed = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.owed_acks);
+        let deferred = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.deferred_acks);
         self.resume_origin(env, origin);
-        self.ack_owed(env, origin, owed);
+        self.send_deferred_acks(env, origin, deferred);
     }
 
     /// Restarts the repairs that depend on a link that has closed.
@@ -428,21 +437,21 @@ impl EventDelivery {
     }
 
     /// Retries the requests that have timed out, preferably with another peer.
-    pub(crate) fn retry_stale(&mut self, env: &mut Env) {
+    pub(crate) fn retry_stale_repairs(&mut self, env: &mut Env) {
         let now = env.now;
         let stale = |repair: &Repair| repair.link.is_some() && now.since(repair.since) >= REQUEST_TIMEOUT;
         for origin in origins_where(&self.repairs, stale) {
             let asked = self.repairs.get(&origin).and_then(|repair| repair.link);
             if let Some(link) = asked.and_then(|link| env.links.get_mut(&link)) {
                 // This moves the peer to the end of the order in which `peer_ahead` picks candidates.
-                link.flow.unanswered_at = now;
+                link.flow.request_timed_out_at = now;
             }
             self.restart_repair(env, origin);
         }
     }
 
     /// Switches a repair over to the origin, which is now connected by the link `direct`.
-    pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
+    pub(crate) fn on_origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
         // In a tree the origin does not send its events unprompted, so request them. A repair that found no
         // other source may have dialled the origin for this purpose.
         if !topology(env).reaches_all_members() {
@@ -466,7 +475,7 @@ impl EventDelivery {
 /// When a partition heals, the first member to return may have joined during the partition and not have the
 /// older events. Members that do have them follow shortly after.
 fn others_may_return(env: &Env) -> bool {
-    let timeout = answer_timeout(env);
+    let timeout = response_timeout(env);
     let recent = |at: Instant| env.now < at + timeout;
     let was_seen_recently = |(node, peer): (&NodeId, &Peer)| {
         peer.seen_elsewhere.is_some_and(|seen| recent(seen.last)) && env.members.alive(*node).is_none()
@@ -479,7 +488,7 @@ fn others_may_return(env: &Env) -> bool {
 /// Other nodes must detect the origin's failure, receive the query and respond. Each of these three steps
 /// takes less than `silent_after`, and the failure verdict takes two grace periods. The timeout is quadrupled
 /// while a neighbour has no link and therefore could not be queried.
-fn answer_timeout(env: &Env) -> Duration {
+fn response_timeout(env: &Env) -> Duration {
     let base = env.config.silent_after * 3 + env.config.grace * 2 + env.config.heartbeat;
     let unasked =
         |member: &Claim| env.is_neighbour(member.life.node) && env.link_to(member.life.node).is_none();

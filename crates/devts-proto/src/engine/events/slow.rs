@@ -13,7 +13,7 @@ use crate::engine::Output;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::engine::env::peer::Peer;
-use crate::engine::env::receivers::{Exclusion, Reason};
+use crate::engine::env::receivers::{Exclusion, ExclusionReason};
 use crate::id::{Life, LinkId, NodeId};
 use crate::member::Health;
 use crate::time::Instant;
@@ -40,20 +40,26 @@ impl Exclusion {
     ///
     /// The member must keep up for `slow_after` per past exclusion, so that a chronically slow member stalls
     /// the emitter less and less often.
-    fn keeps_up(&mut self, now: Instant, near: bool, slow_after: Duration) -> bool {
+    fn check_probation(&mut self, now: Instant, near: bool, slow_after: Duration) -> bool {
         if !near {
             // Falling behind restarts the probation.
             self.kept_up_since = None;
             return false;
         }
         let since = *self.kept_up_since.get_or_insert(now);
-        now.since(since) >= slow_after * self.times.min(MAX_EXCLUSIONS)
+        now.since(since) >= slow_after * self.slow_count.min(MAX_EXCLUSIONS)
     }
 
     /// Returns whether the member has blocked the emitter without any progress for `slow_after`.
-    fn blocks(&mut self, now: Instant, blocks: bool, is_stalled: bool, slow_after: Duration) -> bool {
+    fn has_blocked_too_long(
+        &mut self,
+        now: Instant,
+        is_blocking: bool,
+        is_stalled: bool,
+        slow_after: Duration,
+    ) -> bool {
         match self.blocking_since {
-            _ if !blocks => self.blocking_since = None,
+            _ if !is_blocking => self.blocking_since = None,
             Some(since) if is_stalled => return now.since(since) >= slow_after,
             // The member has just started blocking or has made progress, which restarts the timer.
             _ => self.blocking_since = Some(now),
@@ -84,7 +90,7 @@ impl EventDelivery {
         // never catch up. In that case, and in a tree, a member that has reached `live` is readmitted
         // immediately.
         let has_direct_acks = topology(env).has_direct_acks();
-        let others = has_direct_acks && self.window.slowest.1 > 0;
+        let others = has_direct_acks && self.window.slowest_count > 0;
         let near = self.window_bytes(env) / 2;
         let mut slow = Vec::new();
         for (node, peer) in env.peers.iter_mut() {
@@ -97,21 +103,24 @@ impl EventDelivery {
             let exclusion = &mut peer.exclusion;
             // The member's own position must advance. Merely being level with other stalled members is not
             // progress.
-            let has_advanced = reached != exclusion.blocked_at || reached >= self.window.last;
+            let has_advanced = reached != exclusion.checked_position || reached >= self.window.last;
             let returns = exclusion.is_excluded()
-                && (exclusion.keeps_up(now, self.history.bytes_after(me, reached) <= near, slow_after)
-                    || (!others && reached >= live && has_advanced));
+                && (exclusion.check_probation(
+                    now,
+                    self.history.bytes_after(me, reached) <= near,
+                    slow_after,
+                ) || (!others && reached >= live && has_advanced));
             // Only exclusions for slowness are reported to the user, so only their end is reported.
-            if returns && exclusion.excluded.take() == Some(Reason::Slow) {
+            if returns && exclusion.excluded.take() == Some(ExclusionReason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
             // Receiver speeds are not compared in a tree, so the slowest subtree is timed out even if it
             // makes progress.
-            let is_stalled = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
-            if exclusion.blocks(now, blocks, is_stalled, slow_after) {
+            let is_stalled = reached == exclusion.checked_position || (!has_direct_acks && reached == live);
+            if exclusion.has_blocked_too_long(now, blocks, is_stalled, slow_after) {
                 slow.push(*node);
             }
-            exclusion.blocked_at = reached;
+            exclusion.checked_position = reached;
         }
         slow.iter().for_each(|node| exclude(env, *node));
         !slow.is_empty()
@@ -119,7 +128,7 @@ impl EventDelivery {
 
     /// Returns whether a receiver is behind by more than the send window. This can happen only during a
     /// [speed trial](super::pace).
-    pub(super) fn is_beyond(&self, env: &Env, peer: &Peer, window: u64) -> bool {
+    pub(super) fn is_beyond_window(&self, env: &Env, peer: &Peer, window: u64) -> bool {
         self.history.bytes_after(env.own_life(), peer.acked) > window
     }
 
@@ -128,7 +137,7 @@ impl EventDelivery {
         let window = self.window_bytes(env);
         let beyond = env.peers.iter().filter(|(_, peer)| {
             let awaited = is_awaited(&env.links, &env.members, &env.neighbours, peer);
-            !peer.exclusion.is_excluded() && awaited && self.is_beyond(env, peer, window)
+            !peer.exclusion.is_excluded() && awaited && self.is_beyond_window(env, peer, window)
         });
         let slow: Vec<NodeId> = beyond.map(|(node, _)| *node).collect();
         slow.iter().for_each(|node| exclude(env, *node));
@@ -142,8 +151,8 @@ impl EventDelivery {
         let now = env.now;
         let threshold = self.window_bytes(env) / 2;
         let mut found = false;
-        for link in env.links.values_mut().filter(|link| link.feeds(origin) && !link.is_guest) {
-            let backlog = self.history.bytes_after(origin, link.reached_by_others(origin));
+        for link in env.links.values_mut().filter(|link| link.carries_events_of(origin) && !link.is_guest) {
+            let backlog = self.history.bytes_after(origin, link.subtree_position(origin));
             if backlog <= threshold {
                 link.flow.excluded.remove(&origin);
                 continue;
@@ -171,20 +180,21 @@ impl EventDelivery {
     /// a tree, where the replay would stall receivers that already have those events.
     pub(super) fn exclude_if_replaying(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let is_own_origin = origin == env.own_life();
-        let past = if is_own_origin { Some(&self.window.past) } else { self.tree.past(origin) };
-        let Some(past) = past.filter(|_| topology(env).has_forwarders()) else { return };
-        let Some(link) = env.links.get(&id).filter(|link| link.feeds(origin)) else { return };
+        let arrivals = if is_own_origin { Some(&self.window.arrivals) } else { self.tree.arrivals(origin) };
+        let Some(arrivals) = arrivals.filter(|_| topology(env).has_forwarders()) else { return };
+        let Some(link) = env.links.get(&id).filter(|link| link.carries_events_of(origin)) else { return };
         let next = link.flow.cursors.get(&origin).map_or(1, |cursor| cursor.next);
         // Both conditions must hold: a large but recent backlog is ordinary backpressure, and a small old one
         // does no harm.
-        if !past.is_old(next) || self.history.bytes_after(origin, next - 1) <= self.window_bytes(env) / 2 {
+        if !arrivals.is_old(next) || self.history.bytes_after(origin, next - 1) <= self.window_bytes(env) / 2
+        {
             return;
         }
         let link = env.links.get_mut(&id).expect("the entry was looked up above");
         if !is_own_origin {
             link.flow.excluded.insert(origin);
         } else if let Some(peer) = link.peer().and_then(|life| env.peers.get_mut(&life.node)) {
-            peer.exclusion.excluded.get_or_insert(Reason::Replays);
+            peer.exclusion.excluded.get_or_insert(ExclusionReason::Replaying);
         }
     }
 
@@ -194,19 +204,19 @@ impl EventDelivery {
             *since = *since + late;
         }
         // The speed measurements include the suspension, so they are useless.
-        self.window.hold = None;
+        self.window.throttling = None;
         self.repairs.values_mut().for_each(|repair| repair.forgive_suspension(late));
-        self.ends.forgive_suspension(late);
+        self.open_streams.forgive_suspension(late);
         self.tree.forgive_suspension(late);
     }
 
     /// Readmits an excluded child once its backlog is within half of the send window.
-    pub(super) fn include_if_current(&mut self, env: &mut Env, id: LinkId, origin: Life) {
+    pub(super) fn readmit_if_caught_up(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let Some(link) = env.links.get(&id).filter(|link| link.is_excluded(origin)) else {
             return;
         };
         let is_current =
-            self.history.bytes_after(origin, link.reached_by_others(origin)) <= self.window_bytes(env) / 2;
+            self.history.bytes_after(origin, link.subtree_position(origin)) <= self.window_bytes(env) / 2;
         if is_current
             && env.links.get_mut(&id).expect("the entry was looked up above").flow.excluded.remove(&origin)
         {
@@ -220,8 +230,8 @@ impl EventDelivery {
 fn exclude(env: &mut Env, node: NodeId) {
     let exclusion =
         &mut env.peers.get_mut(&node).expect("the caller has checked that the entry exists").exclusion;
-    exclusion.excluded = Some(Reason::Slow);
-    exclusion.times += 1;
+    exclusion.excluded = Some(ExclusionReason::Slow);
+    exclusion.slow_count += 1;
     exclusion.blocking_since = None;
     exclusion.kept_up_since = None;
     env.counters.slow += 1;

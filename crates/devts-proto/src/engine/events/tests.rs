@@ -68,7 +68,7 @@ fn fragments_of_a_dead_emitter_are_dropped_once_no_more_arrive() {
     let (mut env, mut events) = start(2);
     receive_fragment(&mut env, &mut events);
     env.members.fail(life(2).node, env.now);
-    events.origin_departed(&mut env, life(2));
+    events.on_origin_departed(&mut env, life(2));
     events.forget_origins(&mut env);
     assert!(events.history.bytes() >= 300_000, "the rest may still arrive");
     events.forget_origins(&mut env);
@@ -82,7 +82,7 @@ fn forgetting_an_origin_clears_its_link_state() {
     events.on_want(&mut env, link(3), life(2), 1);
     assert!(env.links[&link(3)].flow.cursors.contains_key(&life(2)));
     env.members.fail(life(2).node, env.now);
-    events.origin_departed(&mut env, life(2));
+    events.on_origin_departed(&mut env, life(2));
     env.now = env.now + env.config.forget_after * 2;
     events.forget_origins(&mut env);
     let flow = &env.links[&link(3)].flow;
@@ -103,7 +103,7 @@ fn requesting_events_that_were_never_emitted_closes_the_link() {
 fn ended_output_waits_for_the_events_after_a_gap() {
     let (mut env, mut events) = start(2);
     env.members.fail(life(2).node, env.now);
-    events.origin_departed(&mut env, life(2));
+    events.on_origin_departed(&mut env, life(2));
     events.on_have(&mut env, link(3), alloc::vec![(life(2), 9)]);
     events.on_gap(&mut env, link(3), life(2), 6);
     assert!(env.out.contains(&Output::Gap { origin: life(2), first: 1, last: 5 }));
@@ -137,7 +137,7 @@ fn buffered_ages_expire_when_no_position_follows() {
     let hour = Duration::from_secs(3600);
     let age_of = |number, env: &Env, events: &mut EventDelivery| {
         events.learn_ages(env, alloc::vec![(life(number), 7200)]);
-        events.note_ended(env, life(number));
+        events.record_departed(env, life(number));
         events.age(env, life(number))
     };
     events.learn_ages(&env, (100..100 + (1 << 16)).map(|number| (life(number), 0)).collect());

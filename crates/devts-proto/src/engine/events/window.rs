@@ -10,9 +10,9 @@
 //!
 //! Events between the two watermarks are retained on a best-effort basis, until the history is full.
 
-use super::pace::Hold;
+use super::pace::Throttling;
 use super::topology::{Topology, topology};
-use super::tree::lag::Past;
+use super::tree::lag::ArrivalHistory;
 use super::{EventDelivery, request_event_writes};
 use crate::claim::Vector;
 use crate::engine::env::Env;
@@ -47,19 +47,20 @@ pub(crate) struct SendWindow {
     acked: u64,
     /// The last stable position announced, and the value of `acked` at that time.
     announced: u64,
-    announced_at: u64,
+    acked_at_announcement: u64,
     /// An emitter was blocked and must be woken with [`Output::Room`].
     full: bool,
     /// The window size in bytes. While the window is far from full, this is only a lower bound of the size.
     pub(super) bound: u64,
     /// The last event for which an immediate acknowledgement was requested.
     pub(crate) ack_requested: u64,
-    /// The lowest position among the receivers that emitters wait for, and the number of receivers at that
-    /// position.
-    pub(super) slowest: (u64, usize),
-    pub(crate) past: Past,
+    /// The lowest position among the receivers that emitters wait for.
+    slowest_position: u64,
+    /// The number of those receivers that are at `slowest_position`.
+    pub(super) slowest_count: usize,
+    pub(crate) arrivals: ArrivalHistory,
     /// Speed measurements, kept while a slow receiver limits the emitter.
-    pub(crate) hold: Option<Hold>,
+    pub(crate) throttling: Option<Throttling>,
 }
 
 impl SendWindow {
@@ -88,7 +89,7 @@ impl SendWindow {
     /// Returns how many bytes may be unacknowledged. This exceeds `bound` while the emitter [measures the
     /// speed of its receivers](super::pace).
     fn limit(&self) -> u64 {
-        self.bound + self.hold.as_ref().map_or(0, Hold::ahead)
+        self.bound + self.throttling.as_ref().map_or(0, Throttling::extra_bytes)
     }
 
     /// Returns the cumulative bytes acknowledged by all receivers that emitters wait for.
@@ -101,11 +102,10 @@ impl SendWindow {
     /// The window only moves when the last of the slowest receivers advances. Keeping a count of those
     /// receivers avoids a scan of all peers for each acknowledgement.
     pub(crate) fn may_advance(&mut self, before: u64, seq: u64) -> bool {
-        let (least, count) = &mut self.slowest;
-        if seq > before && before == *least {
-            *count = count.saturating_sub(1);
+        if seq > before && before == self.slowest_position {
+            self.slowest_count = self.slowest_count.saturating_sub(1);
         }
-        seq > before && (before < *least || *count == 0)
+        seq > before && (before < self.slowest_position || self.slowest_count == 0)
     }
 
     /// Removes the batches that are fully acknowledged at position `live`.
@@ -119,7 +119,7 @@ impl SendWindow {
 impl EventDelivery {
     /// Appends a batch of encoded events to the history, and returns the sequence number of the last event.
     pub(crate) fn emit(&mut self, env: &mut Env, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
-        self.window.past.record(env.now, self.window.last, env.config.slow_after);
+        self.window.arrivals.record(env.now, self.window.last, env.config.slow_after);
         // Read the length first: `append` may take the buffer.
         self.window.total += bytes.len() as u64;
         let last = self.history.append(marks, bytes);
@@ -140,7 +140,7 @@ impl EventDelivery {
         if !has_capacity {
             // Receivers normally delay acknowledgements, which would stall the blocked emitter.
             self.window.full = true;
-            self.hasten(env);
+            self.request_acks_now(env);
         }
         has_capacity
     }
@@ -191,22 +191,27 @@ impl EventDelivery {
             // Only eviction limits the history.
             lowest_tracked = env.stable;
             // Keep waiting for receivers that have lost their parent and have not found a new one yet.
-            for has in self.tree.detached_positions(env, env.own_life()) {
-                slowest_count = if has < least { 1 } else { slowest_count + usize::from(has == least) };
-                least = least.min(has);
+            for peer_position in self.tree.detached_positions(env, env.own_life()) {
+                slowest_count = if peer_position < least {
+                    1
+                } else {
+                    slowest_count + usize::from(peer_position == least)
+                };
+                least = least.min(peer_position);
             }
         }
         if env.peers.is_empty() || env.members.awaits_return() {
             // Retain the events for members that join or return later.
             lowest_tracked = env.stable;
         }
-        self.window.slowest = (least, slowest_count);
+        self.window.slowest_position = least;
+        self.window.slowest_count = slowest_count;
         self.window.trim(least);
         // The stable position never moves backwards, since other nodes may already have dropped the events.
         env.stable = env.stable.max(lowest_tracked);
         self.window.bound = self.window_lower_bound(env);
         // This may start a speed measurement, which raises the limit, so it must precede the wake-up below.
-        self.watch_pace(env);
+        self.start_trial_if_due(env);
         let me = env.own_life();
         self.history.retire(me, lowest_tracked);
         if (held || self.window.unacked() > self.window.bound) && self.exclude_blocking(env, least) {
@@ -218,8 +223,9 @@ impl EventDelivery {
             let protect = Vector::from([(me, least)]);
             let links = &env.links;
             let peers = &env.peers;
-            let under_way = |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
-            env.counters.events_evicted += self.history.evict(&protect, under_way) as u64;
+            let is_being_sent =
+                |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
+            env.counters.events_evicted += self.history.evict(&protect, is_being_sent) as u64;
         }
         // The wake-up is edge-triggered: one `Room` follows each period in which `may_emit` returned `false`.
         if self.window.full && self.window.unacked() <= self.window.limit() {
@@ -229,7 +235,9 @@ impl EventDelivery {
         // Announce the stable position early. Under load, receivers would fill their histories if they had to
         // wait for the next heartbeat.
         let worth = STABLE_BYTES.min(self.window.bound / 2);
-        if env.stable > self.window.announced && self.window.acked >= self.window.announced_at + worth {
+        if env.stable > self.window.announced
+            && self.window.acked >= self.window.acked_at_announcement + worth
+        {
             self.announce_stable(env);
         }
     }
@@ -254,7 +262,7 @@ impl EventDelivery {
             return;
         }
         self.window.announced = env.stable;
-        self.window.announced_at = self.window.acked;
+        self.window.acked_at_announcement = self.window.acked;
         let frame = Frame::Stable { origin: env.own_life(), upto: env.stable };
         env.broadcast(None, &frame);
     }
@@ -270,7 +278,7 @@ pub(crate) fn share(env: &Env, origins: usize) -> u64 {
 pub(super) fn reached(links: &Table<LinkId, Link>, neighbours: &Neighbours, me: Life, peer: &Peer) -> u64 {
     let link =
         peer.link.filter(|_| !Topology::of(neighbours).has_direct_acks()).and_then(|link| links.get(&link));
-    link.map_or(peer.acked, |link| link.acked_below(me, peer.acked))
+    link.map_or(peer.acked, |link| link.subtree_position_with(me, peer.acked))
 }
 
 /// Returns whether the send window waits for a peer, ignoring exclusions.
@@ -284,7 +292,7 @@ pub(crate) fn is_awaited(
     peer: &Peer,
 ) -> bool {
     let node = peer.life.node;
-    let fed = |link: &Link| neighbours.contains(node) || link.feeds(members.me().life);
+    let fed = |link: &Link| neighbours.contains(node) || link.carries_events_of(members.me().life);
     let linked = Topology::of(neighbours).has_direct_acks()
         || peer.link.and_then(|link| links.get(&link)).is_some_and(fed);
     linked && members.alive(node).is_some_and(|claim| !claim.is_guest())

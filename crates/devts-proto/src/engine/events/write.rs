@@ -9,9 +9,9 @@ use crate::wire::{Body, Frame, Outgoing};
 use alloc::vec::Vec;
 
 /// The reason why no more events of an origin were written.
-enum Stopped {
+enum StopReason {
     NothingLeft,
-    NoRoom,
+    BufferFull,
     NoCredit,
 }
 
@@ -64,11 +64,11 @@ impl EventDelivery {
         for (at, origin) in origins.iter().enumerate() {
             let start = out.len();
             let turn = match self.write_events_of(env, id, *origin, out, end, piece) {
-                Stopped::NoRoom => origins[(at + 1) % origins.len()],
+                StopReason::BufferFull => origins[(at + 1) % origins.len()],
                 // Reserve the next credit for this origin. Otherwise smaller events of other origins could
                 // starve it.
-                Stopped::NoCredit if out.len() == start => *origin,
-                Stopped::NoCredit | Stopped::NothingLeft => continue,
+                StopReason::NoCredit if out.len() == start => *origin,
+                StopReason::NoCredit | StopReason::NothingLeft => continue,
             };
             env.links.get_mut(&id).expect("the entry was looked up above").flow.next_origin = Some(turn);
             return;
@@ -83,14 +83,14 @@ impl EventDelivery {
         out: &mut Outgoing,
         end: usize,
         piece: usize,
-    ) -> Stopped {
+    ) -> StopReason {
         // Type entries must precede the events that refer to them.
         self.write_types(env, id, origin, out);
-        let Some(link) = env.links.get_mut(&id) else { return Stopped::NothingLeft };
+        let Some(link) = env.links.get_mut(&id) else { return StopReason::NothingLeft };
         let checksum = link.payload_checksum();
         let encrypted = link.encrypted;
         let flow = &mut link.flow;
-        let Some(cursor) = flow.cursors.get_mut(&origin) else { return Stopped::NothingLeft };
+        let Some(cursor) = flow.cursors.get_mut(&origin) else { return StopReason::NothingLeft };
         while out.len() < end {
             let credit = (flow.limit - flow.sent) as usize;
             let len = match self.history.read_in_pieces(origin, cursor, credit, piece) {
@@ -115,12 +115,12 @@ impl EventDelivery {
                     Frame::Gap { origin, next }.encode(checksum, out.buffer());
                     0
                 }
-                Piece::NoRoom => return Stopped::NoCredit,
-                Piece::End => return Stopped::NothingLeft,
+                Piece::NoRoom => return StopReason::NoCredit,
+                Piece::End => return StopReason::NothingLeft,
             };
             flow.sent += len as u64;
         }
-        Stopped::NoRoom
+        StopReason::BufferFull
     }
 
     /// Handles a `Want` frame, which requests the events of `origin` starting at `from` and acknowledges all
@@ -152,7 +152,7 @@ impl EventDelivery {
                 let peer =
                     link.peer().filter(|_| origin == me).and_then(|life| env.peers.get_mut(&life.node));
                 if let Some(peer) = peer {
-                    peer.note_sent(before.as_ref());
+                    peer.record_sent(before.as_ref());
                     peer.resume_after(from - 1);
                     peer.acked = peer.acked.max((from - 1).min(self.window.last));
                 } else if origin != me {
@@ -165,7 +165,7 @@ impl EventDelivery {
             }
             _ => {}
         }
-        self.request_ack_of_new(env, id, origin);
+        self.extend_ack_request_to(env, id, origin);
         self.exclude_if_replaying(env, id, origin);
         match origin == me {
             true => self.update_window(env),

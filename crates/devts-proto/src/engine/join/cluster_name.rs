@@ -1,7 +1,7 @@
 //! Prevents clusters with different names from merging, whichever address a node dials.
 
 use super::handshake::send_refusal;
-use super::{Join, Prospect};
+use super::{Join, SeedStatus};
 use crate::engine::env::Env;
 use crate::engine::env::link::DialPurpose;
 use crate::engine::{CloseReason, Output, Refusal};
@@ -13,33 +13,33 @@ use alloc::string::String;
 impl Join {
     /// Refuses a peer from another cluster, and includes this cluster's name in the refusal.
     pub(crate) fn refuse_other_cluster(&mut self, env: &mut Env, id: LinkId) {
-        send_refusal(env, id, Refusal::NotThatNode, own_cluster(env), None);
-        self.leads_to_other_cluster(env, id, "a cluster with another name, or with none");
+        send_refusal(env, id, Refusal::NotThatNode, describe_own_cluster(env), None);
+        self.close_link_to_other_cluster(env, id, "a cluster with another name, or with none");
     }
 
     /// Closes a link to another cluster.
     ///
     /// If the link was dialled at a seed address, the mismatch is reported to the user. A member reports it
     /// once per seed. A joiner reports it only if no other seed address leads to a member.
-    pub(crate) fn leads_to_other_cluster(&mut self, env: &mut Env, id: LinkId, other: &str) {
+    pub(crate) fn close_link_to_other_cluster(&mut self, env: &mut Env, id: LinkId, other: &str) {
         let link = env.links.get(&id).filter(|link| matches!(link.purpose, Some(DialPurpose::Seed(_))));
         let Some(link) = link else {
             return env.close(id, CloseReason::Refused(Refusal::NotThatNode));
         };
         let seed = link.remote.map_or("a seed address".into(), |address| format!("seed address {address}"));
-        let why = difference(env, other);
+        let why = explain_mismatch(env, other);
         let text = format!("{seed}: {why}");
-        self.seed_is_dead_end(env, id, Output::Refused { refusal: Refusal::NotThatNode, text });
+        self.mark_seed_unusable(env, id, Output::Refused { refusal: Refusal::NotThatNode, text });
         env.close(id, CloseReason::OtherCluster(why));
     }
 
     /// Records that this link's seed address cannot be used to join. `report` explains why.
-    pub(crate) fn seed_is_dead_end(&mut self, env: &mut Env, id: LinkId, report: Output) {
+    pub(crate) fn mark_seed_unusable(&mut self, env: &mut Env, id: LinkId, report: Output) {
         let Some(DialPurpose::Seed(seed)) = env.links.get(&id).and_then(|link| link.purpose) else {
             return;
         };
-        if env.stage_is_joining() {
-            self.seed_answered(seed, Prospect::DeadEnd(report));
+        if env.is_joining() {
+            self.record_seed_result(seed, SeedStatus::Unusable(report));
         } else if !core::mem::replace(&mut self.seeds[seed].is_reported, true) {
             env.out.push_back(report);
         }
@@ -54,14 +54,14 @@ pub(crate) fn is_of_other_cluster(env: &Env, hello: &Hello) -> bool {
 
 /// Explains why this node cannot join the cluster described by `other`. That cluster either has another name
 /// or requires a key or certificates.
-fn difference(env: &Env, other: &str) -> String {
+fn explain_mismatch(env: &Env, other: &str) -> String {
     match other.starts_with("a cluster that needs") {
         true => format!("it belongs to {other}"),
-        false => format!("it belongs to {other}, and this node to {}", own_cluster(env)),
+        false => format!("it belongs to {other}, and this node to {}", describe_own_cluster(env)),
     }
 }
 
-fn own_cluster(env: &Env) -> String {
+fn describe_own_cluster(env: &Env) -> String {
     match env.config.cluster.as_str() {
         "" => "a cluster without a name".into(),
         name => format!("cluster {name:?}"),

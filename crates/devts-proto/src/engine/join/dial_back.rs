@@ -13,12 +13,12 @@ use crate::wire::{ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, clu
 use core::net::SocketAddr;
 
 /// Number of attempts before an address counts as unresponsive, to tolerate packet loss.
-const TRIES: u8 = 3;
+const MAX_ATTEMPTS: u8 = 3;
 
 impl Join {
     /// Returns the feature bits for this node's `Hello`.
     pub(crate) fn features(&self, env: &Env) -> u64 {
-        let asks = if self.asks_for_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
+        let asks = if self.wants_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
         cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | compat::ALWAYS_ANNOUNCED
@@ -35,7 +35,7 @@ impl Join {
 
     /// Starts waiting for a dial-back result from the sponsor that has just admitted this node.
     pub(crate) fn await_dial_back(&mut self, env: &mut Env, sponsor: LinkId) {
-        self.asks_for_dial_back = false;
+        self.wants_dial_back = false;
         let dials = |link: &&Link| link.features & DIALS_BACK != 0;
         self.dial_back_by = env.links.get(&sponsor).filter(dials).and_then(Link::active_peer);
     }
@@ -53,7 +53,7 @@ impl Join {
             self.dial_back_by = None;
         }
         if address == env.members.me().address {
-            self.asks_for_dial_back = false;
+            self.wants_dial_back = false;
             env.out.push_back(Output::DialledBack { by: life.node, address, result });
         }
     }
@@ -61,7 +61,7 @@ impl Join {
 
 /// Dials back the peer of an active link if the peer requested a dial-back. If this node is still joining, it
 /// does so once it is a member.
-pub(crate) fn dial_back_if_asked(env: &mut Env, join: &Join, id: LinkId) {
+pub(crate) fn dial_back_if_requested(env: &mut Env, join: &Join, id: LinkId) {
     if env.stage != Stage::Member || !join.dials_back {
         return;
     }
@@ -83,17 +83,17 @@ fn dial_back(env: &mut Env, node: NodeId, tries: u8) {
 }
 
 /// Handles a dial-back that failed or was closed before the handshake.
-pub(crate) fn dial_back_failed(env: &mut Env, node: NodeId, tries: u8, why: DialFailure) {
+pub(crate) fn on_dial_back_failed(env: &mut Env, node: NodeId, tries: u8, why: DialFailure) {
     match why {
         DialFailure::Refused => report_dial_back(env, node, DialBack::Refused),
-        _ if tries < TRIES => dial_back(env, node, tries + 1),
+        _ if tries < MAX_ATTEMPTS => dial_back(env, node, tries + 1),
         _ => report_dial_back(env, node, DialBack::NoAnswer),
     }
 }
 
 /// Completes a dial-back that node `by` answered, and closes the link. Returns `false` if the link is not a
 /// dial-back.
-pub(crate) fn dial_back_answered(env: &mut Env, id: LinkId, by: Option<NodeId>) -> bool {
+pub(crate) fn on_dial_back_response(env: &mut Env, id: LinkId, by: Option<NodeId>) -> bool {
     let Some(link) = env.links.get_mut(&id) else { return false };
     let Some(DialPurpose::DialBack { node, .. }) = link.purpose else { return false };
     link.purpose = None;
@@ -102,15 +102,16 @@ pub(crate) fn dial_back_answered(env: &mut Env, id: LinkId, by: Option<NodeId>) 
     true
 }
 
-/// Like [`dial_back_answered`], for a refusal. Most refusals still prove that the expected node was reached.
-pub(crate) fn dial_back_refused(env: &mut Env, id: LinkId, refusal: Refusal) -> bool {
+/// Like [`on_dial_back_response`], for a refusal. Most refusals still prove that the expected node was
+/// reached.
+pub(crate) fn on_dial_back_refused(env: &mut Env, id: LinkId, refusal: Refusal) -> bool {
     use Refusal::{Elsewhere, NotThatNode, SelfConnect, Version};
     let expected = match env.links.get(&id).and_then(|link| link.purpose) {
         Some(DialPurpose::DialBack { node, .. }) => Some(node),
         _ => None,
     };
     let is_other = matches!(refusal, Elsewhere | NotThatNode | SelfConnect | Version);
-    dial_back_answered(env, id, expected.filter(|_| !is_other))
+    on_dial_back_response(env, id, expected.filter(|_| !is_other))
 }
 
 fn report_dial_back(env: &mut Env, node: NodeId, result: DialBack) {

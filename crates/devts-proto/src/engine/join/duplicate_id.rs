@@ -24,14 +24,14 @@ use core::time::Duration;
 /// supervised processes would evict each other forever.
 const DISPLACEMENT_PROTECTION: Duration = Duration::from_secs(600);
 /// Number of dials before a duplicate counts as gone, to tolerate packet loss.
-const TRIES: u8 = 2;
+const MAX_ATTEMPTS: u8 = 2;
 
 /// A joiner's knowledge of other processes with its node id.
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
     /// All processes up to this boot number are known to be gone.
     gone: u64,
-    sought: Option<Sought>,
+    lookup: Option<DuplicateLookup>,
     /// The address of the duplicate that caused the last refusal of this node, if a member refused this node
     /// in order to protect that duplicate from being displaced.
     protected: Option<SocketAddr>,
@@ -39,7 +39,7 @@ pub(crate) struct Duplicates {
 
 /// A possible duplicate that a seed has reported. No seed is dialled until the duplicate is gone.
 #[derive(Debug)]
-struct Sought {
+struct DuplicateLookup {
     boot: u64,
     /// The address at which the duplicate has responded.
     runs_at: Option<SocketAddr>,
@@ -47,21 +47,21 @@ struct Sought {
     probe_at: Instant,
 }
 
-impl Sought {
-    fn new(boot: u64) -> Sought {
-        Sought { boot, runs_at: None, probe_at: Instant::NEVER }
+impl DuplicateLookup {
+    fn new(boot: u64) -> DuplicateLookup {
+        DuplicateLookup { boot, runs_at: None, probe_at: Instant::NEVER }
     }
 }
 
 impl Duplicates {
     /// Returns the time at which to probe the duplicate again, or `None` if this node is not looking for one.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.sought.as_ref().map(|sought| sought.probe_at)
+        self.lookup.as_ref().map(|lookup| lookup.probe_at)
     }
 
     /// Returns the address of a running duplicate that this node is waiting for.
     pub(crate) fn running(&self) -> Option<SocketAddr> {
-        self.sought.as_ref()?.runs_at
+        self.lookup.as_ref()?.runs_at
     }
 }
 
@@ -75,16 +75,16 @@ pub(crate) fn make_lookup_hello(hello: &mut Hello) {
 impl Join {
     /// Checks whether a dialled node is, or knows of, another process with this joiner's id. If so, closes
     /// the link, starts looking for that process and returns `true`.
-    pub(crate) fn looks_for_duplicate(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
+    pub(crate) fn start_lookup_if_duplicate(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let me = env.own_life();
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         if let Some(DialPurpose::Duplicate { .. }) = purpose {
             close_lookup(env, id);
             // The lookup was accepted instead of refused, so that node knows of no duplicate.
-            self.duplicate_is_gone(env);
+            self.on_duplicate_gone(env);
             return true;
         }
-        if !env.stage_is_joining() {
+        if !env.is_joining() {
             return false;
         }
         let is_duplicate = hello.life.node == me.node && hello.life != me;
@@ -92,14 +92,14 @@ impl Join {
         let is_other = is_duplicate || boot != me.boot || handshake::boot_is_used(env, id, boot);
         let is_free = hello.features & ID_IS_FREE != 0;
         let Some(DialPurpose::Seed(seed)) = purpose else { return false };
-        if self.duplicates.sought.is_none() && (is_free || !is_other || boot <= self.duplicates.gone) {
+        if self.duplicates.lookup.is_none() && (is_free || !is_other || boot <= self.duplicates.gone) {
             return false;
         }
         let target = env.links[&id].remote.map_or(self.seeds[seed].to, Target::Address);
-        self.seed_waits(env, seed);
+        self.postpone_seed(env, seed);
         close_lookup(env, id);
-        if self.duplicates.sought.is_none() {
-            self.duplicates.sought = Some(Sought::new(boot));
+        if self.duplicates.lookup.is_none() {
+            self.duplicates.lookup = Some(DuplicateLookup::new(boot));
             env.dial(DialPurpose::Duplicate { at: None, tries: 1 }, target);
         }
         true
@@ -110,26 +110,31 @@ impl Join {
     ///
     /// Returns `false` if the refusal is final. A refusal is final when it is repeated for the same address,
     /// since the other process is then alive but unreachable from here.
-    pub(crate) fn looks_for_protected(&mut self, env: &mut Env, id: LinkId, at: Option<SocketAddr>) -> bool {
+    pub(crate) fn start_protected_lookup(
+        &mut self,
+        env: &mut Env,
+        id: LinkId,
+        at: Option<SocketAddr>,
+    ) -> bool {
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         let (Some(DialPurpose::Seed(seed)), Some(at)) = (purpose, at) else { return false };
-        let is_looking = self.duplicates.sought.is_some();
+        let is_looking = self.duplicates.lookup.is_some();
         let is_final = !is_looking && self.duplicates.protected == Some(at);
-        if !env.stage_is_joining() || is_final || at == env.members.me().address {
+        if !env.is_joining() || is_final || at == env.members.me().address {
             return false;
         }
-        self.seed_waits(env, seed);
+        self.postpone_seed(env, seed);
         close_lookup(env, id);
         if !is_looking {
             self.duplicates.protected = Some(at);
-            self.duplicates.sought = Some(Sought::new(0));
+            self.duplicates.lookup = Some(DuplicateLookup::new(0));
             dial_duplicate(env, at, 1);
         }
         true
     }
 
     /// Handles a refusal that answers a duplicate lookup. Returns `false` if the link is not such a lookup.
-    pub(crate) fn duplicate_refused(
+    pub(crate) fn on_lookup_refused(
         &mut self,
         env: &mut Env,
         id: LinkId,
@@ -140,35 +145,35 @@ impl Join {
             return false;
         };
         close_lookup(env, id);
-        if self.duplicates.sought.is_none() {
+        if self.duplicates.lookup.is_none() {
             // This node has joined in the meantime.
             return true;
         }
         // `at` is the address that was probed, or `None` for a seed. `address` is where the refusal says that
         // the newest process is. If this node now listens there, the previous process must be gone.
         match (at, address) {
-            (_, Some(address)) if address == env.members.me().address => self.duplicate_is_gone(env),
-            (Some(at), Some(address)) if at == address => self.duplicate_runs(env, at),
+            (_, Some(address)) if address == env.members.me().address => self.on_duplicate_gone(env),
+            (Some(at), Some(address)) if at == address => self.on_duplicate_running(env, at),
             (_, Some(address)) => dial_duplicate(env, address, 1),
-            (Some(at), None) if refusal == Refusal::Leaving => self.duplicate_runs(env, at),
+            (Some(at), None) if refusal == Refusal::Leaving => self.on_duplicate_running(env, at),
             // An unrelated node now listens at that address.
-            (Some(_), None) => self.duplicate_is_gone(env),
+            (Some(_), None) => self.on_duplicate_gone(env),
             // Inconclusive. The seeds are dialled again, which repeats the lookup.
-            (None, None) => self.duplicates.sought = None,
+            (None, None) => self.duplicates.lookup = None,
         }
         true
     }
 
-    fn duplicate_runs(&mut self, env: &mut Env, at: SocketAddr) {
-        if let Some(sought) = &mut self.duplicates.sought {
-            sought.runs_at = Some(at);
-            sought.probe_at = env.now + env.config.redial_after;
+    fn on_duplicate_running(&mut self, env: &mut Env, at: SocketAddr) {
+        if let Some(lookup) = &mut self.duplicates.lookup {
+            lookup.runs_at = Some(at);
+            lookup.probe_at = env.now + env.config.redial_after;
             env.out.push_back(Output::IdInUse { address: at });
         }
     }
 
     /// Handles a duplicate lookup that got no response.
-    pub(crate) fn duplicate_is_silent(
+    pub(crate) fn on_lookup_failed(
         &mut self,
         env: &mut Env,
         at: Option<SocketAddr>,
@@ -177,15 +182,17 @@ impl Join {
     ) {
         match at {
             // A refused connection proves that the process is gone, while a timeout may be packet loss.
-            Some(at) if why != DialFailure::Refused && tries < TRIES => dial_duplicate(env, at, tries + 1),
-            Some(_) => self.duplicate_is_gone(env),
-            None => self.duplicates.sought = None,
+            Some(at) if why != DialFailure::Refused && tries < MAX_ATTEMPTS => {
+                dial_duplicate(env, at, tries + 1)
+            }
+            Some(_) => self.on_duplicate_gone(env),
+            None => self.duplicates.lookup = None,
         }
     }
 
-    fn duplicate_is_gone(&mut self, env: &mut Env) {
-        if let Some(sought) = self.duplicates.sought.take() {
-            self.duplicates.gone = self.duplicates.gone.max(sought.boot);
+    fn on_duplicate_gone(&mut self, env: &mut Env) {
+        if let Some(lookup) = self.duplicates.lookup.take() {
+            self.duplicates.gone = self.duplicates.gone.max(lookup.boot);
             self.resume_seeds(env);
         }
     }
@@ -193,11 +200,11 @@ impl Join {
     /// Probes a running duplicate if a probe is due. Returns `true` while this node is looking for a
     /// duplicate, during which no seed may be dialled.
     pub(crate) fn await_duplicate(&mut self, env: &mut Env) -> bool {
-        let Some(sought) = &mut self.duplicates.sought else { return false };
-        if let Some(at) = sought.runs_at
-            && sought.probe_at <= env.now
+        let Some(lookup) = &mut self.duplicates.lookup else { return false };
+        if let Some(at) = lookup.runs_at
+            && lookup.probe_at <= env.now
         {
-            sought.probe_at = Instant::NEVER;
+            lookup.probe_at = Instant::NEVER;
             dial_duplicate(env, at, 1);
         }
         true
@@ -209,7 +216,7 @@ impl Join {
         if env.stage != Stage::Member {
             let text = format!("it is at {address}");
             env.out.push_back(Output::Refused { refusal: Refusal::Superseded, text });
-        } else if core::mem::replace(&mut self.met_newer, true) {
+        } else if core::mem::replace(&mut self.found_newer_process, true) {
             // Already being handled, after a report from another member.
         } else if address == env.members.me().address {
             // The "newer" process ran at this address earlier, with a clock that was ahead. There is no
@@ -238,7 +245,7 @@ impl Join {
 }
 
 /// Returns [`ID_IS_FREE`] if no other process with the joiner's id is in the view, and 0 otherwise.
-pub(crate) fn is_free_for(env: &Env, joiner: Life) -> u64 {
+pub(crate) fn id_is_free_feature(env: &Env, joiner: Life) -> u64 {
     let other = env.members.alive(joiner.node).is_some_and(|claim| claim.life != joiner);
     if other || joiner.node == env.own_life().node { 0 } else { ID_IS_FREE }
 }
@@ -272,7 +279,7 @@ pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> 
     if !succeeds || env.stage != Stage::Member {
         return None;
     }
-    let admits = |claim: &&Claim| !claim.is_guest() && env.hears_directly(claim.life.node);
+    let admits = |claim: &&Claim| !claim.is_guest() && env.has_healthy_direct_link(claim.life.node);
     let sponsors: Vec<SocketAddr> = env.members.others().filter(admits).map(|claim| claim.address).collect();
     sponsors.get(hello.dial as usize % sponsors.len().max(1)).copied()
 }
@@ -287,5 +294,5 @@ pub(crate) fn would_displace_protected(env: &Env, hello: &Hello) -> bool {
             && env.now.since(known.since) < DISPLACEMENT_PROTECTION
     });
     let elsewhere = evictor.is_some_and(|known| known.claim.address != hello.address);
-    hello.joining && elsewhere && env.hears_directly(hello.life.node)
+    hello.joining && elsewhere && env.has_healthy_direct_link(hello.life.node)
 }

@@ -1,8 +1,8 @@
 //! Founds a cluster by majority vote, when [`Config::expect`] is set.
 //!
 //! Joiners discover each other through their seed addresses and elect one of them to found the cluster. A
-//! vote is a lease that binds the voter for [`TERM`]. Votes are not persisted, so two candidates can hold a
-//! majority at the same time only if a voter restarts.
+//! vote is a lease that binds the voter for [`VOTE_LEASE`]. Votes are not persisted, so two candidates can
+//! hold a majority at the same time only if a voter restarts.
 //!
 //! If more nodes start than are expected, several disjoint majorities of the expected number exist. Joiners
 //! then contact each other in every round, and a candidate first tries to win a majority of those present.
@@ -10,7 +10,7 @@
 //!
 //! [`Config::expect`]: crate::config::Config::expect
 
-use super::{Join, Prospect, handshake};
+use super::{Join, SeedStatus, handshake};
 use crate::claim::GUEST;
 use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
@@ -25,14 +25,14 @@ use core::time::Duration;
 
 /// How long a vote binds its voter. The candidate counts from the time of its request, so a vote expires at
 /// the candidate before it does at the voter.
-const TERM: Duration = Duration::from_secs(5);
+const VOTE_LEASE: Duration = Duration::from_secs(5);
 /// Interval between election rounds. It also caps the backoff of seed dials during founding.
-pub(crate) const ROUND: Duration = Duration::from_secs(1);
+pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a joiner counts as present after its last `Hello`. This is long because dials of a DNS name with
 /// many addresses reach each node only occasionally.
-const PRESENT: Duration = Duration::from_secs(30);
+const PRESENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a candidate with a lower address is preferred after its last `Hello`.
-const PREFERRED: Duration = Duration::from_secs(3);
+const PREFERENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent vote requests.
 const PARALLEL_VOTE_REQUESTS: usize = 32;
 
@@ -57,9 +57,9 @@ pub(crate) struct Founding {
 #[derive(Debug)]
 pub(crate) struct Joiner {
     node: NodeId,
-    met_at: Instant,
+    last_hello_at: Instant,
     sees_majority: bool,
-    asked_at: Instant,
+    requested_at: Instant,
 }
 
 impl Join {
@@ -84,25 +84,25 @@ impl Join {
     ///
     /// This node stands as a candidate only after seeing a majority in two consecutive rounds, which gives a
     /// joiner with a lower address time to appear.
-    pub(crate) fn hold_round(&mut self, env: &mut Env) {
+    pub(crate) fn run_election_round(&mut self, env: &mut Env) {
         let now = env.now;
         if now < self.next_round(env) {
             return;
         }
-        self.founding.round_at = now + ROUND;
-        self.founding.joiners.retain(|_, joiner| now < joiner.met_at + PRESENT);
+        self.founding.round_at = now + ROUND_INTERVAL;
+        self.founding.joiners.retain(|_, joiner| now < joiner.last_hello_at + PRESENCE_TIMEOUT);
         let sees_majority = is_majority(env, self.founding.joiners.len());
         let before = core::mem::replace(&mut self.founding.sees_majority, sees_majority);
-        self.contact_surplus(env);
+        self.add_resolved_addresses_as_seeds(env);
         let life = env.own_life();
         let address = env.members.me().address;
         // A single instance without seed addresses has no other candidate to wait for.
         let is_only_candidate = env.config.expect == 1 && self.seeds.is_empty();
         if (before || is_only_candidate) && sees_majority && self.may_vote_for(env, life, address) {
             // A candidate's own vote is a lease like any other, and is renewed each round.
-            self.founding.voted_for = Some((life, now + TERM));
+            self.founding.voted_for = Some((life, now + VOTE_LEASE));
             self.founding.candidate_since.get_or_insert(now);
-            self.ask_for_votes(env);
+            self.request_votes(env);
             self.found_if_elected(env);
         }
         self.found_if_allowed_alone(env);
@@ -116,8 +116,12 @@ impl Join {
         let is_due = self.founding.alone_at.is_some_and(|at| env.now >= at);
         let awaits_founder =
             self.founding.voted_for.is_some_and(|(life, until)| life != env.own_life() && env.now < until);
-        let has_dead_end = self.seeds.iter().any(|seed| matches!(seed.prospect, Prospect::DeadEnd(_)));
-        if is_due && founds_by_majority(env) && !awaits_founder && !has_dead_end && self.seeds_are_tried(env)
+        let has_unusable_seed = self.seeds.iter().any(|seed| matches!(seed.status, SeedStatus::Unusable(_)));
+        if is_due
+            && founds_by_majority(env)
+            && !awaits_founder
+            && !has_unusable_seed
+            && self.seeds_are_tried(env)
         {
             found(env);
         }
@@ -128,39 +132,42 @@ impl Join {
     ///
     /// A name is dialled once per round, so most of its nodes would not hear of a candidate in time to prefer
     /// it, and groups that do not know of each other would each elect a founder.
-    fn contact_surplus(&mut self, env: &mut Env) {
-        let names = self.seeds.iter().filter(|seed| seed.led_to.len() >= env.config.expect.max(2));
-        let mut addresses: BTreeSet<SocketAddr> = names.flat_map(|seed| &seed.led_to).copied().collect();
+    fn add_resolved_addresses_as_seeds(&mut self, env: &mut Env) {
+        let names =
+            self.seeds.iter().filter(|seed| seed.resolved_addresses.len() >= env.config.expect.max(2));
+        let mut addresses: BTreeSet<SocketAddr> =
+            names.flat_map(|seed| &seed.resolved_addresses).copied().collect();
         for seed in &self.seeds {
             if let Target::Address(known) = seed.to {
                 addresses.remove(&known);
             }
         }
-        addresses.into_iter().for_each(|address| self.on_member_nearby(env, address));
+        addresses.into_iter().for_each(|address| self.on_member_discovered(env, address));
     }
 
     /// Returns whether `votes` and this node's own are enough to found the cluster.
     ///
-    /// A majority of the joiners that are present is required only for one [`TERM`], because some of them may
-    /// have stopped or may be unable to vote.
+    /// A majority of the joiners that are present is required only for one [`VOTE_LEASE`], because some of
+    /// them may have stopped or may be unable to vote.
     fn is_elected(&self, env: &Env, votes: usize) -> bool {
         let present = self.founding.joiners.len() + 1;
-        let has_waited = self.founding.candidate_since.is_some_and(|since| env.now >= since + TERM);
+        let has_waited = self.founding.candidate_since.is_some_and(|since| env.now >= since + VOTE_LEASE);
         is_majority(env, votes) && (votes + 1 > present / 2 || has_waited)
     }
 
-    fn ask_for_votes(&mut self, env: &mut Env) {
+    fn request_votes(&mut self, env: &mut Env) {
         let now = env.now;
         let is_vote = |link: &&Link| matches!(link.purpose, Some(DialPurpose::Vote));
         let free = PARALLEL_VOTE_REQUESTS.saturating_sub(env.links.values().filter(is_vote).count());
         let Founding { joiners, votes, .. } = &mut self.founding;
         let due = joiners.iter_mut().filter(|(_, joiner)| {
-            joiner.asked_at + ROUND <= now && votes.get(&joiner.node).is_none_or(|until| *until <= now)
+            joiner.requested_at + ROUND_INTERVAL <= now
+                && votes.get(&joiner.node).is_none_or(|until| *until <= now)
         });
         let asked: Vec<SocketAddr> = due
             .take(free)
             .map(|(address, joiner)| {
-                joiner.asked_at = now;
+                joiner.requested_at = now;
                 *address
             })
             .collect();
@@ -171,13 +178,13 @@ impl Join {
 
     /// Handles the response to a vote request and closes the link. Returns `false` if the link is not a vote
     /// request.
-    pub(crate) fn vote_answered(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
+    pub(crate) fn on_vote_response(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let Some(link) = env.links.get(&id).filter(|link| link.purpose == Some(DialPurpose::Vote)) else {
             return false;
         };
         if hello.features & VOTE != 0 {
             // Measure from our request, which precedes the moment at which the voter started its own timer.
-            self.founding.votes.insert(hello.life.node, link.since + TERM);
+            self.founding.votes.insert(hello.life.node, link.since + VOTE_LEASE);
         }
         env.close(id, CloseReason::Unused);
         if founds_by_majority(env) && !hello.joining {
@@ -203,7 +210,7 @@ impl Join {
 
     /// Handles a `Hello` that arrives while this node is still joining. This node cannot admit the peer, but
     /// may vote for it.
-    pub(crate) fn meet_joiner(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
+    pub(crate) fn on_hello_while_joining(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
         let now = env.now;
         let me = env.members.me();
         // Only other joiners of the same kind count towards `expect`.
@@ -214,12 +221,12 @@ impl Join {
         if counts && self.founding.joiners.len() < env.config.max_members {
             let sees_majority = hello.features & SEES_MAJORITY != 0;
             let before = self.founding.joiners.get(&hello.address);
-            let asked_at = before.map_or(Instant::ZERO, |joiner| joiner.asked_at);
-            let joiner = Joiner { node: hello.life.node, met_at: now, sees_majority, asked_at };
+            let requested_at = before.map_or(Instant::ZERO, |joiner| joiner.requested_at);
+            let joiner = Joiner { node: hello.life.node, last_hello_at: now, sees_majority, requested_at };
             self.founding.joiners.insert(hello.address, joiner);
         }
         if counts && hello.features & VOTE != 0 && self.may_vote_for(env, hello.life, hello.address) {
-            self.founding.voted_for = Some((hello.life, now + TERM));
+            self.founding.voted_for = Some((hello.life, now + VOTE_LEASE));
             let mut answer = self.own_hello(env, Some(hello.life.node), 0, 0);
             answer.features |= VOTE;
             env.send_frame(id, &Frame::Hello(answer.into()));
@@ -232,7 +239,7 @@ impl Join {
             _ => hello.kind == env.members.me().kind,
         };
         if !hello.joining && may_admit {
-            self.on_member_nearby(env, hello.address);
+            self.on_member_discovered(env, hello.address);
         }
     }
 
@@ -249,7 +256,7 @@ impl Join {
             .voted_for
             .is_none_or(|(life, until)| now >= until || life == candidate || life == me.life);
         let is_lower = |(at, joiner): (&SocketAddr, &Joiner)| {
-            joiner.sees_majority && *at < address && now < joiner.met_at + PREFERRED
+            joiner.sees_majority && *at < address && now < joiner.last_hello_at + PREFERENCE_TIMEOUT
         };
         let prefers_itself = is_majority(env, founding.joiners.len()) && me.address < address;
         is_free && !prefers_itself && !founding.joiners.iter().any(is_lower) && self.seeds_are_tried(env)

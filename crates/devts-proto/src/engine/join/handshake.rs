@@ -18,7 +18,7 @@ use core::time::Duration;
 
 /// A link that closes sooner than this after opening is redialled with backoff, to avoid a tight reconnect
 /// loop.
-pub(crate) const SHORT_LIVED: Duration = Duration::from_millis(500);
+pub(crate) const SHORT_LIVED_LINK: Duration = Duration::from_millis(500);
 
 impl Join {
     /// Sends the `Hello` on a link that this node has dialled.
@@ -91,17 +91,17 @@ impl Join {
         dialled: bool,
     ) -> bool {
         let same_cluster = !cluster_name::is_of_other_cluster(env, hello);
-        if dial_back::dial_back_answered(env, id, Some(hello.life.node).filter(|_| same_cluster)) {
+        if dial_back::on_dial_back_response(env, id, Some(hello.life.node).filter(|_| same_cluster)) {
             return true;
         }
         if !same_cluster {
             self.refuse_other_cluster(env, id);
             return true;
         }
-        if self.vote_answered(env, id, hello) {
+        if self.on_vote_response(env, id, hello) {
             return true;
         }
-        if dialled && self.looks_for_duplicate(env, id, hello) {
+        if dialled && self.start_lookup_if_duplicate(env, id, hello) {
             return true;
         }
         false
@@ -109,7 +109,7 @@ impl Join {
 
     /// Accepts the peer's `Hello` and sends this node's membership claim. If the peer dialled, this node's
     /// own `Hello` is sent first.
-    pub(crate) fn identified(&mut self, env: &mut Env, id: LinkId, hello: Hello, dialled: bool) {
+    pub(crate) fn accept_hello(&mut self, env: &mut Env, id: LinkId, hello: Hello, dialled: bool) {
         let life = env.own_life();
         let highest = if joins_by_another_seed(env, &hello) { 0 } else { newest_boot(env, hello.life.node) };
         let link = env.links.get_mut(&id).expect("the caller has checked that the entry exists");
@@ -123,14 +123,14 @@ impl Join {
             link.decoder.encrypted();
         }
         if dialled {
-            link.accepted_beside = hello.last_link;
+            link.acceptor_last_link = hello.last_link;
         } else {
             // Both ends identify the link by the dialler's process and dial number, so they agree on
             // tie-breaks.
             link.connection = Some((hello.life, hello.dial));
             link.replaces = hello.last_link;
             let mut answer = self.own_hello(env, Some(hello.life.node), 0, highest);
-            answer.features |= duplicate_id::is_free_for(env, hello.life);
+            answer.features |= duplicate_id::id_is_free_feature(env, hello.life);
             env.send_frame(id, &Frame::Hello(answer.into()));
         }
         debug_assert!(env.links[&id].connection.is_some_and(|(by, _)| by == hello.life || by == life));
@@ -184,10 +184,11 @@ pub(crate) fn prefers_existing_link(env: &Env, id: LinkId, hello: &Hello) -> boo
     let Some((current, connection)) = current.and_then(|link| Some((link, link.connection?))) else {
         return false;
     };
-    let new = (env.is_relayed(id), (hello.life, hello.dial));
+    let new = LinkPriority { relayed: env.is_relayed(id), connection: (hello.life, hello.dial) };
     // If the peer names our current link as its last one, it has lost that link, and the new link wins
     // regardless of the tie-break.
-    hello.last_link != Some(connection) && !wins_over(new, (current.relayed, connection))
+    hello.last_link != Some(connection)
+        && !new.wins_over(LinkPriority { relayed: current.relayed, connection })
 }
 
 /// Returns whether a previous process of this node has used the current boot number or a higher one, given
@@ -229,7 +230,7 @@ pub(crate) fn refuse_with_address(env: &mut Env, link: LinkId, refusal: Refusal,
 }
 
 /// Sends a refusal with a custom explanation and closes the link.
-pub(crate) fn explain_refusal(env: &mut Env, link: LinkId, refusal: Refusal, text: String) {
+pub(crate) fn refuse_with_text(env: &mut Env, link: LinkId, refusal: Refusal, text: String) {
     send_refusal(env, link, refusal, text.clone(), None);
     env.close(link, CloseReason::Unwelcome(refusal, text));
 }
@@ -305,7 +306,7 @@ pub(crate) fn drain(env: &mut Env, old: LinkId) {
         link.draining = true;
         let peer = link.peer().and_then(|life| env.peers.get_mut(&life.node));
         if let Some(peer) = peer {
-            peer.note_sent(link.flow.cursors.get(&env.members.me().life));
+            peer.record_sent(link.flow.cursors.get(&env.members.me().life));
         }
         // Events resume on the new link from the position that the peer reports there.
         link.flow.cursors.clear();
@@ -320,11 +321,23 @@ pub(crate) fn close_drained(env: &mut Env, life: Life) {
     }
 }
 
-/// Returns whether the new link replaces the old one. Each is given as `(relayed, connection)`.
-///
-/// Both ends must reach the same result, or each would close the link that the other keeps. A direct link
-/// beats a tunnel, then the dialler with the lower id wins, then the later dial.
-pub(crate) fn wins_over(new: (bool, ConnectionId), old: (bool, ConnectionId)) -> bool {
-    let key = |(relayed, (by, dial)): (bool, ConnectionId)| (!relayed, core::cmp::Reverse(by.node), dial);
-    key(new) > key(old)
+/// The properties by which two links to the same peer are compared.
+#[derive(Clone, Copy)]
+pub(crate) struct LinkPriority {
+    pub(crate) relayed: bool,
+    pub(crate) connection: ConnectionId,
+}
+
+impl LinkPriority {
+    /// Returns whether this link replaces `other`.
+    ///
+    /// Both ends must reach the same result, or each would close the link that the other keeps. A direct link
+    /// beats a tunnel, then the dialler with the lower id wins, then the later dial.
+    pub(crate) fn wins_over(self, other: LinkPriority) -> bool {
+        let key = |link: LinkPriority| {
+            let (dialler, dial) = link.connection;
+            (!link.relayed, core::cmp::Reverse(dialler.node), dial)
+        };
+        key(self) > key(other)
+    }
 }

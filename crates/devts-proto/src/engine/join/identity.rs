@@ -2,7 +2,7 @@
 
 use super::Join;
 use super::cluster_name::is_of_other_cluster;
-use super::handshake::explain_refusal;
+use super::handshake::refuse_with_text;
 use crate::claim::Claim;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
@@ -19,9 +19,9 @@ use core::fmt;
 type AdmissionRule = dyn Fn(&Claim, &[String]) -> Result<(), String> + Send;
 
 /// The user's admission rule.
-pub(crate) struct Admission(pub(crate) Box<AdmissionRule>);
+pub(crate) struct AdmissionHook(pub(crate) Box<AdmissionRule>);
 
-impl fmt::Debug for Admission {
+impl fmt::Debug for AdmissionHook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Admission")
     }
@@ -32,12 +32,12 @@ impl Join {
     ///
     /// Tunnels are exempt. The remote end was admitted by its direct neighbours, which can see its
     /// certificate.
-    pub(crate) fn rule_refuses(&mut self, env: &mut Env, id: LinkId, claim: &Claim) -> bool {
+    pub(crate) fn refuse_by_admission_rule(&mut self, env: &mut Env, id: LinkId, claim: &Claim) -> bool {
         let Some(link) = env.links.get(&id).filter(|link| !link.relayed) else { return false };
-        let verdict = self.rule.as_ref().map_or(Ok(()), |rule| (rule.0)(claim, &link.names));
+        let verdict = self.rule.as_ref().map_or(Ok(()), |rule| (rule.0)(claim, &link.certificate_names));
         let Err(text) = verdict else { return false };
         if let Some(peer) = env.peers.get_mut(&claim.life.node) {
-            peer.unwelcome(env.now, env.config.redial.1);
+            peer.suspend_direct_dials(env.now, env.config.redial.1);
         }
         self.refuse_peer(env, id, Refusal::NotAdmitted, text);
         true
@@ -45,8 +45,8 @@ impl Join {
 
     /// Refuses a peer whose certificate is bound to other node ids than the one in its `Hello`. Returns
     /// `true` if it did.
-    pub(crate) fn refuses_other_id(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
-        let bound = env.links.get(&id).map(|link| bound_ids(&link.names)).unwrap_or_default();
+    pub(crate) fn refuse_if_id_mismatch(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
+        let bound = env.links.get(&id).map(|link| bound_ids(&link.certificate_names)).unwrap_or_default();
         let node = hello.life.node;
         let is_covered = bound.iter().flatten().any(|bound| covers(*bound, node));
         if bound.is_empty() || is_covered || is_of_other_cluster(env, hello) {
@@ -62,19 +62,19 @@ impl Join {
     /// Refuses a peer because of its identity. If this node dialled it as a seed, that seed is unusable for
     /// joining.
     pub(crate) fn refuse_peer(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
-        self.seed_is_dead_end(env, id, Output::SeedRefused { refusal, text: text.clone() });
-        explain_refusal(env, id, refusal, text);
+        self.mark_seed_unusable(env, id, Output::SeedRefused { refusal, text: text.clone() });
+        refuse_with_text(env, id, refusal, text);
     }
 
     /// Handles a peer's refusal to admit this node. The other members are expected to refuse this node too,
     /// and to remove it from their views.
-    pub(crate) fn on_unwelcome(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
-        if !env.stage_is_joining() {
+    pub(crate) fn on_not_admitted(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
+        if !env.is_joining() {
             let life = env.links.get(&id).and_then(Link::active_peer);
             let peer = life.and_then(|life| env.peers.get_mut(&life.node));
             if let Some(peer) = peer.filter(|peer| peer.link == Some(id)) {
-                peer.refuses = true;
-                peer.unwelcome(env.now, env.config.redial.1);
+                peer.has_refused_us = true;
+                peer.suspend_direct_dials(env.now, env.config.redial.1);
             }
             self.report_refusal(env, refusal, text);
         } else if env.links.get(&id).is_some_and(|link| link.dialled) {

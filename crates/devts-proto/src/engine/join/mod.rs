@@ -26,8 +26,8 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 use duplicate_id::Duplicates;
-use founding::{Founding, ROUND};
-use identity::Admission;
+use founding::{Founding, ROUND_INTERVAL};
+use identity::AdmissionHook;
 
 /// Maximum backoff between dials of a seed while this node is alone.
 const MAX_BACKOFF_ALONE: Duration = Duration::from_secs(5);
@@ -50,23 +50,23 @@ pub(super) struct Join {
     pub(super) duplicates: Duplicates,
     pub(super) founding: Founding,
     /// A newer process with this node's id was discovered. This node notifies it and then stops.
-    pub(super) met_newer: bool,
+    pub(super) found_newer_process: bool,
     /// When an older process with this node's id was last reported.
     pub(super) duplicate_reported_at: Option<Instant>,
     /// When a refusal by other members was last reported.
     pub(super) refusal_reported_at: Option<Instant>,
     pub(super) refuses_joiners: bool,
     /// The user's admission rule.
-    pub(super) rule: Option<Admission>,
+    pub(super) rule: Option<AdmissionHook>,
     /// No peer has verified this node's advertised address yet.
-    pub(super) asks_for_dial_back: bool,
+    pub(super) wants_dial_back: bool,
     /// Whether this node tests the advertised addresses of peers that ask for it.
     pub(super) dials_back: bool,
     /// The sponsor whose dial-back result is pending.
     pub(super) dial_back_by: Option<Life>,
     /// The welcomes that have been partly received. There is one per link, since several members may admit
     /// this node at once.
-    pub(super) arriving: BTreeMap<LinkId, Arriving>,
+    pub(super) partial_welcomes: BTreeMap<LinkId, PartialWelcome>,
     /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
 }
@@ -77,15 +77,15 @@ impl Join {
             seeds: Vec::new(),
             duplicates: Duplicates::default(),
             founding: Founding::default(),
-            met_newer: false,
+            found_newer_process: false,
             duplicate_reported_at: None,
             refusal_reported_at: None,
             refuses_joiners: false,
             rule: None,
-            asks_for_dial_back: true,
+            wants_dial_back: true,
             dials_back: true,
             dial_back_by: None,
-            arriving: BTreeMap::new(),
+            partial_welcomes: BTreeMap::new(),
             was_away: false,
         }
     }
@@ -101,7 +101,7 @@ pub(super) struct Welcome {
 
 /// A partially received welcome, and the membership claims that arrived with it.
 #[derive(Debug, Default)]
-pub(super) struct Arriving {
+pub(super) struct PartialWelcome {
     pub(super) welcome: Welcome,
     pub(super) claims: Vec<Claim>,
 }
@@ -115,40 +115,40 @@ pub(super) struct Seed {
     /// When a dial of the seed last reached the member in `leads_to`. The seed is rechecked periodically,
     /// since a name can resolve to nodes of several clusters that should merge.
     checked_at: Instant,
-    prospect: Prospect,
+    status: SeedStatus,
     /// The highest-ranking result of the current series of dials. Each dial can reach another node, so this
-    /// becomes `prospect` only when a dial finds no new address.
-    answer: Prospect,
+    /// becomes `status` only when a dial finds no new address.
+    pending_status: SeedStatus,
     /// The addresses that this seed has resolved to while joining. Each new address triggers another dial.
-    led_to: BTreeSet<SocketAddr>,
+    resolved_addresses: BTreeSet<SocketAddr>,
     /// The deadline for that additional dial.
-    again_at: Option<Instant>,
+    extra_dial_at: Option<Instant>,
     /// Whether the seed has been reported as unusable after the join.
     is_reported: bool,
 }
 
 /// Whether a joiner can enter a cluster through a seed. When results differ, later variants take precedence.
 #[derive(Clone, Debug)]
-pub(super) enum Prospect {
+pub(super) enum SeedStatus {
     /// No member responded.
-    Nobody,
+    NoResponse,
     /// The seed leads to this node itself, or to a node that is already connected.
     Linked,
     /// Undecided: the seed has not been dialled yet, or a member responded without admitting this node.
     /// Prevents founding a cluster.
-    Open,
+    Undecided,
     /// The seed leads to another cluster, or to a node that this node refuses. The contained output explains
     /// the problem, and is emitted if no other seed works.
-    DeadEnd(Output),
+    Unusable(Output),
 }
 
-impl Prospect {
+impl SeedStatus {
     fn rank(&self) -> u8 {
         match self {
-            Prospect::Nobody => 0,
-            Prospect::Linked => 1,
-            Prospect::Open => 2,
-            Prospect::DeadEnd(_) => 3,
+            SeedStatus::NoResponse => 0,
+            SeedStatus::Linked => 1,
+            SeedStatus::Undecided => 2,
+            SeedStatus::Unusable(_) => 3,
         }
     }
 }
@@ -160,10 +160,10 @@ impl Seed {
             checked_at: redial.at,
             redial,
             leads_to: None,
-            prospect: Prospect::Open,
-            answer: Prospect::Nobody,
-            led_to: BTreeSet::new(),
-            again_at: None,
+            status: SeedStatus::Undecided,
+            pending_status: SeedStatus::NoResponse,
+            resolved_addresses: BTreeSet::new(),
+            extra_dial_at: None,
             is_reported: false,
         }
     }
@@ -171,7 +171,7 @@ impl Seed {
     /// Returns whether this entry is a member's address rather than a user's seed, and has already been
     /// tried.
     fn is_dialled_member(&self) -> bool {
-        matches!(self.to, Target::Address(_)) && !matches!(self.prospect, Prospect::Open)
+        matches!(self.to, Target::Address(_)) && !matches!(self.status, SeedStatus::Undecided)
     }
 }
 
@@ -184,49 +184,49 @@ impl Join {
             return;
         }
         // Joining now would displace another process with this id, which may still be running.
-        if env.stage_is_joining() && self.await_duplicate(env) {
+        if env.is_joining() && self.await_duplicate(env) {
             return;
         }
-        self.hold_round(env);
-        let under_way = seeds_in_progress(env);
-        let dials = (0..self.seeds.len()).map(|index| (self.seed_next_dial(env, index, &under_way), index));
+        self.run_election_round(env);
+        let in_progress = seeds_in_progress(env);
+        let dials = (0..self.seeds.len()).map(|index| (self.seed_next_dial(env, index, &in_progress), index));
         let mut due: Vec<(Instant, usize)> = dials.filter(|(at, _)| *at <= now).collect();
         // Longest waiting first, so that unresponsive addresses cannot starve the other seeds.
         due.sort_unstable();
-        due.truncate(PARALLEL_DIALS.saturating_sub(under_way.len()));
+        due.truncate(PARALLEL_DIALS.saturating_sub(in_progress.len()));
         for (_, index) in due {
             match self.seed_leads_to_member(env, index) {
                 true => self.seeds[index].checked_at = now,
                 false => self.back_off_seed(env, index),
             }
-            self.seeds[index].again_at = None;
+            self.seeds[index].extra_dial_at = None;
             env.dial(DialPurpose::Seed(index), self.seeds[index].to);
         }
     }
 
     /// Returns the time at which a seed is next due. After the join, only the user's seeds are dialled.
-    fn seed_next_dial(&self, env: &Env, index: usize, under_way: &[usize]) -> Instant {
+    fn seed_next_dial(&self, env: &Env, index: usize, in_progress: &[usize]) -> Instant {
         let seed = &self.seeds[index];
-        let again_at = seed.again_at.filter(|_| env.stage_is_joining() && !is_being_admitted(env));
+        let extra_dial_at = seed.extra_dial_at.filter(|_| env.is_joining() && !is_being_admitted(env));
         let at = match self.seed_leads_to_member(env, index) {
-            _ if under_way.contains(&index) => Instant::NEVER,
+            _ if in_progress.contains(&index) => Instant::NEVER,
             _ if env.stage == Stage::Member && seed.is_dialled_member() => Instant::NEVER,
             true => seed.checked_at + env.config.redial.1,
             false => seed.redial.at,
         };
-        at.min(again_at.unwrap_or(Instant::NEVER))
+        at.min(extra_dial_at.unwrap_or(Instant::NEVER))
     }
 
     /// Records the address that a seed dial connected to. If it is new, a joiner dials the seed again, since
     /// a name can resolve to several nodes.
-    pub(super) fn seed_led_somewhere(&mut self, env: &Env, id: LinkId) {
-        let link = env.links.get(&id).filter(|_| env.stage_is_joining());
+    pub(super) fn record_seed_address(&mut self, env: &Env, id: LinkId) {
+        let link = env.links.get(&id).filter(|_| env.is_joining());
         let Some((DialPurpose::Seed(index), to)) = link.and_then(|link| link.purpose.zip(link.remote)) else {
             return;
         };
         let seed = &mut self.seeds[index];
-        if seed.led_to.len() < env.config.max_members && seed.led_to.insert(to) {
-            seed.again_at = Some(env.now + HELLO_DELAY);
+        if seed.resolved_addresses.len() < env.config.max_members && seed.resolved_addresses.insert(to) {
+            seed.extra_dial_at = Some(env.now + HELLO_DELAY);
         }
     }
 
@@ -240,9 +240,9 @@ impl Join {
         if let Some(due) = self.duplicates.due() {
             return due;
         }
-        let under_way = seeds_in_progress(env);
-        let seeds = if under_way.len() < PARALLEL_DIALS { self.seeds.len() } else { 0 };
-        let dials = (0..seeds).map(|seed| self.seed_next_dial(env, seed, &under_way));
+        let in_progress = seeds_in_progress(env);
+        let seeds = if in_progress.len() < PARALLEL_DIALS { self.seeds.len() } else { 0 };
+        let dials = (0..seeds).map(|seed| self.seed_next_dial(env, seed, &in_progress));
         dials.fold(self.next_round(env), Instant::min)
     }
 
@@ -254,22 +254,24 @@ impl Join {
     }
 
     /// Records the result of a seed dial. It takes effect when the link closes.
-    pub(super) fn seed_answered(&mut self, index: usize, answer: Prospect) {
+    pub(super) fn record_seed_result(&mut self, index: usize, result: SeedStatus) {
         let seed = &mut self.seeds[index];
-        if answer.rank() > seed.answer.rank() {
-            seed.answer = answer;
+        if result.rank() > seed.pending_status.rank() {
+            seed.pending_status = result;
         }
     }
 
     /// Marks the seed dials in progress as inconclusive after this process was suspended. The dialled nodes
     /// may have timed out the handshake during the suspension.
     pub(super) fn forgive_suspension(&mut self, env: &Env) {
-        seeds_in_progress(env).into_iter().for_each(|index| self.seed_answered(index, Prospect::Open));
+        seeds_in_progress(env)
+            .into_iter()
+            .for_each(|index| self.record_seed_result(index, SeedStatus::Undecided));
     }
 
     /// Handles the failure or closing of a link to a seed. A joiner decides whether the seed is usable only
     /// when the last concurrent dial of that seed has finished.
-    pub(super) fn seed_ended(&mut self, env: &mut Env, index: usize, why: DialFailure) {
+    pub(super) fn on_seed_link_closed(&mut self, env: &mut Env, index: usize, why: DialFailure) {
         let now = env.now;
         let longest = max_seed_backoff(env);
         let leads_to_member = self.seed_leads_to_member(env, index);
@@ -277,20 +279,20 @@ impl Join {
         let seed = &mut self.seeds[index];
         // The name may lead to further nodes. Keep the seed undecided, so that no cluster is founded before
         // they are tried.
-        if env.stage_is_joining() && (seed.again_at.is_some() || !is_last) {
-            seed.prospect = Prospect::Open;
-            seed.again_at = seed.again_at.map(|_| now);
+        if env.is_joining() && (seed.extra_dial_at.is_some() || !is_last) {
+            seed.status = SeedStatus::Undecided;
+            seed.extra_dial_at = seed.extra_dial_at.map(|_| now);
         } else if why == DialFailure::Unresolved {
             // Names often fail to resolve while machines are starting. Treat the seed as untried and retry
             // soon.
-            seed.prospect = Prospect::Open;
+            seed.status = SeedStatus::Undecided;
             seed.redial.at = seed.redial.at.min(now + LOOKUP_RETRY_DELAY);
         } else {
-            seed.prospect = core::mem::replace(&mut seed.answer, Prospect::Nobody);
-            match seed.prospect {
-                Prospect::Linked if leads_to_member => {}
+            seed.status = core::mem::replace(&mut seed.pending_status, SeedStatus::NoResponse);
+            match seed.status {
+                SeedStatus::Linked if leads_to_member => {}
                 // The name may soon resolve to other nodes.
-                Prospect::Linked => seed.redial.at = now + longest,
+                SeedStatus::Linked => seed.redial.at = now + longest,
                 _ => seed.leads_to = None,
             }
         }
@@ -305,7 +307,7 @@ impl Join {
         // Bounded, since any peer can supply addresses.
         let has_room = self.seeds.len() < env.config.max_members;
         match self.seeds.iter_mut().find(|seed| seed.to == to) {
-            Some(known) => (known.prospect, known.redial) = (Prospect::Open, redial),
+            Some(known) => (known.status, known.redial) = (SeedStatus::Undecided, redial),
             None if has_room => self.seeds.push(Seed::new(to, redial)),
             None => {}
         }
@@ -316,7 +318,7 @@ impl Join {
     ///
     /// Each address is added only once. A member that is unreachable, for example behind a firewall, thus
     /// counts as an unresponsive seed and cannot block founding by dialling repeatedly.
-    pub(super) fn on_member_nearby(&mut self, env: &mut Env, member: SocketAddr) {
+    pub(super) fn on_member_discovered(&mut self, env: &mut Env, member: SocketAddr) {
         let to = Target::Address(member);
         if !self.seeds.iter().any(|seed| seed.to == to) && !is_being_admitted(env) {
             self.join_through(env, member);
@@ -324,9 +326,9 @@ impl Join {
     }
 
     /// Postpones a seed that responded, while this node looks for another process with its id.
-    pub(super) fn seed_waits(&mut self, env: &mut Env, index: usize) {
-        self.seeds[index].prospect = Prospect::Open;
-        self.seed_answered(index, Prospect::Open);
+    pub(super) fn postpone_seed(&mut self, env: &mut Env, index: usize) {
+        self.seeds[index].status = SeedStatus::Undecided;
+        self.record_seed_result(index, SeedStatus::Undecided);
         self.back_off_seed(env, index);
     }
 
@@ -339,8 +341,8 @@ impl Join {
     /// Follows a redirect from an older process with this node's id to a member that can admit this node.
     ///
     /// The seed stays undecided, so that no cluster is founded while the older process is running.
-    pub(super) fn seed_redirects(&mut self, env: &mut Env, index: usize, to: SocketAddr) {
-        self.seed_answered(index, Prospect::Open);
+    pub(super) fn follow_redirect(&mut self, env: &mut Env, index: usize, to: SocketAddr) {
+        self.record_seed_result(index, SeedStatus::Undecided);
         self.join_through(env, to);
     }
 
@@ -355,22 +357,22 @@ impl Join {
             // Clear the purpose, so that closing the link does not count as a failed dial.
             env.links.get_mut(&id).expect("the entry was looked up above").purpose = None;
             env.close(id, CloseReason::Duplicate);
-            self.seed_reached(env, index, life.node);
+            self.on_seed_reached(env, index, life.node);
         }
         linked
     }
 
     /// Records that a seed leads to the member `node`, and resets its backoff.
-    pub(super) fn seed_reached(&mut self, env: &mut Env, index: usize, node: NodeId) {
+    pub(super) fn on_seed_reached(&mut self, env: &mut Env, index: usize, node: NodeId) {
         self.seeds[index].leads_to = Some(node);
         self.seeds[index].checked_at = env.now;
-        self.seeds[index].prospect = Prospect::Linked;
-        self.seeds[index].redial.pause = env.config.redial.0;
+        self.seeds[index].status = SeedStatus::Linked;
+        self.seeds[index].redial.delay = env.config.redial.0;
     }
 
     /// Returns whether every seed has been tried and no member is in the process of admitting this node.
     pub(super) fn seeds_are_tried(&self, env: &Env) -> bool {
-        !self.seeds.iter().any(|seed| matches!(seed.prospect, Prospect::Open)) && !is_being_admitted(env)
+        !self.seeds.iter().any(|seed| matches!(seed.status, SeedStatus::Undecided)) && !is_being_admitted(env)
     }
 
     /// Founds a cluster once every seed has been tried without reaching a member.
@@ -379,15 +381,15 @@ impl Join {
     /// `must_join`, a cluster is never founded, and the report is withheld while an unresponsive seed could
     /// still lead to a member.
     pub(super) fn found_if_alone(&mut self, env: &mut Env) {
-        if !env.stage_is_joining() || env.config.expect > 0 || !self.seeds_are_tried(env) {
+        if !env.is_joining() || env.config.expect > 0 || !self.seeds_are_tried(env) {
             return;
         }
         let must_join = env.stage == (Stage::Joining { must_join: true });
-        if must_join && self.seeds.iter().any(|seed| matches!(seed.prospect, Prospect::Nobody)) {
+        if must_join && self.seeds.iter().any(|seed| matches!(seed.status, SeedStatus::NoResponse)) {
             return;
         }
         let report =
-            |seed: &Seed| if let Prospect::DeadEnd(why) = &seed.prospect { Some(why.clone()) } else { None };
+            |seed: &Seed| if let SeedStatus::Unusable(why) = &seed.status { Some(why.clone()) } else { None };
         if let Some(report) = self.seeds.iter().find_map(report) {
             env.out.push_back(report);
         } else if !must_join {
@@ -401,9 +403,9 @@ impl Join {
         let introduced: Vec<_> = introduced.map(|link| (link.id, link.purpose.take())).collect();
         for (link, purpose) in introduced {
             if let Some(DialPurpose::Seed(seed)) = purpose {
-                self.seeds[seed].prospect = Prospect::Open;
+                self.seeds[seed].status = SeedStatus::Undecided;
                 self.seeds[seed].redial.at = env.now;
-                self.seed_answered(seed, Prospect::Open);
+                self.record_seed_result(seed, SeedStatus::Undecided);
             }
             env.close(link, CloseReason::Gone);
         }
@@ -414,8 +416,8 @@ impl Join {
 fn max_seed_backoff(env: &Env) -> Duration {
     let is_alone = || env.members.others().all(|member| member.address == env.members.me().address);
     let longest = if founding::founds_by_majority(env) || founding::is_in_minority(env) {
-        ROUND
-    } else if env.stage_is_joining() || is_alone() {
+        ROUND_INTERVAL
+    } else if env.is_joining() || is_alone() {
         // A joiner counts as alone even if its view has another member, which may no longer be able to admit
         // it.
         MAX_BACKOFF_ALONE

@@ -19,7 +19,7 @@ fn fail_seed(env: &mut Env, join: &mut Join) {
     join.dial_seeds(env);
     let Some(Output::Dial { link, to: Target::Seed(0) }) = env.out.pop_front() else { panic!("no dial") };
     env.links.remove(&link);
-    join.seed_ended(env, 0, DialFailure::Refused);
+    join.on_seed_link_closed(env, 0, DialFailure::Refused);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_joiner_votes_for_one_candidate_at_a_time() {
         // Lower than the address of the voter, which would otherwise prefer itself.
         let address = ([0, 0, 0, candidate as u8], 1).into();
         let hello = Hello { life: life(candidate), features, address, ..join.own_hello(env, None, 1, 0) };
-        join.meet_joiner(env, id, &hello);
+        join.on_hello_while_joining(env, id, &hello);
         let mut decoder = Decoder::new(env.config.checksum);
         for output in env.out.drain(..) {
             if let Output::Close { last, .. } = output {
@@ -56,7 +56,7 @@ fn a_joiner_votes_for_one_candidate_at_a_time() {
         matches!(decoder.next(), Ok(Some(Frame::Hello(hello))) if hello.features & VOTE != 0)
     };
     assert!(ask(&mut env, 2) && !ask(&mut env, 3));
-    env.pass(Duration::from_secs(5), &[]);
+    env.advance(Duration::from_secs(5), &[]);
     assert!(ask(&mut env, 3), "the vote for node 2 has expired");
 }
 
@@ -69,12 +69,12 @@ fn unresponsive_seeds_do_not_starve_other_seeds() {
     for _ in 0..10 {
         join.dial_seeds(&mut env);
         let dials: Vec<_> = env.out.drain(..).collect();
-        env.pass(Duration::from_secs(2), &[]);
+        env.advance(Duration::from_secs(2), &[]);
         for output in dials {
             let Output::Dial { link, to: Target::Seed(seed) } = output else { continue };
             dialled.insert(seed);
             env.links.remove(&link);
-            join.seed_ended(&mut env, seed, DialFailure::Refused);
+            join.on_seed_link_closed(&mut env, seed, DialFailure::Refused);
         }
     }
     assert_eq!(dialled.len(), 20);

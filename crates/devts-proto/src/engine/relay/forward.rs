@@ -15,16 +15,16 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
     // Never answer an `End` with an `End`, which could bounce forever.
     let is_answerable = !matches!(what, Piped::End { .. });
     let bytes = if let Piped::Bytes { bytes, .. } = &what { bytes.len() } else { 0 };
-    let to = next.receiver().filter(|node| !opens || env.hears_directly(*node));
+    let to = next.receiver().filter(|node| !opens || env.has_healthy_direct_link(*node));
     if to.is_some_and(|to| queue_for(env, to, next, what)) {
         env.counters.frames_relayed += 1;
         env.counters.bytes_relayed += bytes as u64;
         if opens {
-            introduce(env, &route.way);
+            send_observed_address(env, &route.way);
         }
     } else if is_answerable {
         env.counters.pipes_broken += 1;
-        reply_backwards(env, route, Piped::End { broken: Some(route.at) });
+        send_back(env, route, Piped::End { broken: Some(route.at) });
     }
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
 ///
 /// The other end may advertise a wrong address. If it is reachable at the observed address, the two nodes can
 /// replace the tunnel with a direct link.
-fn introduce(env: &mut Env, path: &[NodeId]) {
+fn send_observed_address(env: &mut Env, path: &[NodeId]) {
     // A relay has a direct link to both endpoints only if it is the only relay on the path.
     let [dialler, _, dialled] = path else { return };
     let link = env.direct_link_to(*dialled).and_then(|link| env.links.get(&link));
@@ -51,7 +51,7 @@ fn introduce(env: &mut Env, path: &[NodeId]) {
 }
 
 /// Sends a frame back along the path on which another frame arrived.
-pub(crate) fn reply_backwards(env: &mut Env, route: &Route, what: Piped) {
+pub(crate) fn send_back(env: &mut Env, route: &Route, what: Piped) {
     if let Some(back) = route.reversed()
         && let Some(to) = back.receiver()
     {

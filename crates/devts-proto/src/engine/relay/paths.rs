@@ -20,9 +20,9 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 /// How long a hop is avoided after a tunnel failed there.
-const BROKEN_FOR: Duration = Duration::from_secs(5);
+const BROKEN_HOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of paths to one member that are tried in parallel.
-const PARALLEL: usize = 4;
+const MAX_PARALLEL_PATHS: usize = 4;
 /// Limits on immediate retries after a broken path. The lower limit applies to failures at the last hop,
 /// which suggest that the member is unreachable from anywhere.
 const MAX_FAST_RETRIES: u32 = 16;
@@ -31,10 +31,10 @@ const MAX_FAST_RETRIES_AT_LAST_HOP: u32 = 4;
 /// Routing state for tunnels.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
-    tries: BTreeMap<NodeId, Attempts>,
+    attempts: BTreeMap<NodeId, Attempts>,
     /// When a tunnel last failed between each pair of nodes, keyed with the lower id first.
     broken_hops: BTreeMap<(NodeId, NodeId), Instant>,
-    turn: u64,
+    tie_break: u64,
 }
 
 /// The retry state of tunnels to one member.
@@ -43,8 +43,10 @@ struct Attempts {
     redial: Backoff,
     /// A tunnel to the member was lost, so the next attempt does not wait for a silence timeout.
     lost: bool,
-    /// The number of consecutive broken paths, and how many of them broke at the last hop.
-    broken_paths: (u32, u32),
+    /// The number of consecutive broken paths.
+    broken_paths: u32,
+    /// How many of those paths broke at the last hop.
+    broken_last_hops: u32,
 }
 
 impl Relay {
@@ -57,9 +59,9 @@ impl Relay {
     ) -> Option<Vec<NodeId>> {
         let jitter = env.rng.below(512);
         let longest = env.config.redial_after;
-        self.tries(env, node).redial.back_off(env.now, longest, jitter);
+        self.attempts(env, node).redial.back_off(env.now, longest, jitter);
         // Vary the tie-break, so that a retry takes another path of the same length.
-        self.paths.turn += 1;
+        self.paths.tie_break += 1;
         self.find_path(env, detector, node)
     }
 
@@ -73,8 +75,8 @@ impl Relay {
     /// long ago.
     pub(crate) fn forget_paths(&mut self, env: &mut Env) {
         let peers = &env.peers;
-        self.paths.tries.retain(|node, _| peers.contains_key(node));
-        self.paths.broken_hops.retain(|_, at| env.now.since(*at) < BROKEN_FOR);
+        self.paths.attempts.retain(|node, _| peers.contains_key(node));
+        self.paths.broken_hops.retain(|_, at| env.now.since(*at) < BROKEN_HOP_TIMEOUT);
     }
 
     /// Returns the time at which to open a tunnel to a member.
@@ -85,32 +87,38 @@ impl Relay {
     pub(crate) fn next_dial(&self, env: &Env, node: NodeId, peer: &Peer) -> Instant {
         let member = env.stage == Member && env.members.alive(node).is_some();
         let needed = env.is_mesh() || !peer.session.is_idle() || env.now < peer.linked_until;
-        if !member || !needed || self.opening_tunnels(env, node).count() >= PARALLEL {
+        if !member || !needed || self.opening_tunnels(env, node).count() >= MAX_PARALLEL_PATHS {
             return Instant::NEVER;
         }
         let quarter = env.config.redial_after / 4;
         let delay = if env.own_life().node < node { quarter } else { quarter * 2 };
         let silent = peer.any_link.silent_at(env.config.redial_after + delay);
-        match self.paths.tries.get(&node) {
-            Some(tries) if tries.lost && peer.link.is_none() => tries.redial.at,
-            Some(tries) => tries.redial.at.max(silent),
+        match self.paths.attempts.get(&node) {
+            Some(attempts) if attempts.lost && peer.link.is_none() => attempts.redial.at,
+            Some(attempts) => attempts.redial.at.max(silent),
             None => silent,
         }
     }
 
-    fn tries(&mut self, env: &mut Env, node: NodeId) -> &mut Attempts {
+    fn attempts(&mut self, env: &mut Env, node: NodeId) -> &mut Attempts {
         let redial = Backoff::at(env.now, env.config.redial_after / 4);
-        self.paths.tries.entry(node).or_insert(Attempts { redial, lost: false, broken_paths: (0, 0) })
+        self.paths.attempts.entry(node).or_insert(Attempts {
+            redial,
+            lost: false,
+            broken_paths: 0,
+            broken_last_hops: 0,
+        })
     }
 
     /// Resets the backoff and abandons unanswered tunnels, because the member has an active link.
     pub(crate) fn path_found(&mut self, env: &mut Env, node: NodeId) {
         let shortest = env.config.redial_after / 4;
-        if let Some(tries) = self.paths.tries.get_mut(&node) {
-            *tries = Attempts {
-                redial: Backoff { pause: shortest, ..tries.redial },
+        if let Some(attempts) = self.paths.attempts.get_mut(&node) {
+            *attempts = Attempts {
+                redial: Backoff { delay: shortest, ..attempts.redial },
                 lost: false,
-                broken_paths: (0, 0),
+                broken_paths: 0,
+                broken_last_hops: 0,
             };
         }
         let is_in_handshake =
@@ -125,20 +133,22 @@ impl Relay {
     /// with the lower id retries immediately.
     pub(crate) fn path_lost(&mut self, env: &mut Env, node: NodeId) {
         let delay = if env.own_life().node < node { Duration::ZERO } else { env.config.redial_after / 4 };
-        let tries = self.tries(env, node);
-        tries.lost = true;
-        tries.redial.at = env.now + delay;
+        let attempts = self.attempts(env, node);
+        attempts.lost = true;
+        attempts.redial.at = env.now + delay;
     }
 
     /// Retries immediately on another path after a tunnel hit a broken hop during its handshake.
     fn path_failed(&mut self, env: &mut Env, link: LinkId, part: (NodeId, NodeId)) {
         let dialled = env.links.get(&link).filter(|link| link.dialled && !link.is_active());
         let Some(node) = dialled.and(self.tunnels.get(link)).map(Tunnel::remote) else { return };
-        let tries = self.tries(env, node);
-        tries.broken_paths.0 += 1;
-        tries.broken_paths.1 += u32::from(part.0 == node || part.1 == node);
-        if tries.broken_paths.0 < MAX_FAST_RETRIES && tries.broken_paths.1 < MAX_FAST_RETRIES_AT_LAST_HOP {
-            tries.redial.at = env.now;
+        let attempts = self.attempts(env, node);
+        attempts.broken_paths += 1;
+        attempts.broken_last_hops += u32::from(part.0 == node || part.1 == node);
+        if attempts.broken_paths < MAX_FAST_RETRIES
+            && attempts.broken_last_hops < MAX_FAST_RETRIES_AT_LAST_HOP
+        {
+            attempts.redial.at = env.now;
         }
     }
 
@@ -158,7 +168,7 @@ impl Relay {
     fn find_path(&self, env: &Env, detector: &Detector, to: NodeId) -> Option<Vec<NodeId>> {
         let me = env.own_life().node;
         let heard: BTreeSet<NodeId> =
-            env.peers.keys().copied().filter(|node| env.hears_directly(*node)).collect();
+            env.peers.keys().copied().filter(|node| env.has_healthy_direct_link(*node)).collect();
         // Parallel attempts use different last hops, since that hop is the most likely to be broken.
         let tried: Vec<_> = self
             .tunnels
@@ -166,7 +176,7 @@ impl Relay {
             .map(|(_, tunnel)| tunnel.last_hop())
             .map(|(a, b)| pair(a, b))
             .collect();
-        let on_rings = OnceCell::new();
+        let ring_neighbours = OnceCell::new();
         let reached = |node: NodeId, left: &BTreeSet<NodeId>| -> Vec<NodeId> {
             // The first hop must be a healthy direct link. Links between other members are assumed to work
             // unless reported broken.
@@ -179,19 +189,19 @@ impl Relay {
             if env.is_mesh() {
                 return left.iter().copied().filter(has_stream).collect();
             }
-            let linked = on_rings.get_or_init(|| ring_links(env)).get(&node).into_iter().flatten();
+            let linked = ring_neighbours.get_or_init(|| ring_links(env)).get(&node).into_iter().flatten();
             linked.copied().filter(|other| left.contains(other) && has_stream(other)).collect()
         };
         // Guests do not relay, but one can be an endpoint.
         let relays = env.members.others().filter(|claim| !claim.is_guest()).map(|claim| claim.life.node);
         let members = relays.filter(|node| *node != to).chain([me, to]);
-        shortest_path(members, reached, (me, to), LONGEST_WAY, self.paths.turn)
+        shortest_path(members, reached, (me, to), LONGEST_WAY, self.paths.tie_break)
     }
 
     /// Returns whether the link between two other members is known to be broken.
     fn is_broken(&self, env: &Env, detector: &Detector, a: NodeId, b: NodeId) -> bool {
         let claims = env.members.alive(a).zip(env.members.alive(b));
-        self.paths.broken_hops.get(&pair(a, b)).is_some_and(|at| env.now.since(*at) < BROKEN_FOR)
+        self.paths.broken_hops.get(&pair(a, b)).is_some_and(|at| env.now.since(*at) < BROKEN_HOP_TIMEOUT)
             || claims.is_some_and(|(a, b)| detector.evidence.is_cut(a, b))
     }
 
@@ -204,7 +214,7 @@ impl Relay {
 }
 
 /// Dials a member at the address that a relay observed for it. This happens once per tunnel.
-pub(crate) fn dial_seen(env: &mut Env, node: NodeId, address: SocketAddr) {
+pub(crate) fn dial_observed_address(env: &mut Env, node: NodeId, address: SocketAddr) {
     let purpose = DialPurpose::SeenAt(node);
     let is_in_progress = env.links.values().any(|link| link.purpose == Some(purpose));
     let is_refused = env.peers.get(&node).is_some_and(|peer| env.now < peer.tunnel_until);
@@ -218,8 +228,8 @@ pub(crate) fn dial_seen(env: &mut Env, node: NodeId, address: SocketAddr) {
 }
 
 /// Returns whether `link` is a tunnel that is redundant because a healthy direct link exists.
-pub(crate) fn has_healthy_link(env: &Env, link: LinkId, life: Life) -> bool {
-    env.is_relayed(link) && env.hears_directly(life.node)
+pub(crate) fn is_redundant_tunnel(env: &Env, link: LinkId, life: Life) -> bool {
+    env.is_relayed(link) && env.has_healthy_direct_link(life.node)
 }
 
 /// Computes the permanent links between all members of a large cluster from the observer rings.

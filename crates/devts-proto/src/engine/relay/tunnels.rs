@@ -30,7 +30,7 @@ pub(crate) struct Tunnels {
     pub(crate) by_link: BTreeMap<LinkId, Tunnel>,
     pub(crate) by_connection: BTreeMap<ConnectionId, LinkId>,
     /// The tunnel that was served last, for round-robin scheduling.
-    pub(crate) turn: Option<LinkId>,
+    pub(crate) last_served: Option<LinkId>,
 }
 
 /// One end of a tunnel.
@@ -47,7 +47,7 @@ pub(crate) struct Tunnel {
     /// Bytes taken from the link that are waiting for credit.
     pub(crate) pending: Bytes,
     /// The link has more bytes to send.
-    pub(crate) wants: bool,
+    pub(crate) has_more: bool,
     pub(crate) heard: Instant,
 }
 
@@ -62,7 +62,7 @@ impl Tunnel {
             received: 0,
             granted: WINDOW,
             pending: Bytes::new(),
-            wants: false,
+            has_more: false,
             heard: now,
         }
     }
@@ -126,10 +126,11 @@ impl Tunnels {
 
     /// Returns the tunnels through `hop` that have bytes to send, in round-robin order.
     pub(crate) fn ready_via(&self, hop: NodeId) -> Vec<LinkId> {
-        let busy = |tunnel: &Tunnel| tunnel.next_hop() == hop && (tunnel.wants || !tunnel.pending.is_empty());
+        let busy =
+            |tunnel: &Tunnel| tunnel.next_hop() == hop && (tunnel.has_more || !tunnel.pending.is_empty());
         let mut links: Vec<LinkId> =
             self.by_link.iter().filter(|(_, tunnel)| busy(tunnel)).map(|(link, _)| *link).collect();
-        let first = links.partition_point(|link| Some(*link) <= self.turn);
+        let first = links.partition_point(|link| Some(*link) <= self.last_served);
         let count = links.len().max(1);
         links.rotate_left(first % count);
         links
@@ -162,7 +163,7 @@ impl Relay {
     /// Removes a tunnel that was closed by the other end or by a broken hop.
     pub(crate) fn tunnel_closed(&mut self, env: &mut Env, link: LinkId) {
         self.tunnels.remove(link);
-        env.lose(link);
+        env.remove_lost_link(link);
     }
 
     /// Like [`Self::tunnel_closed`], but also notifies the other end.
@@ -219,7 +220,7 @@ impl Relay {
             // Swallow writes for closed links. They may be tunnels, whose ids the driver does not know.
             return !env.links.contains_key(&link);
         };
-        tunnel.wants = true;
+        tunnel.has_more = true;
         self.request_hop_write(env, link);
         true
     }

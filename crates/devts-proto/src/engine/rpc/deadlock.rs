@@ -44,7 +44,7 @@ pub(crate) struct Probe {
 
 impl WaitGraph {
     /// Returns the outstanding wait if there is exactly one.
-    fn only_wait(&self) -> Option<(NodeId, RequestId, u64)> {
+    fn single_wait(&self) -> Option<(NodeId, RequestId, u64)> {
         let mut waits = self.now.iter();
         let ((node, request), wait) = waits.next()?;
         if waits.next().is_some() { None } else { Some((*node, *request, *wait)) }
@@ -94,7 +94,7 @@ impl Rpc {
 
     fn follow(&mut self, env: &mut Env, Probe { from, initiator, wait, request }: Probe) {
         let owed = env.peers.get(&from).is_some_and(|peer| peer.session.owes(request));
-        let Some((to, mine, number)) = self.wait_graph.only_wait().filter(|_| owed) else { return };
+        let Some((to, mine, number)) = self.wait_graph.single_wait().filter(|_| owed) else { return };
         if initiator == env.own_life() {
             // A different number means that the probe is stale: the wait that sent it has already ended.
             if number == wait {

@@ -95,8 +95,8 @@ impl Rpc {
     ) -> Option<NodeId> {
         let now = env.now;
         let (link, life) = env.links.get_mut(&id)?.with_peer()?;
-        link.owe_ack(now, AckKind::Calls, bytes.len());
-        neighbours::link_needed(env, life.node);
+        link.schedule_ack(now, AckKind::Calls, bytes.len());
+        neighbours::dial_on_demand(env, life.node);
         let window = credit::receive_window(env);
         let peer = env.peers.get_mut(&life.node)?;
         if lane == Lane::Calls {
@@ -138,7 +138,7 @@ impl Rpc {
         // Sends that this node refused are acknowledged only after the peer has received the refusals. The
         // peer has now received them, so schedule the acknowledgement.
         if held_back && !peer.session.has_unacked_refusals() {
-            link.owe_ack(env.now, AckKind::Calls, 0);
+            link.schedule_ack(env.now, AckKind::Calls, 0);
         }
         self.take(env, life, &mut incoming);
         match acked {
@@ -159,14 +159,14 @@ impl Rpc {
 
     /// Converts the messages that a session received into outputs.
     pub(super) fn take(&mut self, env: &mut Env, from: Life, incoming: &mut Vec<Incoming>) {
-        for what in incoming.drain(..) {
-            self.deliver_call(env, from, what);
+        for message in incoming.drain(..) {
+            self.output_message(env, from, message);
         }
     }
 
-    fn deliver_call(&mut self, env: &mut Env, from: Life, what: Incoming) {
+    fn output_message(&mut self, env: &mut Env, from: Life, message: Incoming) {
         let peer = from.node;
-        let output = match what {
+        let output = match message {
             Incoming::Call { call, cost } => {
                 env.counters.calls_delivered += 1;
                 Output::Call { from, call, cost }
@@ -322,14 +322,14 @@ pub(super) fn member_session(env: &mut Env, node: NodeId) -> Result<&mut Session
         return Err(CallError::NotMember);
     }
     neighbours::ensure_tracked(env, node);
-    neighbours::link_needed(env, node);
+    neighbours::dial_on_demand(env, node);
     env.peers.get_mut(&node).map(|peer| &mut peer.session).ok_or(CallError::NotMember)
 }
 
-pub(super) fn with_session(env: &mut Env, life: Life, what: impl FnOnce(&mut Session)) {
-    neighbours::link_needed(env, life.node);
+pub(super) fn with_session(env: &mut Env, life: Life, act: impl FnOnce(&mut Session)) {
+    neighbours::dial_on_demand(env, life.node);
     if let Some(peer) = env.peers.get_mut(&life.node).filter(|peer| peer.life == life) {
-        what(&mut peer.session);
+        act(&mut peer.session);
         env.request_write_to(life.node);
     }
 }

@@ -27,10 +27,10 @@ fn unsent_request_times_out_as_unreachable() {
     let mut rpc = Rpc::default();
     let from = life(2).node;
     let request = rpc.request(&mut env, from, request(false)).expect("a member");
-    env.pass(Duration::from_millis(999), &[]);
+    env.advance(Duration::from_millis(999), &[]);
     rpc.expire_requests(&mut env);
     assert_eq!(reply(&mut env), None);
-    env.pass(Duration::from_millis(1), &[]);
+    env.advance(Duration::from_millis(1), &[]);
     rpc.expire_requests(&mut env);
     let result = Err(RequestError::Unreachable);
     assert_eq!(reply(&mut env), Some(Output::Reply { from, request, result }));

@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 
 /// For this many grace periods after an observer was itself suspected, its accusation alone cannot remove a
 /// member.
-const UNSTABLE_FOR: u32 = 60;
+const UNSTABLE_GRACE_PERIODS: u32 = 60;
 
 /// The verdict on a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Evidence {
         };
         // A member that has just refuted an accusation was alive a moment ago, so it always gets a grace
         // period.
-        tally.at_once &= known.refuted_at.is_none_or(|at| now >= at + self.refutation_holds);
+        tally.at_once &= known.refuted_at.is_none_or(|at| now >= at + self.refutation_exemption);
         let rule = tally.rule(now.since(since), grace);
         if let Some(rule) = rule.filter(|rule| self.is_credible(me, subject, *rule, &tally)) {
             return Evaluation::Down(rule, tally);
@@ -111,7 +111,7 @@ impl Evidence {
         let reported_at = self.observation(observer, subject).map(|(_, at)| at);
         reported_at
             .zip(unstable_at)
-            .is_some_and(|(report, unstable)| report < unstable + self.grace * UNSTABLE_FOR)
+            .is_some_and(|(report, unstable)| report < unstable + self.grace * UNSTABLE_GRACE_PERIODS)
     }
 
     /// Returns the time at which this node should refute the accusations against it, or `None` if it need
@@ -157,7 +157,7 @@ impl Evidence {
         let is_recent = |(sight, at): (Sight, Instant)| {
             sight == Sight::Ok && at >= since && now < at + self.grace * interval
         };
-        let others = || self.valid(subject).any(|latest| is_recent((latest.report.sight, latest.at)));
+        let others = || self.valid_reports(subject).any(|latest| is_recent((latest.report.sight, latest.at)));
         !self.observation(me, subject).is_some_and(is_recent)
             && (observes() || (now >= since + self.grace && !others()))
     }

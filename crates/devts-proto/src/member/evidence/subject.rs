@@ -15,7 +15,7 @@ pub(super) const MAX_OBSERVERS: usize = 2000;
 
 /// The latest report of one observer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Latest {
+pub(super) struct LatestReport {
     pub(super) report: Report,
     /// When the report arrived.
     pub(super) at: Instant,
@@ -23,7 +23,7 @@ pub(super) struct Latest {
     pub(super) revoked: bool,
 }
 
-impl Latest {
+impl LatestReport {
     /// Returns whether the report applies to the process and incarnation number in `subject`.
     pub(super) fn applies_to(&self, subject: &Claim) -> bool {
         let Report { subject: life, incarnation, .. } = self.report;
@@ -50,14 +50,14 @@ pub(super) struct Subject {
     /// When the member last refuted or was readmitted.
     pub(super) refuted_at: Option<Instant>,
     /// Sorted by observer. A flat vector keeps lookups fast, since every report arrives once per neighbour.
-    pub(super) reports: Vec<Latest>,
+    pub(super) reports: Vec<LatestReport>,
     pub(super) facts: VecDeque<Fact>,
 }
 
 impl Subject {
     /// Returns the index of an observer's report, or the index at which to insert it.
     pub(super) fn find(&self, observer: NodeId) -> Result<usize, usize> {
-        self.reports.binary_search_by_key(&observer, Latest::observer)
+        self.reports.binary_search_by_key(&observer, LatestReport::observer)
     }
 
     /// Returns whether a removal of the same process and incarnation number was reported at or after `since`.
@@ -80,7 +80,12 @@ impl Subject {
     ///
     /// Any member can vouch for the subject, but only its observers can accuse it. Otherwise non-observers
     /// would form the majority when many links are broken.
-    fn valid(&self, subject: &Claim, observers: &[NodeId], counts: impl Fn(Life) -> bool) -> Vec<Latest> {
+    fn valid_reports(
+        &self,
+        subject: &Claim,
+        observers: &[NodeId],
+        counts: impl Fn(Life) -> bool,
+    ) -> Vec<LatestReport> {
         let reports = self.reports.iter().filter(|latest| latest.applies_to(subject));
         let reports = reports.filter(|latest| !latest.accuses() || observers.contains(&latest.observer()));
         reports.filter(|latest| counts(latest.report.observer)).copied().collect()
@@ -99,9 +104,9 @@ impl Subject {
         grace: Duration,
         counts: impl Fn(Life) -> bool,
     ) -> Option<(Instant, Tally, Option<Instant>)> {
-        let valid = self.valid(subject, observers, counts);
+        let valid = self.valid_reports(subject, observers, counts);
         // Once all accusations are withdrawn, a later one starts new grace periods.
-        if !valid.iter().any(Latest::accuses) {
+        if !valid.iter().any(LatestReport::accuses) {
             self.accused_since = None;
             self.suspected = false;
             return None;
@@ -124,13 +129,13 @@ impl Subject {
         // A node cannot both accuse and vouch: a recent frame overrides this node's own earlier accusation.
         let reporting = |sights: &[Sight]| -> Vec<NodeId> {
             let reports = valid.iter().filter(|latest| sights.contains(&latest.report.sight));
-            reports.map(Latest::observer).filter(|node| !ok.contains(node)).collect()
+            reports.map(LatestReport::observer).filter(|node| !ok.contains(node)).collect()
         };
         let lost = reporting(&[Sight::Lost, Sight::Out]);
         let undialable = reporting(&[Sight::Undialable]);
         // Immediate removal requires all accusations to be recent. An observer that lost its link long ago
         // may have reconnected without having reported that yet.
-        let is_old = |latest: &Latest| latest.at + grace * 2 < now && lost.contains(&latest.observer());
+        let is_old = |latest: &LatestReport| latest.at + grace * 2 < now && lost.contains(&latest.observer());
         let is_accounted_for = |observer| lost.contains(observer) || siblings.contains(observer);
         let at_once = !lost.is_empty() && observers.iter().all(is_accounted_for) && !valid.iter().any(is_old);
         let tally = Tally { observers: observers.len(), lost, undialable, ok, at_once };

@@ -80,11 +80,11 @@ fn concurrent_snapshot_requests_are_limited_to_four() {
         pair.session(1).give_state(ask, vector(), state(300_000));
     }
     pair.settle();
-    let asks: Vec<u64> = pair.got(0).iter().map(ask_given).collect();
+    let asks: Vec<u64> = pair.got(0).iter().map(answered_request_id).collect();
     assert_eq!(asks, [0, 1, 2, 3]);
 }
 
-fn ask_given(incoming: &Incoming) -> u64 {
+fn answered_request_id(incoming: &Incoming) -> u64 {
     match incoming {
         Incoming::StateGiven { ask, state: given, .. } if *given == state(300_000) => *ask,
         other => panic!("{other:?}"),

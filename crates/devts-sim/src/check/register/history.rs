@@ -1,6 +1,6 @@
 //! Records the operations that clients perform on a store.
 
-use super::search::{self, Answer};
+use super::search::{self, SearchResult};
 use super::verdict::{Action, Linearizability, Operation, Outcome, Violation};
 use super::window;
 use std::collections::BTreeMap;
@@ -128,13 +128,13 @@ impl History {
         for (key, operations) in keys {
             let calls = search::calls(&operations);
             match search::search(&calls, &mut states.clone()) {
-                Answer::Yes => {}
-                Answer::No => {
+                SearchResult::Linearizable => {}
+                SearchResult::NotLinearizable => {
                     let window = window::shortest(&calls, states);
                     let operations = window.into_iter().map(|index| operations[index].clone()).collect();
                     return Linearizability::Violated(Violation { key, operations });
                 }
-                Answer::Unknown => {
+                SearchResult::Unknown => {
                     verdict = Linearizability::Undecided { key, operations: operations.len(), states };
                 }
             }

@@ -32,7 +32,7 @@ pub(super) enum Effect {
         new: Value,
     },
     /// A compare-and-set that failed because the key did not have this value.
-    Differs(Value),
+    FailedCompare(Value),
 }
 
 impl Effect {
@@ -43,30 +43,30 @@ impl Effect {
             Effect::Read(found) => (found == value).then_some(value),
             Effect::Write(new) => Some(new),
             Effect::Set { expected, new } => (expected == value).then_some(new),
-            Effect::Differs(other) => (other != value).then_some(value),
+            Effect::FailedCompare(other) => (other != value).then_some(value),
         }
     }
 
     /// Returns whether the operation leaves the value unchanged. Such an operation can be linearized as soon
     /// as it is consistent, without trying alternatives.
     pub(super) fn is_read_only(self) -> bool {
-        matches!(self, Effect::Read(_) | Effect::Differs(_))
+        matches!(self, Effect::Read(_) | Effect::FailedCompare(_))
     }
 }
 
 /// Whether a linearization exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    Yes,
-    No,
+pub(super) enum SearchResult {
+    Linearizable,
+    NotLinearizable,
     /// The search reached the state limit.
     Unknown,
 }
 
 /// Interns the values of a key as small integers.
-struct Values<'a>(BTreeMap<Option<&'a str>, Value>);
+struct ValueInterner<'a>(BTreeMap<Option<&'a str>, Value>);
 
-impl<'a> Values<'a> {
+impl<'a> ValueInterner<'a> {
     fn number(&mut self, value: &'a Option<String>) -> Value {
         self.name(value.as_deref())
     }
@@ -79,7 +79,7 @@ impl<'a> Values<'a> {
 
 /// Converts the operations on one key for the search, dropping reads that never returned.
 pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
-    let mut values = Values(BTreeMap::from([(None, 0)]));
+    let mut values = ValueInterner(BTreeMap::from([(None, 0)]));
     let mut calls = Vec::new();
     for (index, operation) in operations.iter().enumerate() {
         let effect = match (&operation.action, &operation.outcome) {
@@ -87,7 +87,7 @@ pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
             (Action::Read, Outcome::Found(found)) => Effect::Read(values.number(found)),
             (Action::Read, _) => continue,
             (Action::CompareAndSet { expected, .. }, Outcome::Compared(false)) => {
-                Effect::Differs(values.number(expected))
+                Effect::FailedCompare(values.number(expected))
             }
             (Action::CompareAndSet { expected, new }, _) => {
                 Effect::Set { expected: values.number(expected), new: values.name(Some(new)) }
@@ -100,7 +100,7 @@ pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
 }
 
 /// Searches for a linearization, and subtracts the number of explored states from the budget `states`.
-pub(super) fn search(calls: &[Call], states: &mut usize) -> Answer {
+pub(super) fn search(calls: &[Call], states: &mut usize) -> SearchResult {
     Search::new(calls).run(states)
 }
 
@@ -119,7 +119,7 @@ struct Search<'a> {
     hashes: Vec<u128>,
     /// The states explored so far, each a set of linearized calls and the resulting value.
     visited: BTreeSet<(u128, Value)>,
-    order: Vec<Taken>,
+    order: Vec<Choice>,
     set: u128,
     value: Value,
     /// The number of completed operations that have not been linearized yet.
@@ -131,7 +131,7 @@ struct Search<'a> {
 }
 
 /// An entry of the partial linearization, with what is needed to undo it.
-struct Taken {
+struct Choice {
     call: usize,
     before: Value,
     /// Whether the call was linearized without trying alternatives, so that backtracking skips it.
@@ -189,7 +189,7 @@ impl<'a> Search<'a> {
         &self.calls[(node - 2) / 2]
     }
 
-    fn run(mut self, states: &mut usize) -> Answer {
+    fn run(mut self, states: &mut usize) -> SearchResult {
         let mut candidate = self.next[COMPLETED];
         while self.missing > 0 {
             if let Some(call) = self.read_only_choice() {
@@ -200,23 +200,23 @@ impl<'a> Search<'a> {
             let Some(node) = self.choice(candidate) else {
                 match self.backtrack() {
                     Some(call) => candidate = self.next[node(call)],
-                    None => return Answer::No,
+                    None => return SearchResult::NotLinearizable,
                 }
                 continue;
             };
             candidate = self.next[node];
             let call = (node - 2) / 2;
-            let Some(value) = self.useful(call) else { continue };
+            let Some(value) = self.value_if_candidate(call) else { continue };
             if self.visited.insert((self.set ^ self.hashes[call], value)) {
                 if *states == 0 {
-                    return Answer::Unknown;
+                    return SearchResult::Unknown;
                 }
                 *states -= 1;
                 self.take(call, value, false);
                 candidate = self.next[COMPLETED];
             }
         }
-        Answer::Yes
+        SearchResult::Linearizable
     }
 
     /// Returns the first candidate for the next call, starting at `node`. Completed operations are tried
@@ -258,20 +258,20 @@ impl<'a> Search<'a> {
     ///
     /// An operation that never returned is worth linearizing only if another candidate observes its value
     /// immediately afterwards.
-    fn useful(&self, call: usize) -> Option<Value> {
+    fn value_if_candidate(&self, call: usize) -> Option<Value> {
         let value = self.calls[call].effect.apply(self.value)?;
         let sees = |other: usize| match self.calls[other].effect {
             Effect::Write(_) => false,
             effect => other != call && effect.apply(value).is_some(),
         };
-        let useful = self.calls[call].returned.is_some()
+        let is_useful = self.calls[call].returned.is_some()
             || self.completed_choices().any(sees)
             || self.has_pending_cas && self.choices().any(sees);
-        useful.then_some(value)
+        is_useful.then_some(value)
     }
 
     fn take(&mut self, call: usize, value: Value, forced: bool) {
-        self.order.push(Taken { call, before: self.value, forced });
+        self.order.push(Choice { call, before: self.value, forced });
         self.value = value;
         self.set ^= self.hashes[call];
         self.missing -= usize::from(self.calls[call].returned.is_some());
@@ -283,7 +283,7 @@ impl<'a> Search<'a> {
     /// Backtracks to the latest choice point and returns the call that was chosen there.
     fn backtrack(&mut self) -> Option<usize> {
         loop {
-            let Taken { call, before, forced } = self.order.pop()?;
+            let Choice { call, before, forced } = self.order.pop()?;
             self.relink(node(call) + 1);
             self.relink(node(call));
             self.value = before;

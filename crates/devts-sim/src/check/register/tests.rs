@@ -1,7 +1,7 @@
 //! Tests the checker on linearizable and non-linearizable histories, and compares it with a brute-force
 //! search.
 
-use super::search::{Answer, Call, Effect, calls, search};
+use super::search::{Call, Effect, SearchResult, calls, search};
 use super::*;
 use proptest::prelude::*;
 use std::time::Duration;
@@ -298,7 +298,7 @@ fn any_order(operations: &[Operation], rest: &[usize], value: Option<&str>) -> b
     })
 }
 
-fn answer(operations: &[Operation]) -> Answer {
+fn answer(operations: &[Operation]) -> SearchResult {
     search(&calls(operations), &mut 1_000_000)
 }
 
@@ -310,7 +310,7 @@ proptest! {
         let operations: Vec<Operation> = drawn.iter().enumerate().map(|(index, drawn)| operation(index, drawn)).collect();
         let all: Vec<usize> = (0..operations.len()).collect();
         let linearizable = any_order(&operations, &all, None);
-        prop_assert_eq!(answer(&operations), if linearizable { Answer::Yes } else { Answer::No });
+        prop_assert_eq!(answer(&operations), if linearizable { SearchResult::Linearizable } else { SearchResult::NotLinearizable });
         if !linearizable {
             let window = window::shortest(&calls(&operations), 1_000_000);
             prop_assert!(!any_order(&operations, &window, None), "the counterexample is not linearizable");

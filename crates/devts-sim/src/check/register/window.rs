@@ -1,15 +1,15 @@
 //! Minimizes a non-linearizable history to a small counterexample.
 
-use super::search::{Answer, Call, Effect, Value, search};
+use super::search::{Call, Effect, SearchResult, Value, search};
 use std::collections::BTreeSet;
 
 /// The state budget for minimization, as a multiple of the budget for the check itself.
-const EFFORT: usize = 8;
+const BUDGET_FACTOR: usize = 8;
 
 /// Removes chunks of calls, latest first, as long as the remaining calls are still not linearizable. Returns
 /// the indexes of the remaining operations.
 pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
-    let mut states = states.saturating_mul(EFFORT);
+    let mut states = states.saturating_mul(BUDGET_FACTOR);
     let mut rest = calls.to_vec();
     let mut size = rest.len().div_ceil(2);
     loop {
@@ -18,7 +18,7 @@ pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
         while end > 0 {
             let start = end.saturating_sub(size);
             let fewer = without(&rest, start, end);
-            if fewer.len() < rest.len() && search(&fewer, &mut states) == Answer::No {
+            if fewer.len() < rest.len() && search(&fewer, &mut states) == SearchResult::NotLinearizable {
                 rest = fewer;
             }
             end = start;
@@ -35,8 +35,9 @@ pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
 fn without(calls: &[Call], start: usize, end: usize) -> Vec<Call> {
     let inside = |index: usize| (start..end).contains(&index);
     let is_removed = |index: usize, call: &Call| inside(index) && call.effect.is_read_only();
-    let is_kept_failed_cas =
-        |(index, call): (usize, &Call)| matches!(call.effect, Effect::Differs(_)) && !is_removed(index, call);
+    let is_kept_failed_cas = |(index, call): (usize, &Call)| {
+        matches!(call.effect, Effect::FailedCompare(_)) && !is_removed(index, call)
+    };
     // A failed compare-and-set does not reveal which value it observed, so it could depend on any write.
     // While one remains, only read-only calls are removed.
     if calls.iter().enumerate().any(is_kept_failed_cas) {
@@ -52,7 +53,7 @@ fn without(calls: &[Call], start: usize, end: usize) -> Vec<Call> {
     );
     let unseen = |call: &Call| match call.effect {
         Effect::Write(value) | Effect::Set { new: value, .. } => !seen.contains(&value),
-        Effect::Read(_) | Effect::Differs(_) => true,
+        Effect::Read(_) | Effect::FailedCompare(_) => true,
     };
     keep(calls, |index, call| !(inside(index) && unseen(call)))
 }
@@ -65,6 +66,6 @@ fn keep(calls: &[Call], keeps: impl Fn(usize, &Call) -> bool) -> Vec<Call> {
 fn observed_value(call: &Call) -> Option<Value> {
     match call.effect {
         Effect::Read(value) | Effect::Set { expected: value, .. } => Some(value),
-        Effect::Write(_) | Effect::Differs(_) => None,
+        Effect::Write(_) | Effect::FailedCompare(_) => None,
     }
 }

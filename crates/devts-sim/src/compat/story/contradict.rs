@@ -3,7 +3,7 @@
 use super::check::fault_at;
 use super::error::{Reason, StoryError};
 use super::parts::{Condition, Expectation, Seen, Story, Who};
-use super::presence::meet;
+use super::presence::overlap;
 use crate::fault::MachineId;
 use std::time::Duration;
 
@@ -43,12 +43,14 @@ fn denies(
         (Condition::SeesOnly { who, whom }, Condition::SeesOnly { who: a, whom: b }) => {
             inside && who == a && whom == b
         }
-        (Condition::Stopped { who }, Condition::Stopped { who: other }) => inside && meet(who, other, story),
+        (Condition::Stopped { who }, Condition::Stopped { who: other }) => {
+            inside && overlap(who, other, story)
+        }
         // A notification could have arrived before the forbidden range, so this is only a contradiction if
         // the range starts at zero.
         (Condition::Told { who, what, of }, Condition::Told { who: a, what: b, of: c }) => {
-            let same = of.as_ref().zip(c.as_ref()).is_none_or(|(of, c)| meet(of, c, story));
-            inside && after.is_zero() && what == b && meet(who, a, story) && same
+            let same = of.as_ref().zip(c.as_ref()).is_none_or(|(of, c)| overlap(of, c, story));
+            inside && after.is_zero() && what == b && overlap(who, a, story) && same
         }
         _ => false,
     }

@@ -23,15 +23,15 @@ pub(super) struct Frame {
     pub(super) lasts: Duration,
 }
 
-type Found<T> = Result<T, Reason>;
+type Parsed<T> = Result<T, Reason>;
 
 /// The maximum number of nodes in a scenario.
 pub(super) const MAX_NODES: usize = 1000;
 
 /// Parses one line.
-pub(super) fn read(words: &mut Words<'_>, frame: Frame) -> Found<ParsedLine> {
-    const HEADS: [&str; 8] = ["nodes", "lasts", "seeds", "set", "at", "every", "by", "never"];
-    let parsed = match words.one_of(&HEADS)? {
+pub(super) fn read(words: &mut Words<'_>, frame: Frame) -> Parsed<ParsedLine> {
+    const KEYWORDS: [&str; 8] = ["nodes", "lasts", "seeds", "set", "at", "every", "by", "never"];
+    let parsed = match words.one_of(&KEYWORDS)? {
         "nodes" => ParsedLine::Nodes(words.number("the number of nodes", (1, MAX_NODES as u64))? as usize),
         "lasts" => ParsedLine::Lasts(above_zero(words, "the duration of the scenario, such as 2m")?),
         "seeds" => ParsedLine::Seeds(words.number("the number of seeds", (1, 1000))?),
@@ -52,18 +52,18 @@ pub(super) fn read(words: &mut Words<'_>, frame: Frame) -> Found<ParsedLine> {
     Ok(parsed)
 }
 
-fn at(words: &mut Words<'_>, frame: Frame) -> Found<ParsedLine> {
-    if words.has("the") {
+fn at(words: &mut Words<'_>, frame: Frame) -> Parsed<ParsedLine> {
+    if words.accept("the") {
         return Ok(ParsedLine::Expects(at_the_end(words, frame)?));
     }
-    if words.has("most") {
+    if words.accept("most") {
         return Ok(ParsedLine::Expects(at_most(words, frame)?));
     }
     let from = words.time("a time such as 10s, `the end` or `most`")?;
     Ok(ParsedLine::Step(Step { from, again: None, action: action(words, frame, &[])? }))
 }
 
-fn setting(words: &mut Words<'_>) -> Found<Setting> {
+fn setting(words: &mut Words<'_>) -> Parsed<Setting> {
     const NAMES: [&str; 8] = ["history", "window", "state", "latency", "tick", "members", "redial", "forget"];
     Ok(match words.one_of(&NAMES)? {
         "history" => Setting::History(bytes(words)?),
@@ -79,10 +79,10 @@ fn setting(words: &mut Words<'_>) -> Found<Setting> {
 
 // ---- actions ----------------------------------------------------------------------------------------------
 
-fn every(words: &mut Words<'_>, frame: Frame) -> Found<Step> {
+fn every(words: &mut Words<'_>, frame: Frame) -> Parsed<Step> {
     let pause = above_zero(words, "an interval, such as 100ms")?;
-    let from = if words.has("from") { words.time("a time, such as 10s")? } else { Duration::ZERO };
-    let until = if words.has("until") { words.time("a time, such as 1m")? } else { frame.lasts };
+    let from = if words.accept("from") { words.time("a time, such as 10s")? } else { Duration::ZERO };
+    let until = if words.accept("until") { words.time("a time, such as 1m")? } else { frame.lasts };
     Ok(Step { from, again: Some((pause, until)), action: action(words, frame, &["from", "until"])? })
 }
 
@@ -92,7 +92,7 @@ const VERBS: [&str; 14] = [
     "join", "leave",
 ];
 
-fn action(words: &mut Words<'_>, frame: Frame, before: &[&str]) -> Found<Action> {
+fn action(words: &mut Words<'_>, frame: Frame, before: &[&str]) -> Parsed<Action> {
     let what = || Reason::Missing { what: "an action, such as `n1 emits` or `kill n1`".into() };
     let word = words.peek().ok_or_else(what)?;
     if FAULTS.contains(&word) {
@@ -119,12 +119,12 @@ fn action(words: &mut Words<'_>, frame: Frame, before: &[&str]) -> Found<Action>
 }
 
 /// Parses a fault of a plan. `kill`, `start` and `power off` accept several machines.
-fn faults(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Fault>> {
+fn faults(words: &mut Words<'_>, frame: Frame) -> Parsed<Vec<Fault>> {
     let mut ahead = words.clone();
     let each: fn(MachineId) -> Fault = match ahead.take("a fault")? {
         "kill" => Fault::kill,
         "start" => Fault::start,
-        "power" if ahead.has("off") => Fault::power_off,
+        "power" if ahead.accept("off") => Fault::power_off,
         _ => return parse_fault(words, frame.machines),
     };
     *words = ahead;
@@ -132,7 +132,7 @@ fn faults(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Fault>> {
 }
 
 /// Parses `[1000 times] [64 KiB]`, stopping at any of the words in `then`.
-fn much(words: &mut Words<'_>, then: &[&str]) -> Found<Much> {
+fn much(words: &mut Words<'_>, then: &[&str]) -> Parsed<Much> {
     let mut times = None;
     let mut bytes = None;
     while let Some(word) = words.peek().filter(|word| !then.contains(word)) {
@@ -145,16 +145,16 @@ fn much(words: &mut Words<'_>, then: &[&str]) -> Found<Much> {
     Ok(Much { times: times.unwrap_or(1), bytes: bytes.unwrap_or(0) })
 }
 
-fn join(words: &mut Words<'_>, who: Who, frame: Frame) -> Found<Action> {
-    let through = if words.has("through") { Some(seeds(words, frame)?) } else { None };
-    let as_node = if words.has("as") { Some(words.node(frame.machines)?) } else { None };
+fn join(words: &mut Words<'_>, who: Who, frame: Frame) -> Parsed<Action> {
+    let through = if words.accept("through") { Some(seeds(words, frame)?) } else { None };
+    let as_node = if words.accept("as") { Some(words.node(frame.machines)?) } else { None };
     match words.peek() {
         Some(word) => Err(unknown(word, &["through", "as"])),
         None => Ok(Action::Join { who, through, as_node }),
     }
 }
 
-fn seeds(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Seed>> {
+fn seeds(words: &mut Words<'_>, frame: Frame) -> Parsed<Vec<Seed>> {
     let list = words.take("seeds, such as `n1,n2` or `nobody`")?;
     let seed = |name| match name {
         "nobody" => Ok(Seed::Nobody),
@@ -166,23 +166,23 @@ fn seeds(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Seed>> {
 // ---- expectations -----------------------------------------------------------------------------------------
 
 /// Parses `[after T] [before T]`.
-fn span(words: &mut Words<'_>, frame: Frame) -> Found<(Duration, Duration)> {
-    let after = if words.has("after") { words.time("a time, such as 10s")? } else { Duration::ZERO };
-    let before = if words.has("before") { words.time("a time, such as 1m")? } else { frame.lasts };
+fn span(words: &mut Words<'_>, frame: Frame) -> Parsed<(Duration, Duration)> {
+    let after = if words.accept("after") { words.time("a time, such as 10s")? } else { Duration::ZERO };
+    let before = if words.accept("before") { words.time("a time, such as 1m")? } else { frame.lasts };
     Ok((after, before))
 }
 
-fn condition(words: &mut Words<'_>, frame: Frame) -> Found<Condition> {
+fn condition(words: &mut Words<'_>, frame: Frame) -> Parsed<Condition> {
     let who = who(words, frame)?;
     Ok(match words.one_of(&["sees", "is", "has", "see", "are", "have"])? {
-        "sees" | "see" if words.has("only") => Condition::SeesOnly { who, whom: self::who(words, frame)? },
+        "sees" | "see" if words.accept("only") => Condition::SeesOnly { who, whom: self::who(words, frame)? },
         "sees" | "see" => Condition::Sees { who, whom: self::who(words, frame)?, how: seen(words)? },
         "is" | "are" => told(words, who, frame)?,
         _ => words.one_of(&["stopped"]).map(|_| Condition::Stopped { who })?,
     })
 }
 
-fn seen(words: &mut Words<'_>) -> Found<Seen> {
+fn seen(words: &mut Words<'_>) -> Parsed<Seen> {
     if words.peek().is_none() {
         return Ok(Seen::Present);
     }
@@ -194,7 +194,7 @@ fn seen(words: &mut Words<'_>) -> Found<Seen> {
     })
 }
 
-fn told(words: &mut Words<'_>, who: Who, frame: Frame) -> Found<Condition> {
+fn told(words: &mut Words<'_>, who: Who, frame: Frame) -> Parsed<Condition> {
     words.one_of(&["told"])?;
     let all = ["gap", "busy", "timeout", "down", "restarted", "undeliverable", "duplicate"];
     let what = match words.one_of(&all)? {
@@ -206,19 +206,19 @@ fn told(words: &mut Words<'_>, who: Who, frame: Frame) -> Found<Condition> {
         "duplicate" => Told::Duplicate,
         _ => Told::Undeliverable,
     };
-    let of = if words.has("of") { Some(self::who(words, frame)?) } else { None };
+    let of = if words.accept("of") { Some(self::who(words, frame)?) } else { None };
     match words.peek() {
         Some(word) => Err(unknown(word, &["of"])),
         None => Ok(Condition::Told { who, what, of }),
     }
 }
 
-fn at_most(words: &mut Words<'_>, frame: Frame) -> Found<Expectation> {
+fn at_most(words: &mut Words<'_>, frame: Frame) -> Parsed<Expectation> {
     let count = words.number("the number of view changes", (0, 1_000_000))?;
     all_of(words, &["view", "changes", "at"])?;
     let who = who(words, frame)?;
     let (after, before) = span(words, frame)?;
-    let per_minute = words.has("per");
+    let per_minute = words.accept("per");
     if per_minute {
         words.one_of(&["minute"])?;
     }
@@ -228,15 +228,15 @@ fn at_most(words: &mut Words<'_>, frame: Frame) -> Found<Expectation> {
     }
 }
 
-fn at_the_end(words: &mut Words<'_>, frame: Frame) -> Found<Expectation> {
+fn at_the_end(words: &mut Words<'_>, frame: Frame) -> Parsed<Expectation> {
     words.one_of(&["end"])?;
-    if !words.has("every") {
+    if !words.accept("every") {
         who_or(words, &["every", "everybody"])?;
         return Ok(Expectation::By { at: frame.lasts, what: condition(words, frame)? });
     }
     let what = words.one_of(&["event", "send", "request"])?;
     let everybody = Who::All { but: Nodes::default() };
-    let of = if words.has("of") { who(words, frame)? } else { everybody };
+    let of = if words.accept("of") { who(words, frame)? } else { everybody };
     match what {
         "event" => events(words, of, frame),
         "send" => sends(words, of),
@@ -244,7 +244,7 @@ fn at_the_end(words: &mut Words<'_>, frame: Frame) -> Found<Expectation> {
     }
 }
 
-fn events(words: &mut Words<'_>, of: Who, frame: Frame) -> Found<Expectation> {
+fn events(words: &mut Words<'_>, of: Who, frame: Frame) -> Parsed<Expectation> {
     all_of(words, &["was", "handled", "once"])?;
     let or_told = words.one_of(&["by", "or"])? == "or";
     if or_told {
@@ -253,7 +253,7 @@ fn events(words: &mut Words<'_>, of: Who, frame: Frame) -> Found<Expectation> {
     Ok(Expectation::Events { of, by: who(words, frame)?, or_told })
 }
 
-fn sends(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
+fn sends(words: &mut Words<'_>, of: Who) -> Parsed<Expectation> {
     all_of(words, &["arrived"])?;
     let or_told = words.peek().is_some();
     if or_told {
@@ -262,9 +262,9 @@ fn sends(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
     Ok(Expectation::Sends { of, or_told })
 }
 
-fn requests(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
+fn requests(words: &mut Words<'_>, of: Who) -> Parsed<Expectation> {
     all_of(words, &["was", "answered"])?;
-    let or_told = words.has("or");
+    let or_told = words.accept("or");
     if or_told {
         all_of(words, &["told"])?;
     }
@@ -287,7 +287,7 @@ fn is_who(word: &str) -> bool {
 }
 
 /// Returns an error that suggests `others` unless the next word looks like a set of nodes.
-fn who_or(words: &Words<'_>, others: &[&str]) -> Found<()> {
+fn who_or(words: &Words<'_>, others: &[&str]) -> Parsed<()> {
     match words.peek().filter(|word| !is_who(word)) {
         Some(word) => Err(unknown(word, others)),
         None => Ok(()),
@@ -295,27 +295,27 @@ fn who_or(words: &Words<'_>, others: &[&str]) -> Found<()> {
 }
 
 /// Parses `n1,n3..n5`, `everybody`, `anybody` or `everybody but n3`.
-fn who(words: &mut Words<'_>, frame: Frame) -> Found<Who> {
+fn who(words: &mut Words<'_>, frame: Frame) -> Parsed<Who> {
     const ALL: [&str; 2] = ["everybody", "anybody"];
     if let Some(word) = words.peek().filter(|word| *word == "all" || nearest(word, &ALL).is_some()) {
         words.one_of(&ALL).map_err(|_| unknown(word, &ALL))?;
-        let but = if words.has("but") { words.nodes(frame.machines)? } else { Nodes::default() };
+        let but = if words.accept("but") { words.nodes(frame.machines)? } else { Nodes::default() };
         return Ok(Who::All { but });
     }
     words.nodes(frame.machines).map(Who::Named)
 }
 
-fn all_of(words: &mut Words<'_>, each: &[&'static str]) -> Found<()> {
+fn all_of(words: &mut Words<'_>, each: &[&'static str]) -> Parsed<()> {
     each.iter().try_for_each(|word| words.one_of(&[*word]).map(|_| ()))
 }
 
-fn above_zero(words: &mut Words<'_>, what: &str) -> Found<Duration> {
+fn above_zero(words: &mut Words<'_>, what: &str) -> Parsed<Duration> {
     let word = words.peek().unwrap_or_default();
     let time = words.time(what)?;
     if time.is_zero() { Err(Reason::NotATime { word: word.to_owned() }) } else { Ok(time) }
 }
 
-fn bytes(words: &mut Words<'_>) -> Found<u64> {
+fn bytes(words: &mut Words<'_>) -> Parsed<u64> {
     let number = words.number("a size, such as 64 KiB", (0, 1 << 30))?;
     Ok(number.saturating_mul(factor(words.one_of(&["B", "KiB", "MiB"])?)))
 }

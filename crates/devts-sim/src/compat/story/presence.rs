@@ -5,24 +5,33 @@ use super::parts::{Action, Condition, Expectation, Story, Who};
 use crate::fault::{Fault, MachineId, Nodes};
 use std::time::Duration;
 
-/// For each machine, the sorted times at which its node starts (`true`) or stops (`false`).
-pub(super) struct Presence(Vec<Vec<(Duration, bool)>>);
+/// For each machine, the sorted times at which its node starts or stops.
+pub(super) struct Presence(Vec<Vec<(Duration, Change)>>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Start,
+    Stop,
+}
 
 type Span = (Duration, Duration);
 
 impl Presence {
     pub(super) fn of(story: &Story) -> Presence {
         let mut machines = vec![Vec::new(); story.machines];
-        machines.iter_mut().take(story.nodes).for_each(|changes| changes.push((Duration::ZERO, true)));
+        machines
+            .iter_mut()
+            .take(story.nodes)
+            .for_each(|changes| changes.push((Duration::ZERO, Change::Start)));
         for line in &story.steps {
             let changes = changes(&line.is.action);
             let (pause, until) =
                 line.is.again.unwrap_or((story.lasts, line.is.from + Duration::from_nanos(1)));
             let mut at = line.is.from;
             while !changes.is_empty() && at < until {
-                for (who, up) in &changes {
+                for (who, change) in &changes {
                     let meant = machines.iter_mut().enumerate().filter(|(id, _)| who.holds(MachineId(*id)));
-                    meant.for_each(|(_, machine)| machine.push((at, *up)));
+                    meant.for_each(|(_, machine)| machine.push((at, *change)));
                 }
                 at += pause;
             }
@@ -32,23 +41,27 @@ impl Presence {
     }
 
     /// Returns whether the node is running at any point in the inclusive time range.
-    fn runs(&self, node: MachineId, (first, last): Span) -> bool {
+    fn is_running(&self, node: MachineId, (first, last): Span) -> bool {
         let Some(changes) = self.0.get(node.0) else { return false };
-        let before = changes.iter().rev().find(|(at, _)| *at <= first).is_some_and(|(_, up)| *up);
-        before || changes.iter().any(|(at, up)| *up && *at >= first && *at <= last)
+        let before = changes
+            .iter()
+            .rev()
+            .find(|(at, _)| *at <= first)
+            .is_some_and(|(_, change)| *change == Change::Start);
+        before || changes.iter().any(|(at, change)| *change == Change::Start && *at >= first && *at <= last)
     }
 
     /// Checks that each named node is running at some point in the range. For `everybody`, one node is
     /// enough.
-    fn there(&self, who: &Who, span: Span) -> Result<(), Reason> {
+    fn check_running(&self, who: &Who, span: Span) -> Result<(), Reason> {
         match who {
-            Who::Named(nodes) => match nodes.iter().find(|node| !self.runs(*node, span)) {
+            Who::Named(nodes) => match nodes.iter().find(|node| !self.is_running(*node, span)) {
                 Some(node) => Err(Reason::NotThere { node: Some(node), at: span.1 }),
                 None => Ok(()),
             },
             Who::All { .. } => {
                 let mut meant = (0..self.0.len()).map(MachineId).filter(|node| who.holds(*node));
-                match meant.any(|node| self.runs(node, span)) {
+                match meant.any(|node| self.is_running(node, span)) {
                     true => Ok(()),
                     false => Err(Reason::NotThere { node: None, at: span.1 }),
                 }
@@ -67,21 +80,21 @@ impl Presence {
             Expectation::Never { after, before, what } => {
                 self.condition(what, (*after, *before), (Duration::ZERO, *before))
             }
-            Expectation::AtMost { who, after, before, .. } => self.there(who, (*after, *before)),
+            Expectation::AtMost { who, after, before, .. } => self.check_running(who, (*after, *before)),
             Expectation::Events { of, by, .. } => {
-                self.there(by, (story.lasts, story.lasts))?;
+                self.check_running(by, (story.lasts, story.lasts))?;
                 has_traffic(
                     "emits",
-                    &|action| matches!(action, Action::Emit { who, .. } if meet(who, of, story)),
+                    &|action| matches!(action, Action::Emit { who, .. } if overlap(who, of, story)),
                 )
             }
             Expectation::Sends { of, .. } => has_traffic(
                 "sends",
-                &|action| matches!(action, Action::Send { who, .. } if meet(who, of, story)),
+                &|action| matches!(action, Action::Send { who, .. } if overlap(who, of, story)),
             ),
             Expectation::Requests { of, .. } => has_traffic(
                 "asks",
-                &|action| matches!(action, Action::Ask { who, .. } if meet(who, of, story)),
+                &|action| matches!(action, Action::Ask { who, .. } if overlap(who, of, story)),
             ),
         }
     }
@@ -91,37 +104,37 @@ impl Presence {
     fn condition(&self, what: &Condition, now: Span, until: Span) -> Result<(), Reason> {
         match what {
             Condition::Sees { who, whom, .. } | Condition::SeesOnly { who, whom } => {
-                self.there(who, now)?;
-                self.there(whom, until)
+                self.check_running(who, now)?;
+                self.check_running(whom, until)
             }
             Condition::Told { who, of, .. } => {
-                self.there(who, until)?;
-                of.as_ref().map_or(Ok(()), |of| self.there(of, until))
+                self.check_running(who, until)?;
+                of.as_ref().map_or(Ok(()), |of| self.check_running(of, until))
             }
-            Condition::Stopped { who } => self.there(who, until),
+            Condition::Stopped { who } => self.check_running(who, until),
         }
     }
 }
 
 /// Returns whether the two sets can have a node in common.
-pub(super) fn meet(a: &Who, b: &Who, story: &Story) -> bool {
+pub(super) fn overlap(a: &Who, b: &Who, story: &Story) -> bool {
     (0..story.machines).map(MachineId).any(|node| a.holds(node) && b.holds(node))
 }
 
-fn changes(action: &Action) -> Vec<(Who, bool)> {
+fn changes(action: &Action) -> Vec<(Who, Change)> {
     match action {
-        Action::Join { who, .. } => vec![(who.clone(), true)],
-        Action::Leave(who) => vec![(who.clone(), false)],
+        Action::Join { who, .. } => vec![(who.clone(), Change::Start)],
+        Action::Leave(who) => vec![(who.clone(), Change::Stop)],
         Action::Faults(faults) => faults.iter().filter_map(change).collect(),
         _ => Vec::new(),
     }
 }
 
-fn change(fault: &Fault) -> Option<(Who, bool)> {
+fn change(fault: &Fault) -> Option<(Who, Change)> {
     let named = |node: &MachineId| Who::Named(Nodes::from(*node));
     match fault {
-        Fault::Kill { node } | Fault::PowerOff { node } => Some((named(node), false)),
-        Fault::Start { node } => Some((named(node), true)),
+        Fault::Kill { node } | Fault::PowerOff { node } => Some((named(node), Change::Stop)),
+        Fault::Start { node } => Some((named(node), Change::Start)),
         _ => None,
     }
 }

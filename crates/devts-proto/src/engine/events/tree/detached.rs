@@ -68,10 +68,11 @@ impl BroadcastTree {
         let Some(peer) = env.peers.get(&life.node) else { return };
         for origin in link.flow.cursors.keys().copied() {
             let (upto, waited) = match origin == env.own_life() {
-                true => {
-                    (link.acked_below(origin, peer.acked), !peer.exclusion.is_excluded() && !link.is_guest)
-                }
-                false => (link.reached_by_others(origin), !link.is_excluded(origin)),
+                true => (
+                    link.subtree_position_with(origin, peer.acked),
+                    !peer.exclusion.is_excluded() && !link.is_guest,
+                ),
+                false => (link.subtree_position(origin), !link.is_excluded(origin)),
             };
             let all = self.detached.0.entry(origin).or_default();
             all.retain(|receiver| receiver.node != life.node);

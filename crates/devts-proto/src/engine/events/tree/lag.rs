@@ -40,31 +40,31 @@ impl Subtree {
 
 /// A coarse record of when an origin's events arrived, used to recognise replays of old events.
 #[derive(Debug, Default)]
-pub(crate) struct Past {
-    moved: Instant,
+pub(crate) struct ArrivalHistory {
+    last_arrival_at: Instant,
     /// The position at the two most recent samples, newest first.
-    noted: [u64; 2],
-    noted_at: Instant,
+    samples: [u64; 2],
+    sampled_at: Instant,
 }
 
-impl Past {
+impl ArrivalHistory {
     /// Records that the events after `last` are arriving now.
     pub(crate) fn record(&mut self, now: Instant, last: u64, slow_after: Duration) {
         let long = slow_after / 4;
         // After an idle period, everything up to `last` is already old.
-        if now >= self.moved + long {
-            self.noted = [last; 2];
-            self.noted_at = now;
-        } else if now >= self.noted_at + long {
-            self.noted = [last, self.noted[0]];
-            self.noted_at = now;
+        if now >= self.last_arrival_at + long {
+            self.samples = [last; 2];
+            self.sampled_at = now;
+        } else if now >= self.sampled_at + long {
+            self.samples = [last, self.samples[0]];
+            self.sampled_at = now;
         }
-        self.moved = now;
+        self.last_arrival_at = now;
     }
 
     /// Returns whether this event is known to have arrived at least a quarter of `slow_after` ago.
     pub(crate) fn is_old(&self, seq: u64) -> bool {
-        seq <= self.noted[1]
+        seq <= self.samples[1]
     }
 }
 
@@ -75,18 +75,19 @@ pub(super) struct Outstanding {
     check_at: Instant,
     positions: Positions,
     /// The last event for which the parent requested an acknowledgement, or 0.
-    asked: u64,
+    requested_upto: u64,
 }
 
 impl Link {
-    /// Returns the lowest position among the peer and its subtree. `has` is the peer's own position.
-    pub(crate) fn acked_below(&self, origin: Life, has: u64) -> u64 {
-        self.flow.subtrees.get(&origin).map_or(has, |subtree| subtree.upto.min(has))
+    /// Returns the lowest position among the peer and its subtree. `peer_position` is the peer's own
+    /// position.
+    pub(crate) fn subtree_position_with(&self, origin: Life, peer_position: u64) -> u64 {
+        self.flow.subtrees.get(&origin).map_or(peer_position, |subtree| subtree.upto.min(peer_position))
     }
 
     /// Returns the lowest position among the peer and its subtree, for an origin other than this node.
-    pub(crate) fn reached_by_others(&self, origin: Life) -> u64 {
-        self.acked_below(origin, self.flow.positions.get(&origin).copied().unwrap_or(0))
+    pub(crate) fn subtree_position(&self, origin: Life) -> u64 {
+        self.subtree_position_with(origin, self.flow.positions.get(&origin).copied().unwrap_or(0))
     }
 
     /// Returns whether events up to `last` are about to be sent on this link, and so should not be evicted.
@@ -106,11 +107,11 @@ impl Link {
             true => self.flow.limit - self.flow.sent >= MAX_RUN as u64,
             false => !(self.flow.excluded.contains(&origin) || slow()),
         };
-        self.feeds(origin) && (cursor.offset > 0 || takes_more)
+        self.carries_events_of(origin) && (cursor.offset > 0 || takes_more)
     }
 
     /// Returns whether the peer receives the events of `origin` on this link.
-    pub(crate) fn feeds(&self, origin: Life) -> bool {
+    pub(crate) fn carries_events_of(&self, origin: Life) -> bool {
         !self.draining && self.is_active() && self.flow.cursors.contains_key(&origin)
     }
 }
@@ -120,11 +121,11 @@ impl BroadcastTree {
     pub(crate) fn subtree(&self, env: &Env, origin: Life) -> Subtree {
         let detached = self.detached_positions(env, origin);
         let detached = detached.fold(Subtree::EMPTY, |all, upto| all.with(Some(upto), Subtree::EMPTY));
-        env.links.values().filter(|link| link.feeds(origin)).fold(detached, |all, link| {
+        env.links.values().filter(|link| link.carries_events_of(origin)).fold(detached, |all, link| {
             let beyond = link.flow.subtrees.get(&origin).copied().unwrap_or(Subtree::EMPTY);
             // An excluded child still counts towards size and depth, but not towards the lowest position.
             let waited = !link.is_excluded(origin);
-            all.with(waited.then(|| link.reached_by_others(origin)), beyond)
+            all.with(waited.then(|| link.subtree_position(origin)), beyond)
         })
     }
 
@@ -133,7 +134,7 @@ impl BroadcastTree {
         if topology(env).has_forwarders() && !self.outstanding.contains_key(&origin) {
             let check_at = next_check_time(env);
             let positions = [0; LAG_CHECKS];
-            self.outstanding.insert(origin, Outstanding { check_at, positions, asked: 0 });
+            self.outstanding.insert(origin, Outstanding { check_at, positions, requested_upto: 0 });
         }
     }
 
@@ -148,7 +149,7 @@ impl BroadcastTree {
 
     /// Returns the last event of `origin` for which the parent has requested an acknowledgement, or 0.
     pub(crate) fn ack_requested(&self, origin: Life) -> u64 {
-        self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.asked)
+        self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.requested_upto)
     }
 
     /// Schedules a report to the parent if this node's subtree for `origin` has changed.
@@ -161,7 +162,7 @@ impl BroadcastTree {
         history: &History,
         origin: Life,
     ) -> Option<LinkId> {
-        let asked = self.outstanding.get(&origin)?.asked;
+        let requested_upto = self.outstanding.get(&origin)?.requested_upto;
         let subtree = self.subtree(env, origin);
         // The whole subtree has caught up, so lag checks stop until new events arrive.
         if subtree.upto >= history.position(origin) {
@@ -169,9 +170,9 @@ impl BroadcastTree {
         }
         let parent = self.parents.get(&origin).filter(|parent| parent.reported != subtree)?;
         let link = env.links.get_mut(&parent.link?)?;
-        link.owe_ack(env.now, AckKind::Events, 0);
+        link.schedule_ack(env.now, AckKind::Events, 0);
         link.acks.add_origin(origin);
-        (asked > 0).then_some(link.id)
+        (requested_upto > 0).then_some(link.id)
     }
 
     /// Writes a `Behind` frame for each origin that is about to be acknowledged on this link, if this node's
@@ -212,10 +213,10 @@ impl BroadcastTree {
             let last = history.position(*origin);
             // Forward each request only once, and only from the parent, so that requests travel strictly down
             // the tree.
-            if outstanding.asked < last
+            if outstanding.requested_upto < last
                 && self.parents.get(origin).is_some_and(|parent| parent.link == Some(id))
             {
-                outstanding.asked = last;
+                outstanding.requested_upto = last;
                 origins.push((*origin, last));
             }
         }
@@ -235,7 +236,7 @@ impl BroadcastTree {
         outstanding.positions.rotate_right(1);
         outstanding.positions[0] = position;
         outstanding.check_at = next_check_time(env);
-        outstanding.asked = outstanding.asked.max(has_excluded.into());
+        outstanding.requested_upto = outstanding.requested_upto.max(has_excluded.into());
     }
 
     /// Returns the time at which the next lag check is due.

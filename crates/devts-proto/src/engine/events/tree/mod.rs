@@ -25,7 +25,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 use detached::DetachedReceivers;
-use lag::{Outstanding, Past};
+use lag::{ArrivalHistory, Outstanding};
 
 /// How long to wait for the parent to deliver events that another neighbour already has. This is two
 /// heartbeat intervals, because neighbours announce their positions once per interval.
@@ -58,7 +58,7 @@ struct Parent {
     unannounced: bool,
     /// The subtree summary that was last reported to the parent.
     reported: Subtree,
-    past: Past,
+    arrivals: ArrivalHistory,
 }
 
 impl Parent {
@@ -69,7 +69,7 @@ impl Parent {
             others_ahead: false,
             unannounced: true,
             reported: Subtree::EMPTY,
-            past: Past::default(),
+            arrivals: ArrivalHistory::default(),
         }
     }
 
@@ -122,8 +122,8 @@ impl BroadcastTree {
     }
 
     /// Returns the arrival times of the events of `origin`.
-    pub(super) fn past(&self, origin: Life) -> Option<&Past> {
-        self.parents.get(&origin).map(|parent| &parent.past)
+    pub(super) fn arrivals(&self, origin: Life) -> Option<&ArrivalHistory> {
+        self.parents.get(&origin).map(|parent| &parent.arrivals)
     }
 
     /// Handles new events of `origin`: the peer that sent them becomes the parent, and the events are
@@ -147,7 +147,7 @@ impl BroadcastTree {
         }
         let is_pruned = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
         let parent = self.parents.entry(origin).or_insert_with(|| Parent::new(now));
-        parent.past.record(now, first - 1, env.config.slow_after);
+        parent.arrivals.record(now, first - 1, env.config.slow_after);
         parent.progressed_at = now;
         parent.others_ahead = false;
         parent.unannounced = true;
@@ -193,11 +193,11 @@ impl BroadcastTree {
     pub(super) fn is_parent_delivering(&self, env: &Env, origin: Life) -> bool {
         let Some(parent) = self.parents.get(&origin) else { return false };
         let Some(link) = parent.link.and_then(|link| env.links.get(&link)) else { return false };
-        env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link)
+        env.now < parent.progressed_at + GRAFT_AFTER || credit::is_low_on_credit(env, link)
     }
 
     /// Records that another neighbour has more events of `origin`. They may already be in flight.
-    pub(super) fn others_are_ahead(&mut self, origin: Life) {
+    pub(super) fn mark_others_ahead(&mut self, origin: Life) {
         if let Some(parent) = self.parents.get_mut(&origin) {
             parent.others_ahead = true;
         }
@@ -286,14 +286,17 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
             continue;
         };
         let flow = &mut link.flow;
-        let has = flow.positions.get(&origin).copied().unwrap_or(0);
-        if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position {
+        let peer_position = flow.positions.get(&origin).copied().unwrap_or(0);
+        if flow.pruned_by_peer.contains(&origin)
+            || flow.cursors.contains_key(&origin)
+            || peer_position >= position
+        {
             continue;
         }
         debug_assert!(peer != origin, "events are never forwarded to their origin");
         // Start at the new events. A child that is missing older ones sees them as out of order and rewinds
         // the cursor with `Want`.
-        flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
+        flow.cursors.insert(origin, Cursor { next: first.max(peer_position + 1), offset: 0 });
         has_new_child = true;
     }
     has_new_child

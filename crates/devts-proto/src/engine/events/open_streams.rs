@@ -19,52 +19,52 @@ use core::time::Duration;
 
 /// How long members have to respond to the query. A member that is still connected to the origin responds
 /// only after losing it too. In a tree this is also the minimum wait, since events may be several hops away.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for missing events without any progress.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Placeholder position for a member that has not responded.
-const UNANSWERED: u64 = u64::MAX;
+const NO_RESPONSE: u64 = u64::MAX;
 
 /// A departed origin for which `Ended` has not been output yet.
 #[derive(Debug)]
-struct End {
+struct OpenStream {
     /// The time from which the timeouts are measured. It is reset when an event arrives, or when handlers
     /// consume part of a backlog that is holding up the missing events.
     since: Instant,
     /// Each member's last known position. It is kept when the member's link breaks, since the member still
     /// has the events.
-    last_at: BTreeMap<NodeId, u64>,
+    last_positions: BTreeMap<NodeId, u64>,
 }
 
 /// The departed origins whose last events may still arrive.
 #[derive(Debug, Default)]
-pub(crate) struct Ends(BTreeMap<Life, End>);
+pub(crate) struct OpenStreams(BTreeMap<Life, OpenStream>);
 
-impl Ends {
+impl OpenStreams {
     /// Records a member's response: it has the events of `origin` up to `last`.
-    pub(crate) fn answered(&mut self, origin: Life, node: NodeId, last: u64) {
-        if let Some(end) = self.0.get_mut(&origin) {
-            end.last_at.insert(node, last);
+    pub(crate) fn record_response(&mut self, origin: Life, node: NodeId, last: u64) {
+        if let Some(stream) = self.0.get_mut(&origin) {
+            stream.last_positions.insert(node, last);
         }
     }
 
     /// Restarts the timeouts, because an event or fragment of `origin` has arrived.
-    pub(crate) fn progressed(&mut self, now: Instant, origin: Life) {
-        if let Some(end) = self.0.get_mut(&origin) {
-            end.since = now;
+    pub(crate) fn record_progress(&mut self, now: Instant, origin: Life) {
+        if let Some(stream) = self.0.get_mut(&origin) {
+            stream.since = now;
         }
     }
 
     /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
-        self.0.values_mut().for_each(|end| end.since = end.since + late);
+        self.0.values_mut().for_each(|stream| stream.since = stream.since + late);
     }
 
     /// Returns the time at which the next timeout expires.
     pub(crate) fn next_due(&self, now: Instant) -> Instant {
-        let due = |end: &End| {
-            let answers = end.since + ANSWER_TIMEOUT;
-            if now < answers { answers } else { end.since + ARRIVAL_TIMEOUT }
+        let due = |stream: &OpenStream| {
+            let answers = stream.since + RESPONSE_TIMEOUT;
+            if now < answers { answers } else { stream.since + ARRIVAL_TIMEOUT }
         };
         self.0.values().map(due).min().unwrap_or(Instant::NEVER)
     }
@@ -72,19 +72,22 @@ impl Ends {
 
 impl EventDelivery {
     /// Handles the departure of an origin by querying the other members for its last events.
-    pub(crate) fn origin_departed(&mut self, env: &mut Env, origin: Life) {
-        let last_at = self.query_neighbours(env, origin);
-        self.ends.0.insert(origin, End { since: env.now, last_at });
+    pub(crate) fn on_origin_departed(&mut self, env: &mut Env, origin: Life) {
+        let last_positions = self.query_neighbours(env, origin);
+        self.open_streams.0.insert(origin, OpenStream { since: env.now, last_positions });
         self.start_repair(env, origin);
     }
 
     /// Handles the restart of a departed origin, whose new process may have recovered more of its events.
-    pub(crate) fn successor_joined(&mut self, env: &mut Env, origin: Life) {
-        let last_at = self.query_neighbours(env, origin);
+    pub(crate) fn on_successor_joined(&mut self, env: &mut Env, origin: Life) {
+        let last_positions = self.query_neighbours(env, origin);
         // In a tree the recovered events can arrive unrequested, possibly after those of the new process.
         let arrives_unrequested = topology(env).has_forwarders() && self.history.position(origin) > 0;
-        if arrives_unrequested || self.ends.0.contains_key(&origin) || self.repairs.contains_key(&origin) {
-            self.open_end(env, origin, last_at);
+        if arrives_unrequested
+            || self.open_streams.0.contains_key(&origin)
+            || self.repairs.contains_key(&origin)
+        {
+            self.open_stream(env, origin, last_positions);
         }
         self.start_repair(env, origin);
     }
@@ -93,20 +96,21 @@ impl EventDelivery {
     ///
     /// Reopening orders those events before the events of the restarted node. It is skipped if events of the
     /// restarted node have already been delivered.
-    pub(crate) fn reopen_end(&mut self, env: &mut Env, origin: Life, from: LinkId) {
+    pub(crate) fn reopen_stream(&mut self, env: &mut Env, origin: Life, from: LinkId) {
         let next = env.members.alive(origin.node).map(|claim| claim.life).filter(|next| *next != origin);
         let precede = next.is_some_and(|next| self.history.position(next) == 0);
-        let Some(link) = env.links.get(&from).filter(|_| precede && !self.ends.0.contains_key(&origin))
+        let Some(link) =
+            env.links.get(&from).filter(|_| precede && !self.open_streams.0.contains_key(&origin))
         else {
             return;
         };
         let last = link.flow.positions.get(&origin).copied();
-        let last_at = link.peer().map(|peer| peer.node).zip(last).into_iter().collect();
-        self.open_end(env, origin, last_at);
+        let last_positions = link.peer().map(|peer| peer.node).zip(last).into_iter().collect();
+        self.open_stream(env, origin, last_positions);
     }
 
-    fn open_end(&mut self, env: &mut Env, origin: Life, last_at: BTreeMap<NodeId, u64>) {
-        self.ends.0.insert(origin, End { since: env.now, last_at });
+    fn open_stream(&mut self, env: &mut Env, origin: Life, last_positions: BTreeMap<NodeId, u64>) {
+        self.open_streams.0.insert(origin, OpenStream { since: env.now, last_positions });
         env.out.push_back(Output::Ending { origin });
     }
 
@@ -115,17 +119,17 @@ impl EventDelivery {
     fn query_neighbours(&mut self, env: &mut Env, origin: Life) -> BTreeMap<NodeId, u64> {
         self.departed.insert(origin, env.forget_at(Duration::ZERO));
         self.window_outdated = true;
-        let mut last_at = BTreeMap::new();
+        let mut last_positions = BTreeMap::new();
         // In a tree, this node sends a query only if it has events of the origin, since most origins never
         // emit.
         if self.history.position(origin) > 0 || topology(env).tracks_idle_origins() {
             // This includes the node's new process, whose disk may hold events that were never sent.
             let others = env.members.others().map(|member| member.life.node);
             let asked = others.filter(|node| env.is_neighbour(*node));
-            last_at.extend(asked.map(|node| (node, UNANSWERED)));
+            last_positions.extend(asked.map(|node| (node, NO_RESPONSE)));
             env.broadcast(None, &self.query(origin));
         }
-        last_at
+        last_positions
     }
 
     fn query(&self, origin: Life) -> Frame {
@@ -134,8 +138,9 @@ impl EventDelivery {
 
     /// Repeats on a new link the queries that the peer has not answered yet.
     pub(crate) fn repeat_queries(&self, env: &mut Env, link: LinkId, node: NodeId) {
-        let unanswered = |(_, end): &(&Life, &End)| end.last_at.get(&node) == Some(&UNANSWERED);
-        for (origin, _) in self.ends.0.iter().filter(unanswered) {
+        let unanswered =
+            |(_, stream): &(&Life, &OpenStream)| stream.last_positions.get(&node) == Some(&NO_RESPONSE);
+        for (origin, _) in self.open_streams.0.iter().filter(unanswered) {
             env.send_frame(link, &self.query(*origin));
         }
     }
@@ -143,25 +148,28 @@ impl EventDelivery {
     /// Outputs `Ended` for each departed origin whose remaining events have all arrived or have timed out.
     /// Returns whether `Ended` was output for any origin.
     pub(crate) fn report_ends(&mut self, env: &mut Env) -> bool {
-        if self.ends.0.is_empty() {
+        if self.open_streams.0.is_empty() {
             return false;
         }
-        self.wait_for_turns(env);
-        let is_complete = |(origin, end): &(&Life, &End)| {
-            let age = env.now.since(end.since);
-            let may_answer = age < ANSWER_TIMEOUT;
+        self.extend_timeouts_for_backlog(env);
+        let is_complete = |(origin, stream): &(&Life, &OpenStream)| {
+            let age = env.now.since(stream.since);
+            let may_respond = age < RESPONSE_TIMEOUT;
             let position = self.history.position(**origin);
             // Wait for a member that is still in the view, if it has more events or may still respond to the
             // query.
             let is_ahead = |(node, last): (&NodeId, &u64)| {
-                *last > position && (*last != UNANSWERED || may_answer) && env.members.alive(*node).is_some()
+                *last > position
+                    && (*last != NO_RESPONSE || may_respond)
+                    && env.members.alive(*node).is_some()
             };
-            let waits = (may_answer && topology(env).has_forwarders())
+            let waits = (may_respond && topology(env).has_forwarders())
                 || self.repairs.contains_key(*origin)
-                || end.last_at.iter().any(is_ahead);
+                || stream.last_positions.iter().any(is_ahead);
             !waits || age >= ARRIVAL_TIMEOUT
         };
-        let ended: Vec<Life> = self.ends.0.iter().filter(is_complete).map(|(origin, _)| *origin).collect();
+        let ended: Vec<Life> =
+            self.open_streams.0.iter().filter(is_complete).map(|(origin, _)| *origin).collect();
         ended.iter().for_each(|origin| self.report_end(env, *origin));
         !ended.is_empty()
     }
@@ -170,14 +178,14 @@ impl EventDelivery {
     /// progress.
     ///
     /// If handlers make no progress, the timeout still expires: they may be waiting for this very `Ended`.
-    fn wait_for_turns(&mut self, env: &Env) {
-        for (origin, end) in &mut self.ends.0 {
+    fn extend_timeouts_for_backlog(&mut self, env: &Env) {
+        for (origin, stream) in &mut self.open_streams.0 {
             let asked = self.repairs.get(origin).and_then(|repair| env.links.get(&repair.link?));
-            let short = asked.filter(|link| credit::is_short(env, link));
+            let short = asked.filter(|link| credit::is_low_on_credit(env, link));
             let peer = short.and_then(|link| env.peers.get(&link.active_peer()?.node));
-            let is_late = env.now.since(end.since) >= ARRIVAL_TIMEOUT;
+            let is_late = env.now.since(stream.since) >= ARRIVAL_TIMEOUT;
             if let Some(peer) = peer.filter(|_| is_late) {
-                end.since = end.since.max(peer.consumed_at);
+                stream.since = stream.since.max(peer.consumed_at);
             }
         }
     }
@@ -185,7 +193,7 @@ impl EventDelivery {
     /// Outputs `Ended` for `origin` now if that output is still pending. Must be called before the origin
     /// returns to the view.
     pub(crate) fn report_end(&mut self, env: &mut Env, origin: Life) {
-        if self.ends.0.remove(&origin).is_some() {
+        if self.open_streams.0.remove(&origin).is_some() {
             env.out.push_back(Output::Ended { origin });
         }
     }

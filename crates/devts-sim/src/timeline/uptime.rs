@@ -5,16 +5,16 @@ use super::spans::{Faults, Transition};
 
 /// The uptime of one machine.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Lives {
+pub(super) struct Uptime {
     /// The start and end time of each incarnation.
     pub(super) alive: Vec<(u64, u64)>,
     pub(super) transitions: Vec<(u64, Transition)>,
 }
 
 /// Computes the uptime of the machine with index `number`.
-pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Lives {
+pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Uptime {
     let transitions = transitions(number, lane, faults);
-    let mut lives = Lives::default();
+    let mut uptime = Uptime::default();
     // The first incarnation starts at the machine's first trace line, even if that line records a stop.
     let mut since = lane.first.or(transitions.first().map(|transition| transition.0));
     for (at, transition) in transitions {
@@ -24,25 +24,22 @@ pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Liv
             Transition::Started => {}
             _ => {
                 if let Some(from) = since.take() {
-                    lives.alive.push((from.min(at), at));
+                    uptime.alive.push((from.min(at), at));
                 }
             }
         }
         if before.is_some() != since.is_some() {
-            lives.transitions.push((at, transition));
+            uptime.transitions.push((at, transition));
         }
     }
-    lives.alive.extend(since.map(|from| (from, until.max(from))));
-    lives
+    uptime.alive.extend(since.map(|from| (from, until.max(from))));
+    uptime
 }
 
 fn transitions(number: usize, lane: &Lane, faults: &Faults) -> Vec<(u64, Transition)> {
     let here = faults.moments.iter().filter(|moment| moment.lanes.contains(&number));
     let from_faults = here.filter_map(|moment| Some((moment.at, moment.transition?)));
-    let from_trace = lane
-        .transitions
-        .iter()
-        .map(|&(at, up)| (at, if up { Transition::Started } else { Transition::Stopped }));
+    let from_trace = lane.transitions.iter().copied();
     let mut transitions: Vec<_> = from_faults.chain(from_trace).collect();
     // At equal times, order a kill before the stop that it causes, and a start after both.
     transitions.sort_by_key(|&(at, transition)| {
@@ -56,7 +53,7 @@ mod tests {
     use super::super::spans::Moment;
     use super::*;
 
-    fn of_lane(first: Option<u64>, transitions: &[(u64, bool)], done: &[(u64, Transition)]) -> Lives {
+    fn of_lane(first: Option<u64>, transitions: &[(u64, Transition)], done: &[(u64, Transition)]) -> Uptime {
         let lane = Lane { first, transitions: transitions.to_vec(), ..Lane::default() };
         let moment = |&(at, transition): &(u64, Transition)| Moment {
             at,
@@ -65,32 +62,36 @@ mod tests {
             text: String::new(),
         };
         let faults = Faults { moments: done.iter().map(moment).collect(), ..Faults::default() };
-        assert_eq!(of(4, &Lane::default(), &faults, 100), Lives::default(), "other machines are unaffected");
+        assert_eq!(of(4, &Lane::default(), &faults, 100), Uptime::default(), "other machines are unaffected");
         of(3, &lane, &faults, 100)
     }
 
     #[test]
     fn machine_is_up_from_its_first_trace_line() {
-        assert_eq!(of_lane(None, &[], &[]), Lives::default());
-        let lives = of_lane(Some(2), &[(5, true)], &[]);
-        assert_eq!(lives, Lives { alive: vec![(2, 100)], transitions: vec![] });
+        assert_eq!(of_lane(None, &[], &[]), Uptime::default());
+        let uptime = of_lane(Some(2), &[(5, Transition::Started)], &[]);
+        assert_eq!(uptime, Uptime { alive: vec![(2, 100)], transitions: vec![] });
     }
 
     #[test]
     fn kill_and_the_resulting_stop_are_shown_once() {
-        let lives = of_lane(
+        let uptime = of_lane(
             Some(0),
-            &[(1, true), (10, false), (21, true)],
+            &[(1, Transition::Started), (10, Transition::Stopped), (21, Transition::Started)],
             &[(10, Transition::Killed), (20, Transition::Started)],
         );
-        assert_eq!(lives.alive, [(0, 10), (20, 100)]);
-        assert_eq!(lives.transitions, [(10, Transition::Killed), (20, Transition::Started)]);
+        assert_eq!(uptime.alive, [(0, 10), (20, 100)]);
+        assert_eq!(uptime.transitions, [(10, Transition::Killed), (20, Transition::Started)]);
     }
 
     #[test]
     fn node_that_exits_on_its_own_is_shown_as_stopped() {
-        let lives = of_lane(Some(0), &[(10, false), (30, true)], &[(20, Transition::PowerOff)]);
-        assert_eq!(lives.alive, [(0, 10), (30, 100)]);
-        assert_eq!(lives.transitions, [(10, Transition::Stopped), (30, Transition::Started)]);
+        let uptime = of_lane(
+            Some(0),
+            &[(10, Transition::Stopped), (30, Transition::Started)],
+            &[(20, Transition::PowerOff)],
+        );
+        assert_eq!(uptime.alive, [(0, 10), (30, 100)]);
+        assert_eq!(uptime.transitions, [(10, Transition::Stopped), (30, Transition::Started)]);
     }
 }

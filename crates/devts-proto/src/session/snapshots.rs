@@ -1,7 +1,7 @@
 //! Transfers snapshots over a session in chunks.
 
 use super::lane::SendBuffer;
-use super::message::{put_state_head, put_state_piece};
+use super::message::{put_snapshot_chunk, put_snapshot_header};
 use super::receive::SessionError;
 use crate::claim::Vector;
 use crate::codec::CodecError;
@@ -18,15 +18,15 @@ const MAX_IN_FLIGHT: usize = 768 << 10;
 pub(crate) const MAX_SNAPSHOT_REQUESTS: usize = 4;
 
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     ask: u64,
     vector: Vector,
     state: Bytes,
-    begun: bool,
+    started: bool,
 }
 
 #[derive(Debug)]
-struct Receiving {
+struct IncomingSnapshot {
     ask: u64,
     vector: Vector,
     len: usize,
@@ -34,24 +34,24 @@ struct Receiving {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct States {
+pub(super) struct Snapshots {
     /// This node's unanswered snapshot requests.
     local_requests: BTreeSet<u64>,
-    receiving: Option<Receiving>,
+    receiving: Option<IncomingSnapshot>,
     /// The peer's unanswered snapshot requests.
     peer_requests: BTreeSet<u64>,
-    sending: VecDeque<Sending>,
+    sending: VecDeque<OutgoingSnapshot>,
 }
 
 /// A completely received snapshot.
 #[derive(Debug)]
-pub(super) struct Received {
+pub(super) struct CompleteSnapshot {
     pub(super) ask: u64,
     pub(super) vector: Vector,
     pub(super) state: Bytes,
 }
 
-impl States {
+impl Snapshots {
     pub(super) fn is_empty(&self) -> bool {
         self.local_requests.is_empty() && self.open() == 0 && self.receiving.is_none()
     }
@@ -68,7 +68,7 @@ impl States {
 
     /// Registers a snapshot request from the peer. Returns `false` if the peer has too many requests
     /// outstanding.
-    pub(super) fn asked(&mut self, ask: u64) -> Result<bool, SessionError> {
+    pub(super) fn on_request(&mut self, ask: u64) -> Result<bool, SessionError> {
         if self.peer_requests.contains(&ask) {
             return Err(CodecError::Invalid("state ask").into());
         }
@@ -77,15 +77,15 @@ impl States {
 
     /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
     /// earlier session.
-    pub(super) fn answer(&mut self, ask: u64) -> bool {
+    pub(super) fn take_request(&mut self, ask: u64) -> bool {
         self.peer_requests.remove(&ask)
     }
 
     /// Handles the peer's refusal of a request. Refusing an unknown or partly answered request violates the
     /// protocol.
-    pub(super) fn refused(&mut self, ask: u64) -> Result<(), SessionError> {
-        let begun = self.receiving.as_ref().is_some_and(|receiving| receiving.ask == ask);
-        if begun || !self.local_requests.remove(&ask) {
+    pub(super) fn on_refusal(&mut self, ask: u64) -> Result<(), SessionError> {
+        let started = self.receiving.as_ref().is_some_and(|receiving| receiving.ask == ask);
+        if started || !self.local_requests.remove(&ask) {
             Err(CodecError::Invalid("state ask").into())
         } else {
             Ok(())
@@ -93,7 +93,7 @@ impl States {
     }
 
     pub(super) fn send(&mut self, ask: u64, vector: Vector, state: Bytes) {
-        self.sending.push_back(Sending { ask, vector, state, begun: false });
+        self.sending.push_back(OutgoingSnapshot { ask, vector, state, started: false });
     }
 
     /// Writes the next chunks to the lane without copying them.
@@ -102,13 +102,13 @@ impl States {
         while lane.held() < MAX_IN_FLIGHT
             && let Some(sending) = self.sending.front_mut()
         {
-            if !sending.begun {
-                sending.begun = true;
-                put_state_head(scratch, sending.ask, sending.state.len() as u64, &sending.vector);
+            if !sending.started {
+                sending.started = true;
+                put_snapshot_header(scratch, sending.ask, sending.state.len() as u64, &sending.vector);
                 lane.push(scratch, &[]);
             }
             if !sending.state.is_empty() {
-                put_state_piece(scratch);
+                put_snapshot_chunk(scratch);
                 lane.push_shared(scratch, sending.state.split_to(sending.state.len().min(MAX_CHUNK)));
             }
             if sending.state.is_empty() {
@@ -128,16 +128,16 @@ impl States {
     }
 
     /// Starts receiving a snapshot. An empty snapshot is returned immediately.
-    pub(super) fn on_head(
+    pub(super) fn on_header(
         &mut self,
         ask: u64,
         len: u64,
         vector: Vector,
-    ) -> Result<Option<Received>, SessionError> {
+    ) -> Result<Option<CompleteSnapshot>, SessionError> {
         let len = usize::try_from(len).ok().filter(|len| *len <= isize::MAX as usize);
         match len {
             Some(len) if self.receiving.is_none() && self.local_requests.contains(&ask) => {
-                self.receiving = Some(Receiving { ask, vector, len, state: Vec::new() });
+                self.receiving = Some(IncomingSnapshot { ask, vector, len, state: Vec::new() });
                 Ok(self.take_complete())
             }
             _ => Err(CodecError::Invalid("state head").into()),
@@ -145,7 +145,7 @@ impl States {
     }
 
     /// Appends a received chunk, and returns the snapshot if it is complete.
-    pub(super) fn on_chunk(&mut self, bytes: &[u8]) -> Result<Option<Received>, SessionError> {
+    pub(super) fn on_chunk(&mut self, bytes: &[u8]) -> Result<Option<CompleteSnapshot>, SessionError> {
         let fault = SessionError::from(CodecError::Invalid("state piece"));
         let receiving = self.receiving.as_mut().ok_or(fault)?;
         let missing = receiving.len - receiving.state.len();
@@ -160,11 +160,11 @@ impl States {
         Ok(self.take_complete())
     }
 
-    fn take_complete(&mut self) -> Option<Received> {
-        let Receiving { ask, vector, state, .. } =
+    fn take_complete(&mut self) -> Option<CompleteSnapshot> {
+        let IncomingSnapshot { ask, vector, state, .. } =
             self.receiving.take_if(|receiving| receiving.state.len() == receiving.len)?;
         self.local_requests.remove(&ask);
-        Some(Received { ask, vector, state: state.into() })
+        Some(CompleteSnapshot { ask, vector, state: state.into() })
     }
 
     /// Clears all transfers, and returns this node's unanswered requests in ascending order.

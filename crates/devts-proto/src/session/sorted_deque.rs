@@ -8,15 +8,15 @@ use alloc::collections::VecDeque;
 
 /// A sorted map backed by a deque.
 #[derive(Debug)]
-pub(super) struct Ascending<K, V>(VecDeque<(K, V)>);
+pub(super) struct SortedDeque<K, V>(VecDeque<(K, V)>);
 
-impl<K, V> Default for Ascending<K, V> {
-    fn default() -> Ascending<K, V> {
-        Ascending(VecDeque::new())
+impl<K, V> Default for SortedDeque<K, V> {
+    fn default() -> SortedDeque<K, V> {
+        SortedDeque(VecDeque::new())
     }
 }
 
-impl<K: Ord, V> Ascending<K, V> {
+impl<K: Ord, V> SortedDeque<K, V> {
     /// Returns the index of the key, or the index at which to insert it.
     fn find(&self, key: &K) -> Result<usize, usize> {
         match self.0.front() {
@@ -59,7 +59,7 @@ impl<K: Ord, V> Ascending<K, V> {
         // Most removals are at the front, where `pop_front` is cheaper than `remove`.
         let (_, value) = if at == 0 { self.0.pop_front()? } else { self.0.remove(at)? };
         if self.0.is_empty() {
-            self.0.shrink_to(KEPT);
+            self.0.shrink_to(RETAINED_CAPACITY);
         }
         Some(value)
     }
@@ -71,11 +71,11 @@ impl<K: Ord, V> Ascending<K, V> {
 }
 
 /// Capacity that an empty map retains.
-const KEPT: usize = 64;
+const RETAINED_CAPACITY: usize = 64;
 
 #[cfg(test)]
 mod tests {
-    use super::Ascending;
+    use super::SortedDeque;
     use alloc::collections::BTreeMap;
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -83,7 +83,7 @@ mod tests {
     proptest! {
         #[test]
         fn ascending_map_behaves_like_a_btree_map(steps in vec((0..3_u8, 0..20_u8), 0..200)) {
-            let mut entries = Ascending::default();
+            let mut entries = SortedDeque::default();
             let mut map = BTreeMap::new();
             for (number, (operation, key)) in steps.into_iter().enumerate() {
                 match operation {
