@@ -1,11 +1,11 @@
-//! Fuzzes the event schemas that peers send as text. The modules are private in `devts`, so they are included
-//! by path.
+//! Fuzzes the event schemas that peers send as text. The modules are private in `devts-codec`, so they are
+//! included by path.
 
-#[allow(dead_code, reason = "devts uses the rest")]
-#[path = "../../crates/devts/src/schema/layout.rs"]
+#[allow(dead_code, reason = "devts-codec uses the rest")]
+#[path = "../../crates/devts-codec/src/schema/layout.rs"]
 mod layout;
-#[allow(dead_code, reason = "devts uses the rest")]
-#[path = "../../crates/devts/src/schema/misread.rs"]
+#[allow(dead_code, reason = "devts-codec uses the rest")]
+#[path = "../../crates/devts-codec/src/schema/misread.rs"]
 mod misread;
 
 use layout::Layout;
@@ -14,7 +14,7 @@ use layout::Layout;
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (written, expected) = text.split_once('\n').unwrap_or((&text, "{a:u8,b:(str,?i64),c:[<A|B:u8>]}"));
-    let written = Layout::of(written);
+    let written = Layout::parse(written);
     assert_eq!(written.misread_as(&written), None, "{text}");
-    _ = written.misread_as(&Layout::of(expected));
+    _ = written.misread_as(&Layout::parse(expected));
 }
