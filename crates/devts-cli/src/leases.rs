@@ -3,25 +3,22 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::map::{Kind, explain, missing, store};
+use crate::map::{Kind, no_nodes_error, store};
 use crate::nodes::Nodes;
 use crate::output::{BAD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
 use devts_nodes::Stamp;
 use devts_nodes::store::{
-    CurrentRun, LeaseInfo, Leases as Known, RunOutcome, RunRecord, Runs, StoreError, leases_of,
+    CurrentRun, LeaseInfo, Leases as LeaseList, RunOutcome, RunRecord, Runs, StoreError, leases_of,
 };
 use serde::Serialize;
 use std::time::Duration;
 
 /// The delay before retrying while the store has no leader.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// `--forget` warns that it may take a while if the lease duration is longer than this.
 const WARN_ABOVE: Duration = Duration::from_secs(15);
-/// The minimum timeout for `--forget`, needed because a leader on an older release does not report the lease
-/// duration.
-const MIN_FORGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// List the leases of a cluster with `Store` nodes, their holders, and the outcomes of scheduled runs
 #[derive(clap::Args, Debug)]
@@ -108,17 +105,13 @@ impl Leases {
 
     async fn renumber(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         self.lease(guest, name).await?;
-        match store(guest, self.access.timeout()).await?.renumber_lease(name).await.map_err(explain)? {
-            true => Ok(()),
-            false => Err(Failure::other(
-                "cannot renumber the lease: the node runs an older release; connect to an upgraded node",
-            )),
-        }
+        store(guest, self.access.timeout()).await?.renumber_lease(name).await?;
+        Ok(())
     }
 
     async fn forget(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         let lease = self.lease(guest, name).await?;
-        let time = (lease.duration + lease.duration / 4).max(MIN_FORGET_TIMEOUT) + self.access.timeout();
+        let time = lease.duration + lease.duration / 4 + self.access.timeout();
         if lease.node.is_some() && lease.duration > WARN_ABOVE {
             let max_wait = format_duration(lease.duration.as_secs_f64());
             note(format!(
@@ -126,7 +119,7 @@ impl Leases {
             ));
         }
         let store = store(guest, self.access.timeout()).await?.within(time);
-        match store.forget_lease(name).await.map_err(explain)? {
+        match store.forget_lease(name).await? {
             true => Ok(()),
             false => Err(Failure::other(format!("cannot remove lease {name:?}: it is held by a node"))),
         }
@@ -239,9 +232,9 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
     let kind = Kind::Store.target_kind(guest).await?;
     loop {
         match leases_of(guest, &kind).await {
-            Ok(Some(Known::Current(leases))) => return Ok(leases),
-            Ok(None) => return Err(missing(true)),
-            Ok(Some(Known::LastKnown(_))) | Err(_) => {}
+            Ok(Some(LeaseList::Current(leases))) => return Ok(leases),
+            Ok(None) => return Err(no_nodes_error(true)),
+            Ok(Some(LeaseList::LastKnown(_))) | Err(_) => {}
         }
         if guest.now() > until {
             return Err(Failure::other(format!(
@@ -249,7 +242,7 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
                 StoreError::NoMajority
             )));
         }
-        guest.sleep(RETRY).await;
+        guest.sleep(RETRY_DELAY).await;
     }
 }
 

@@ -3,14 +3,14 @@
 use crate::access::Guest;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use devts::{ChannelError, Node, NodeId, RequestError};
+use devts::{ChannelError, Node, NodeId};
 use devts_nodes::store::{RemoteStore, Store, Versioned};
 use devts_nodes::{Kv, RemoteChanges, RemoteKv};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The polling interval while waiting for a node to become ready.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The type of node that serves a map. A cluster can contain both types, and their maps are independent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +25,13 @@ impl Kind {
     pub(crate) async fn of(guest: &Guest, wants_store: bool) -> Result<Kind, Failure> {
         let wants_store = wants_store || guest.via.as_deref().is_some_and(Store::is_kind);
         let nodes = Nodes::of(guest).await?;
-        let has = |kind: &Kind| nodes.list.iter().any(|node| kind.has(&node.kind));
+        let has = |kind: &Kind| nodes.list.iter().any(|node| kind.is_served_by(&node.kind));
         let kinds = if wants_store { &[Kind::Store][..] } else { &[Kind::Kv, Kind::Store] };
-        kinds.iter().copied().find(has).ok_or_else(|| missing(wants_store))
+        kinds.iter().copied().find(has).ok_or_else(|| no_nodes_error(wants_store))
     }
 
     /// Returns whether nodes of the kind `kind` serve this type of map.
-    fn has(self, kind: &str) -> bool {
+    fn is_served_by(self, kind: &str) -> bool {
         match self {
             Kind::Kv => kind == Kv::kind(),
             Kind::Store => Store::is_kind(kind),
@@ -57,8 +57,8 @@ impl Kind {
             let has_members = nodes.clone().next().is_some();
             match nodes.find(|node| node.ready) {
                 Some(node) => return Ok(node.id),
-                None if guest.now() > until => return Err(self.unready(&kind, has_members)),
-                None => guest.sleep(RETRY).await,
+                None if guest.now() > until => return Err(self.not_ready_error(&kind, has_members)),
+                None => guest.sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -66,17 +66,17 @@ impl Kind {
     /// Returns the node kind to send requests to, considering nodes that are down too. A cluster can contain
     /// several stores, each with its own kind.
     pub(crate) async fn target_kind(self, guest: &Guest) -> Result<String, Failure> {
-        if let Some(via) = guest.via.as_ref().filter(|via| !self.has(via)) {
+        if let Some(via) = guest.via.as_ref().filter(|via| !self.is_served_by(via)) {
             return Err(Failure::other(format!("cannot use `--via {via}`: that is not a `{self:?}` node")));
         }
         let nodes = Nodes::of(guest).await?;
-        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.has(kind));
-        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.has(kind));
+        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.is_served_by(kind));
+        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.is_served_by(kind));
         select_store(self.name(), at_address.collect(), kinds.collect()).map_err(Failure::other)
     }
 
     /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
-    fn unready(self, name: &str, has_members: bool) -> Failure {
+    fn not_ready_error(self, name: &str, has_members: bool) -> Failure {
         match self {
             _ if has_members => Failure::other(format!("no node of the kind `{name}` is ready yet")),
             Kind::Store => Failure::not_found(format!(
@@ -127,19 +127,19 @@ impl Map {
 
     pub(crate) async fn get(&self, key: &str) -> Result<Option<Value>, Failure> {
         match self {
-            Map::Kv(kv) => Ok(kv.get(key).await.map_err(explain)?.map(|value| (value.into(), None))),
-            Map::Store(store) => Ok(store.get(key).await.map_err(explain)?.map(versioned)),
+            Map::Kv(kv) => Ok(kv.get(key).await?.map(|value| (value.into(), None))),
+            Map::Store(store) => Ok(store.get(key).await?.map(versioned)),
         }
     }
 
     pub(crate) async fn scan(&self, prefix: &str) -> Result<Vec<(String, Value)>, Failure> {
         match self {
             Map::Kv(kv) => {
-                let entries = kv.scan(prefix).await.map_err(explain)?;
+                let entries = kv.scan(prefix).await?;
                 Ok(entries.into_iter().map(|(key, value)| (key, (value.into(), None))).collect())
             }
             Map::Store(store) => {
-                let entries = store.scan(prefix).await.map_err(explain)?;
+                let entries = store.scan(prefix).await?;
                 Ok(entries.into_iter().map(|(key, found)| (key, versioned(found))).collect())
             }
         }
@@ -154,17 +154,17 @@ impl Map {
         match self {
             Map::Kv(kv) => {
                 reject_if_version(if_version)?;
-                kv.put(key, value).await.map_err(explain)
+                Ok(kv.put(key, value).await?)
             }
             Map::Store(store) => {
-                changed(key, store.write(key, Some(value.into()), if_version).await.map_err(explain)?)
+                check_version_matched(key, store.write(key, Some(value.into()), if_version).await?)
             }
         }
     }
 
     pub(crate) async fn put_with_ttl(&self, key: &str, value: Vec<u8>, ttl: Duration) -> Result<(), Failure> {
         match self {
-            Map::Kv(kv) => kv.put_with_ttl(key, value, ttl).await.map_err(explain),
+            Map::Kv(kv) => Ok(kv.put_with_ttl(key, value, ttl).await?),
             Map::Store(_) => Err(Failure::other("nothing was written: `Store` nodes do not support `--ttl`")),
         }
     }
@@ -174,12 +174,12 @@ impl Map {
         match self {
             Map::Kv(kv) => {
                 reject_if_version(if_version)?;
-                kv.delete(key).await.map_err(explain)
+                Ok(kv.delete(key).await?)
             }
             Map::Store(store) => {
-                let exists = store.get(key).await.map_err(explain)?.is_some();
+                let exists = store.get(key).await?.is_some();
                 if exists || if_version.is_some_and(|version| version > 0) {
-                    changed(key, store.write(key, None, if_version).await.map_err(explain)?)?;
+                    check_version_matched(key, store.write(key, None, if_version).await?)?;
                 }
                 Ok(exists)
             }
@@ -200,7 +200,7 @@ pub(crate) async fn store(guest: &Guest, time: Duration) -> Result<RemoteStore, 
 }
 
 /// Returns the error for a cluster that has no node that serves the requested map.
-pub(crate) fn missing(wants_store: bool) -> Failure {
+pub(crate) fn no_nodes_error(wants_store: bool) -> Failure {
     let [kv, store] = [Kind::Kv, Kind::Store].map(Kind::name);
     Failure::not_found(match wants_store {
         true => format!("the cluster has no `Store` node: none of its members has the kind `{store}`"),
@@ -224,23 +224,13 @@ fn reject_if_version(if_version: Option<u64>) -> Result<(), Failure> {
 }
 
 /// Converts the result of a conditional write into an error if the version did not match.
-fn changed(key: &str, version: Option<u64>) -> Result<(), Failure> {
+fn check_version_matched(key: &str, version: Option<u64>) -> Result<(), Failure> {
     match version {
         Some(_) => Ok(()),
         None => Err(Failure::changed(format!(
             "nothing was written: the version of key {key:?} does not match `--if-version`. If an earlier \
              attempt got no response, it may have succeeded; check with `devts kv get --json`"
         ))),
-    }
-}
-
-/// Converts a request error. A missing handler means that the node runs an older release.
-pub(crate) fn explain(error: RequestError) -> Failure {
-    match error {
-        RequestError::NoHandler { to, .. } => Failure::other(format!(
-            "node {to} runs a release of devts-nodes that does not support this request; upgrade it or connect to an upgraded node"
-        )),
-        error => error.into(),
     }
 }
 
