@@ -117,3 +117,96 @@ fn expired_keys_do_not_evict_tombstones_of_deletes() {
     assert!(map.entry("deleted").is_some());
     assert_eq!((map.entries(), map.bytes()), (100_001, 0));
 }
+
+const NOW: Duration = Duration::from_secs(1_800_000_000);
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn put(value: &'static str, ttl: Option<Duration>) -> Entry {
+    let version = Version { stamp: Stamp::at(NOW), node: 7, boot: 3 };
+    Entry::new(version, Some(value.into()), &Saw::default(), ttl)
+}
+
+fn hex(value: &impl Serialize) -> String {
+    postcard::to_allocvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn entries_match_golden_bytes() {
+    let original = put("v", Some(MINUTE));
+    let renewed = original.renewed(MINUTE, NOW + MINUTE);
+    let updated = original.updated("w".into(), Some(MINUTE), NOW + MINUTE).unwrap();
+    let entries = [
+        put("v", None),
+        original.clone(),
+        original.expiry_tombstone(),
+        renewed.clone(),
+        renewed.expiry_tombstone(),
+        updated.clone(),
+        updated.renewed(MINUTE, NOW + 2 * MINUTE),
+        updated.expiry_tombstone(),
+    ];
+    let golden = [
+        "80808080c58bc6d101070301017600",
+        "80808080c58bc6d10107030101760180808080c58bc6d10100e0d403",
+        "81808080c58bc6d1010000000180808080c58bc6d1010703",
+        "81808080c58bc6d10100e0f4f4c2b1340101760281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100e1f4f4c2b134000180808080c58bc6d1010703",
+        "81808080c58bc6d10100f8a4a7dac6c7f4a46b0101770281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100b4a5a7dac6c7f4a46b0101770281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100f9a4a7dac6c7f4a46b000180808080c58bc6d1010703",
+    ];
+    assert_eq!(entries.map(|entry| hex(&entry)), golden);
+}
+
+/// Covers every sequence of four steps, with clocks and TTLs that include the extremes.
+#[test]
+fn sequences_of_derived_entries_match_a_golden_hash() {
+    let mut hash = 0;
+    let mut entries = vec![put("v", Some(MINUTE))];
+    for _ in 0..4 {
+        let mut next = Vec::new();
+        for entry in &entries {
+            next.push(entry.expiry_tombstone());
+            for wall in [Duration::ZERO, NOW + MINUTE / 7, Duration::MAX] {
+                for ttl in [Duration::ZERO, MINUTE, Duration::MAX] {
+                    next.push(entry.renewed(ttl, wall));
+                    next.extend(entry.updated("w".into(), Some(ttl).filter(|ttl| !ttl.is_zero()), wall));
+                }
+            }
+        }
+        for entry in &next {
+            let bytes = postcard::to_allocvec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
+            hash = crate::hash::hash_words(&[hash, crate::hash::hash_bytes(&bytes)]);
+        }
+        entries = next;
+    }
+    assert_eq!(hash, 0x6c84_007b_49ce_0b35);
+}
+
+#[test]
+fn snapshot_matches_golden_bytes() {
+    let mut kv = Kv::default();
+    for (key, entry) in [
+        ("a", put("long", Some(MINUTE))),
+        ("b", put("v", Some(MINUTE))),
+        ("c", put("", None)),
+        ("d", put("v", Some(MINUTE))),
+    ] {
+        kv.apply_to_map(Write { key: key.into(), entry });
+    }
+    kv.map.forgotten = Some(Stamp::at(MINUTE));
+    let mut snapshot = kv.snapshot();
+    snapshot.refused.extend(countdowns::encode(&snapshot.map, 9, NOW, |key, _| match key {
+        "a" => (Source::Measured, Duration::from_micros(1500)),
+        "b" => (Source::Estimated, Duration::ZERO),
+        _ => (Source::Assumed, MINUTE),
+    }));
+    let golden = [
+        "04016180808080c58bc6d101070301046c6f6e670180808080c58bc6d10100e0d4030180808080c58bc6d10107030162",
+        "80808080c58bc6d10107030101760180808080c58bc6d10100e0d4030180808080c58bc6d1010703016380808080c58b",
+        "c6d10107030100000180808080c58bc6d1010703016480808080c58bc6d10107030101760180808080c58bc6d10100e0",
+        "d4030180808080c58bc6d101070305016380808080c58bc6d1010703010000808080a61d0162000009000081c0e285e3",
+        "680162000000000005016200000100000101620000020000c1a907",
+    ];
+    assert_eq!(hex(&snapshot), golden.concat());
+}
