@@ -40,13 +40,18 @@ impl Stamp {
     }
 
     /// Creates a timestamp from the result of [`Stamp::get`].
-    pub(crate) fn of(number: u64) -> Stamp {
+    pub(crate) fn from_raw(number: u64) -> Stamp {
         Stamp(number)
     }
 
     /// Returns the next timestamp. If the counter overflows, it carries into the milliseconds.
     pub(crate) fn next(self) -> Stamp {
         Stamp(self.0.saturating_add(1))
+    }
+
+    /// Returns the timestamp whose [`Stamp::next`] is this one.
+    pub(crate) fn previous(self) -> Stamp {
+        Stamp(self.0.saturating_sub(1))
     }
 }
 

@@ -104,6 +104,7 @@
 
 pub mod backup;
 mod clock;
+mod compat;
 mod feed;
 mod hash;
 mod hub;
@@ -124,23 +125,22 @@ pub mod store;
 pub mod topics;
 
 pub use clock::Stamp;
-#[doc(hidden)]
-pub use devts::Fed;
+pub use compat::names::*;
 pub use devts::{Feed, FeedItem};
 pub use hub::handle::HubHandle;
 pub use hub::node::Hub;
 pub use hub::support::error::HubError;
-pub use kv::deprecated::ClockTooFarAhead;
-#[allow(deprecated, reason = "re-exported for source compatibility")]
-pub use kv::deprecated::{Clock, Store};
-pub use kv::entry::{Entry, Saw, Version};
+pub use kv::config::KvConfig;
+pub use kv::context::CausalContext;
+pub use kv::entry::Entry;
 pub use kv::error::KvError;
+pub use kv::event::Written;
 pub use kv::handle::KvHandle;
-pub use kv::job::Written;
 pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
-pub use kv::node::{Kv, KvConfig, KvInfo};
+pub use kv::node::{Kv, KvInfo};
 pub use kv::notice::{Notice, Refusal};
 pub use kv::remote::{RemoteChanges, RemoteKv};
+pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};
 pub use services::Services;

@@ -29,8 +29,7 @@ impl SavedEntry {
     }
 }
 
-/// Requests the entries that follow a key. The response is empty at the end of the map. Older releases have
-/// no handler for it.
+/// Requests the entries that follow a key. The response is empty at the end of the map.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.export", codec = "cbor", reply = Vec<SavedEntry>)]
 pub(crate) struct Export {
@@ -38,7 +37,7 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(crate) fn answer(&self, map: &KvMap, node: &Cluster) -> Vec<SavedEntry> {
+    pub(crate) fn respond(&self, map: &KvMap, node: &Cluster) -> Vec<SavedEntry> {
         let now = node.now();
         let wall = node.wall();
         let entries = map.scan_after("", self.after.as_deref()).map(|(key, value)| {
@@ -46,12 +45,12 @@ impl Export {
             let expires_at = remaining.map(|remaining| Stamp::at(wall.saturating_add(remaining)).millis());
             SavedEntry { key: key.to_owned(), value: value.clone(), expires_at }
         });
-        page(entries)
+        take_page(entries)
     }
 }
 
 /// Takes entries until they fill a page.
-fn page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
+fn take_page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
     let mut page = Vec::new();
     let mut bytes = 0;
     while bytes < PAGE
@@ -63,8 +62,7 @@ fn page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
     page
 }
 
-/// Writes entries from a backup. The response follows once every member has them. Older releases have no
-/// handler for it.
+/// Writes entries from a backup. The response follows once every member has them.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.import", codec = "cbor", reply = Imported)]
 pub(crate) struct Import {
@@ -85,7 +83,7 @@ pub(crate) struct Imported {
 impl Import {
     /// Takes the entries for the next request. Returns `None` if there are none left.
     pub(crate) fn next(entries: &mut impl Iterator<Item = SavedEntry>, overwrite: bool) -> Option<Import> {
-        let entries = page(entries.take(IMPORT_ENTRIES));
+        let entries = take_page(entries.take(IMPORT_ENTRIES));
         (!entries.is_empty()).then_some(Import { entries, overwrite })
     }
 

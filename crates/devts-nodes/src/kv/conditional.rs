@@ -1,18 +1,12 @@
 //! `create` and `update`: writes that depend on whether the key has a value, and that lose against a delete.
 //!
-//! Both are ordinary entries whose versions are chosen low enough for any concurrent delete to dominate them.
-//! Merging stays plain last-writer-wins, so the outcome is the same through events, snapshots and restarts,
-//! and on releases that do not have these writes.
-//!
-//! * A node that has seen any version of the key stamps its delete after the original write. That dominates
-//!   every update, because updates have derived versions.
-//! * A node that has never seen the key stamps its delete with its wall clock. That dominates a created key,
-//!   because `create` backdates its timestamp.
+//! Both write derived entries. [`super::order`] explains why those lose against every concurrent delete.
 
-use super::entry::{Entry, Version};
+use super::entry::Entry;
 use super::error::KvError;
 use super::map::{KvMap, Write};
 use super::node::Kv;
+use super::version::Version;
 use crate::clock::Stamp;
 use crate::limits::WriteError;
 use bytes::Bytes;
@@ -40,8 +34,8 @@ impl Kv {
         let version = Version { stamp, node: cx.id().get(), boot: self.boot };
         // The original write is never sent, because a TTL cannot be estimated from a backdated timestamp. Its
         // first update carries the value and the real time.
-        let known = self.map.entry(key).map(Entry::known).unwrap_or_default();
-        self.send_update(key, &Entry::new(version, None, &known, None), value.into(), ttl, cx)?;
+        let context = self.map.entry(key).map(Entry::context).unwrap_or_default();
+        self.emit_update(key, &Entry::new(version, None, &context, None), value.into(), ttl, cx)?;
         Ok(true)
     }
 
@@ -61,11 +55,11 @@ impl Kv {
         let Some(current) = self.map.entry(key).filter(|entry| entry.value.is_some()).cloned() else {
             return Ok(false);
         };
-        self.send_update(key, &current, value.into(), ttl, cx)?;
+        self.emit_update(key, &current, value.into(), ttl, cx)?;
         Ok(true)
     }
 
-    fn send_update(
+    fn emit_update(
         &mut self,
         key: &str,
         previous: &Entry,
@@ -75,7 +69,7 @@ impl Kv {
     ) -> Result<(), KvError> {
         self.map.check_limits([(key, Some(&value))])?;
         let entry = previous.updated(value, ttl, cx.wall()).ok_or(WriteError::TooManyUpdates)?;
-        self.send(vec![Write { key: key.to_owned(), entry }], cx)
+        self.emit_and_apply(vec![Write { key: key.to_owned(), entry }], cx)
     }
 }
 
@@ -83,10 +77,10 @@ impl KvMap {
     /// Returns the timestamp for creating a key: halfway between the newest evicted tombstone and now.
     ///
     /// The lower the timestamp, the further behind a deleting node's clock may be. But it must stay well
-    /// above the tombstones that other nodes have evicted, or [`KvMap::has`] on those nodes would confirm the
-    /// write before it has arrived.
+    /// above the tombstones that other nodes have evicted, or [`KvMap::has_applied`] on those nodes would
+    /// confirm the write before it has arrived.
     fn backdated_stamp(&self, key: &str, wall: Duration) -> Stamp {
-        let evicted = Duration::from_millis(self.forgotten.unwrap_or_default().millis());
+        let evicted = Duration::from_millis(self.newest_evicted.unwrap_or_default().millis());
         self.stamp([key], evicted.saturating_add(wall) / 2)
     }
 }
@@ -94,7 +88,7 @@ impl KvMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::entry::Saw;
+    use crate::kv::context::CausalContext;
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
     const HOUR: Duration = Duration::from_secs(3600);
@@ -102,7 +96,7 @@ mod tests {
 
     fn put() -> Entry {
         let version = Version { stamp: Stamp::at(NOW), node: u64::MAX, boot: 1 };
-        Entry::new(version, Some("put".into()), &Saw::default(), Some(HOUR))
+        Entry::new(version, Some("put".into()), &CausalContext::default(), Some(HOUR))
     }
 
     /// The lowest delete that a node with this entry can write: its clock and its id are minimal.
@@ -110,16 +104,9 @@ mod tests {
         let mut map = KvMap::default();
         map.apply(Write { key: "k".into(), entry: entry.clone() }).unwrap();
         let version = Version { stamp: map.stamp(["k"], Duration::ZERO), node: 1, boot: 0 };
-        Entry::new(version, None, &entry.known(), None)
+        Entry::new(version, None, &entry.context(), None)
     }
 
-    /// A renewal as a release without updates computes it, for an entry with a derived version.
-    fn renewed_by_previous_release(entry: &Entry, wall: Duration) -> Entry {
-        let boot = Stamp::at(wall).millis().max(entry.version.boot + 1);
-        Entry::new(Version { boot, ..entry.version }, entry.value.clone(), &entry.known(), Some(HOUR))
-    }
-
-    /// Releases without updates only compare versions, so the version order alone must give the right result.
     #[test]
     fn update_is_ordered_between_renewals_and_deletes_with_any_clocks() {
         for (updater, renewer) in CLOCKS.into_iter().flat_map(|first| CLOCKS.map(|second| (first, second))) {
@@ -127,7 +114,7 @@ mod tests {
             for _ in 0..3 {
                 let update = previous.updated("new".into(), Some(HOUR), updater).unwrap();
                 let renewed = previous.renewed(HOUR, renewer);
-                let renewed_again = renewed_by_previous_release(&renewed, renewer);
+                let renewed_again = renewed.renewed(HOUR, renewer);
                 assert!(previous.expiry_tombstone().order() < renewed.order());
                 for loser in [previous.expiry_tombstone(), renewed_again.expiry_tombstone(), renewed_again] {
                     assert!(loser.version < update.version);
@@ -150,12 +137,12 @@ mod tests {
     #[test]
     fn created_key_is_stamped_between_evicted_tombstones_and_new_deletes() {
         let mut writer = KvMap::default();
-        writer.forgotten = Some(Stamp::at(NOW - 4 * HOUR));
+        writer.newest_evicted = Some(Stamp::at(NOW - 4 * HOUR));
         let version = Version { stamp: writer.backdated_stamp("k", NOW), node: 1, boot: 1 };
         // The other node has evicted more tombstones, and its clock is behind.
         let mut other = KvMap::default();
-        other.forgotten = Some(Stamp::at(NOW - 3 * HOUR));
-        assert!(!other.has("k", version), "a write that has not arrived is not confirmed");
+        other.newest_evicted = Some(Stamp::at(NOW - 3 * HOUR));
+        assert!(!other.has_applied("k", version), "a write that has not arrived is not confirmed");
         assert!(other.stamp(["k"], NOW - HOUR) > version.stamp);
     }
 }

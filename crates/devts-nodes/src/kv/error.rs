@@ -1,7 +1,7 @@
 //! The error of the operations of a `Kv`.
 
-use super::deprecated::ClockTooFarAhead;
-use super::job::Written;
+use super::event::Written;
+use crate::compat::kv::clock::ClockTooFarAhead;
 use crate::limits::WriteError;
 use devts::{EmitError, NodeId, TurnError};
 use std::fmt;

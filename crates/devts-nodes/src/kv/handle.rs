@@ -1,15 +1,15 @@
 //! `KvHandle`: async access to a `Kv` node, with backpressure when the node's outgoing buffer is full.
 
 use super::error::KvError;
-use super::job::{Condition, Job, Written};
 use super::map::{Change, KvMap};
 use super::node::Kv;
 use super::notice::Notice;
+use super::operation::Operation;
 use super::ttl::renewal::Renewal;
 use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
 use devts::toolkit::StateReader;
-use devts::{Cluster, Feed, NodeHandle};
+use devts::{Cluster, EmitError, Feed, NodeHandle};
 use std::time::Duration;
 
 /// A handle to a [`Kv`] node, for use from any task. Cheap to clone.
@@ -105,7 +105,7 @@ impl KvHandle {
         V: Into<Bytes>,
     {
         let values = values.into_iter().map(|(key, value)| (key.into(), Some(value.into())));
-        Writing::new(self, Job::Write(values.collect(), None), |_| ())
+        Writing::new(&self.node, Operation::Put { values: values.collect(), ttl: None }, |_| ())
     }
 
     /// Sets a key that has no value on this node. Returns `false`, and writes nothing, if it has one.
@@ -135,7 +135,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn create(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
-        self.write_if(Condition::Absent, key.into(), value.into())
+        WritingIf::new(&self.node, Operation::Create { key: key.into(), value: value.into(), ttl: None })
     }
 
     /// Replaces the value of a key. Returns `false`, and writes nothing, if the key has no value on this
@@ -168,11 +168,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn update(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
-        self.write_if(Condition::Present, key.into(), value.into())
-    }
-
-    fn write_if(&self, condition: Condition, key: String, value: Bytes) -> WritingIf<'_> {
-        WritingIf(Writing::new(self, Job::WriteIf(condition, key, value, None), |is_applied| is_applied))
+        WritingIf::new(&self.node, Operation::Update { key: key.into(), value: value.into(), ttl: None })
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
@@ -188,7 +184,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(self, Job::Touch(key.to_owned(), ttl), |had_value| had_value)
+        Writing::new(&self.node, Operation::Touch { key: key.to_owned(), ttl }, |had_value| had_value)
     }
 
     /// Deletes a key, and returns whether it had a value on this node.
@@ -213,7 +209,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn delete(&self, key: &str) -> Writing<'_, bool> {
-        Writing::new(self, Job::Delete(key.to_owned()), |had_value| had_value)
+        Writing::new(&self.node, Operation::Delete { key: key.to_owned() }, |had_value| had_value)
     }
 
     /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
@@ -280,9 +276,24 @@ impl KvHandle {
         Ok(Some(value))
     }
 
+    /// Extends the TTL of a key that was just read.
+    ///
+    /// On a full disk the renewal is left to a later read, here or on another node, so that reads keep
+    /// working. The node has already logged that the disk is full.
+    pub(crate) async fn extend_ttl(&self, key: &str, ttl: Duration) -> Result<(), KvError> {
+        // Even a turn that emits nothing waits for earlier events, which a full disk may not have taken yet.
+        if self.node.is_disk_full() {
+            return Ok(());
+        }
+        match self.renew_if_due(key, ttl).await {
+            Ok(_) | Err(KvError::Emit(EmitError::StorageFull(_))) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Touches a key, unless it has expired or was renewed recently. Returns whether it did.
-    pub(crate) fn renew_if_due(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(self, Job::RenewIfDue(key.to_owned(), ttl), |is_renewed| is_renewed)
+    fn renew_if_due(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
+        Writing::new(&self.node, Operation::RenewIfDue { key: key.to_owned(), ttl }, |is_renewed| is_renewed)
     }
 
     /// Returns the value of a key and its remaining TTL, which is `Duration::MAX` if it has none.
@@ -368,12 +379,6 @@ impl KvHandle {
     /// The same as [`KvHandle::get`].
     pub async fn notices(&self) -> Result<Feed<Notice>, KvError> {
         Ok(self.node.with(|kv, _| kv.notices()).await?)
-    }
-
-    /// Waits for capacity in the outgoing buffer. It emits an empty event, because `emit` applies
-    /// backpressure when it is called outside a turn.
-    pub(crate) async fn wait_for_capacity(&self) -> Result<(), KvError> {
-        Ok(self.node.emit(Written::default()).await?)
     }
 }
 

@@ -5,7 +5,9 @@ pub(crate) mod deadlines;
 mod table;
 mod ttl;
 
-use super::entry::{Entry, Saw, Version};
+use super::context::CausalContext;
+use super::entry::Entry;
+use super::version::Version;
 use crate::clock::Stamp;
 use crate::hash::{hash_bytes, hash_words};
 use crate::limits::{Limits, WriteError, check_lengths};
@@ -68,29 +70,29 @@ pub(crate) struct Outcome {
 }
 
 /// The state of one key in a snapshot.
-// Like `Entry`, this is stored with postcard, so its fields cannot change.
+// This schema is frozen: see `compat::kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Cell {
+struct KeyState {
     /// The winning write.
     entry: Entry,
-    /// See [`Slot::known`].
+    /// See [`Slot::context`].
     #[serde(rename = "seen")] // the name is part of the schema fingerprint
-    known: Saw,
+    context: CausalContext,
 }
 
 /// A copy of a whole map, which another replica can merge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot(Vec<(String, Cell)>);
+pub struct Snapshot(Vec<(String, KeyState)>);
 
 impl Snapshot {
     /// Returns the current write of each key, including tombstones.
     pub fn writes(&self) -> impl Iterator<Item = (&str, &Entry)> {
-        self.0.iter().map(|(key, cell)| (key.as_str(), &cell.entry))
+        self.0.iter().map(|(key, state)| (key.as_str(), &state.entry))
     }
 
     /// Removes the keys for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &Entry) -> bool) {
-        self.0.retain(|(key, cell)| keep(key, &cell.entry));
+        self.0.retain(|(key, state)| keep(key, &state.entry));
     }
 }
 
@@ -108,7 +110,7 @@ pub struct KvMap {
     expired: BTreeSet<(Version, String)>,
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
-    pub(crate) forgotten: Option<Stamp>,
+    pub(crate) newest_evicted: Option<Stamp>,
     limits: Limits,
     bytes: usize,
     digest: u64,
@@ -131,10 +133,10 @@ impl KvMap {
     }
 
     /// Returns whether this version of the key, or a later one, has been applied.
-    pub(crate) fn has(&self, key: &str, version: Version) -> bool {
+    pub(crate) fn has_applied(&self, key: &str, version: Version) -> bool {
         match self.entry(key) {
             Some(entry) => entry.version >= version,
-            None => self.forgotten >= Some(version.stamp), // a later tombstone may have been evicted
+            None => self.newest_evicted >= Some(version.stamp), // a later tombstone may have been evicted
         }
     }
 
@@ -182,7 +184,7 @@ impl KvMap {
     /// therefore supersedes every write that its node has seen, regardless of clock skew.
     pub fn stamp<'a>(&self, keys: impl IntoIterator<Item = &'a str>, wall: Duration) -> Stamp {
         let replaced = keys.into_iter().filter_map(|key| Some(self.entry(key)?.version.stamp));
-        replaced.chain(self.forgotten).map(Stamp::next).fold(Stamp::at(wall), Stamp::max)
+        replaced.chain(self.newest_evicted).map(Stamp::next).fold(Stamp::at(wall), Stamp::max)
     }
 
     /// Returns the lowest timestamp that a new tombstone may have.
@@ -190,11 +192,11 @@ impl KvMap {
     /// Tombstones are evicted in timestamp order. If a node's clock was ahead, all of them can be in the
     /// future, and a new one with the current time would be evicted immediately. In that case it is stamped
     /// after the newest.
-    pub(crate) fn delete_stamp(&self, wall: Duration) -> Stamp {
+    pub(crate) fn min_delete_stamp(&self, wall: Duration) -> Stamp {
         let first = self.deletes.first();
         let last = self.deletes.last();
-        let is_ahead =
-            self.forgotten.is_some() && first.is_some_and(|(version, _)| version.stamp > Stamp::at(wall));
+        let is_ahead = self.newest_evicted.is_some()
+            && first.is_some_and(|(version, _)| version.stamp > Stamp::at(wall));
         last.filter(|_| is_ahead).map_or_else(Stamp::default, |(version, _)| version.stamp.next())
     }
 
@@ -218,15 +220,15 @@ impl KvMap {
     /// Like [`KvMap::prepare`], with an optional TTL for the values.
     pub(crate) fn prepare_with_ttl(
         &self,
-        lifetime: Option<Duration>,
+        ttl: Option<Duration>,
         version: Version,
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
     ) -> Result<Vec<Write>, WriteError> {
         let values: BTreeMap<String, Option<Bytes>> = values.into_iter().collect();
         self.check_limits(values.iter().map(|(key, value)| (key.as_str(), value.as_ref())))?;
         let write = |(key, value): (String, Option<Bytes>)| {
-            let known = self.table.get(&key).map(Slot::known).unwrap_or_default();
-            Write { entry: Entry::new(version, value, &known, lifetime), key }
+            let context = self.table.get(&key).map(Slot::context).unwrap_or_default();
+            Write { entry: Entry::new(version, value, &context, ttl), key }
         };
         Ok(values.into_iter().map(write).collect())
     }
@@ -269,7 +271,7 @@ impl KvMap {
     /// Like [`KvMap::apply`], but returns only the outcome.
     pub(crate) fn apply_entry(&mut self, key: &str, entry: Entry) -> Result<Outcome, WriteError> {
         check_lengths(key, entry.value.as_ref())?;
-        Ok(self.apply_cell(key, Cell { known: entry.known(), entry }))
+        Ok(self.merge_key(key, KeyState { context: entry.context(), entry }))
     }
 
     fn describe(&self, key: String, Outcome { is_change, lost }: Outcome) -> Applied {
@@ -279,9 +281,9 @@ impl KvMap {
 
     /// Returns a copy of the whole map, which another replica can [merge](KvMap::merge).
     pub fn snapshot(&self) -> Snapshot {
-        let cell = |slot: &Slot| Cell { entry: slot.entry().clone(), known: slot.known() };
+        let state = |slot: &Slot| KeyState { entry: slot.entry().clone(), context: slot.context() };
         Snapshot(
-            self.table.sorted(Bound::Unbounded).map(|(key, slot)| (key.to_owned(), cell(slot))).collect(),
+            self.table.sorted(Bound::Unbounded).map(|(key, slot)| (key.to_owned(), state(slot))).collect(),
         )
     }
 
@@ -291,18 +293,18 @@ impl KvMap {
     ///
     /// Fails without merging anything if a key or a value is too long.
     pub fn merge(&mut self, snapshot: Snapshot, mut applied: impl FnMut(Applied)) -> Result<(), WriteError> {
-        self.merge_cells(snapshot, |map, key, outcome| applied(map.describe(key, outcome)))
+        self.merge_with_outcomes(snapshot, |map, key, outcome| applied(map.describe(key, outcome)))
     }
 
     /// Like [`KvMap::merge`], but reports only the outcome for each key.
-    pub(crate) fn merge_cells(
+    pub(crate) fn merge_with_outcomes(
         &mut self,
         snapshot: Snapshot,
         mut applied: impl FnMut(&KvMap, String, Outcome),
     ) -> Result<(), WriteError> {
         snapshot.writes().try_for_each(|(key, entry)| check_lengths(key, entry.value.as_ref()))?;
-        for (key, cell) in snapshot.0 {
-            let outcome = self.apply_cell(&key, cell);
+        for (key, state) in snapshot.0 {
+            let outcome = self.merge_key(&key, state);
             applied(self, key, outcome);
         }
         Ok(())
@@ -317,39 +319,39 @@ impl KvMap {
         let missing =
             self.table.sorted(Bound::Unbounded).map(|(key, _)| key).filter(|key| !keys.contains(key));
         for key in missing.map(str::to_owned).collect::<Vec<_>>() {
-            if self.forget(&key).is_some_and(|entry| entry.value.is_some()) {
+            if self.remove(&key).is_some_and(|entry| entry.value.is_some()) {
                 removed(Change { key, value: None });
             }
         }
     }
 
-    fn apply_cell(&mut self, key: &str, new: Cell) -> Outcome {
+    fn merge_key(&mut self, key: &str, new: KeyState) -> Outcome {
         let Some(slot) = self.table.get(key) else {
             let outcome = Outcome { is_change: new.entry.value.is_some(), lost: None };
-            self.store(key, Slot::new(new.entry, new.known));
+            self.insert(key, Slot::new(new.entry, new.context));
             return outcome;
         };
         let current = slot.entry();
-        let mut known = slot.known();
-        let was_known = known.covers(new.entry.origin());
-        known.merge(&new.known);
+        let mut context = slot.context();
+        let was_seen = context.covers(new.entry.original_version());
+        context.merge(&new.context);
         let order = new.entry.compare(current);
         if order == Ordering::Greater {
             let is_renewal = new.entry.version.is_derived() && new.entry.value == current.value;
             let is_change = !is_renewal && (new.entry.value.is_some() || current.value.is_some());
             let outcome = Outcome { is_change, lost: conflict(key, &new.entry, current) };
-            self.store(key, Slot::new(new.entry, known));
+            self.insert(key, Slot::new(new.entry, context));
             return outcome;
         }
         // The new write has lost. A duplicate of a write that has arrived before is not reported again.
-        let is_duplicate = was_known || order == Ordering::Equal;
+        let is_duplicate = was_seen || order == Ordering::Equal;
         let lost = if is_duplicate { None } else { conflict(key, current, &new.entry) };
-        self.table.set_known(key, known);
+        self.table.set_context(key, context);
         Outcome { is_change: false, lost }
     }
 
     /// Makes `slot` the state of a key, and updates the totals.
-    fn store(&mut self, key: &str, slot: Slot) {
+    fn insert(&mut self, key: &str, slot: Slot) {
         self.add_to_totals(key, slot.entry());
         if let Some(replaced) = self.table.insert(key, slot) {
             self.remove_from_totals(key, replaced.entry());
@@ -365,12 +367,12 @@ impl KvMap {
             full.and_then(|tombstones| tombstones.first().cloned())
         };
         while let Some((version, key)) = oldest(self) {
-            self.forgotten = self.forgotten.max(Some(version.stamp));
-            self.forget(&key);
+            self.newest_evicted = self.newest_evicted.max(Some(version.stamp));
+            self.remove(&key);
         }
     }
 
-    fn forget(&mut self, key: &str) -> Option<Entry> {
+    fn remove(&mut self, key: &str) -> Option<Entry> {
         let entry = self.table.remove(key)?.into_entry();
         self.remove_from_totals(key, &entry);
         Some(entry)

@@ -1,17 +1,40 @@
 //! `Kv`: an eventually consistent map that every member holds in full. It is a last-writer-wins CRDT with
 //! tombstones.
+//!
+//! Start with [`order`]. It defines which of two writes of a key wins, and explains why a delete wins over a
+//! concurrent update, and thus a logout over a concurrent save of its session.
+//!
+//! The modules, lowest layer first:
+//!
+//! | modules | contents |
+//! |---|---|
+//! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
+//! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
+//! | [`event`], [`operation`], [`error`], [`notice`], [`config`] | the inputs and outputs of a node |
+//! | [`remote`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
+//! | [`node`] | the state of a node, and its puts and deletes |
+//! | [`conditional`], [`ttl`], [`execute`] | creates and updates, expiry, and running an operation |
+//! | [`writing`], [`handle`], [`backup`] | access from other tasks |
+//! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
 pub(crate) mod backup;
 mod conditional;
-pub(crate) mod deprecated;
+pub(crate) mod config;
+pub(crate) mod context;
 pub(crate) mod entry;
 pub(crate) mod error;
+pub(crate) mod event;
 mod everywhere;
+mod execute;
 pub(crate) mod handle;
-pub(crate) mod job;
+mod handlers;
 pub(crate) mod map;
 pub(crate) mod node;
 pub(crate) mod notice;
+mod operation;
+pub(crate) mod order;
 pub(crate) mod remote;
+pub(crate) mod snapshot;
 pub(crate) mod ttl;
+pub(crate) mod version;
 pub(crate) mod writing;

@@ -1,8 +1,8 @@
 //! Notifications from a map: changes for watchers, and lost or rejected writes for operators.
 
-use super::deprecated::ClockTooFarAhead;
-use super::entry::Version;
 use super::map::{Change, KvMap, Outcome, Overwrote};
+use super::version::Version;
+use crate::compat::kv::clock::ClockTooFarAhead;
 use crate::feed::Listeners;
 use crate::limits::WriteError;
 use bytes::Bytes;
@@ -69,17 +69,17 @@ impl fmt::Display for Notice {
 
 /// Delivers changes and notices to the listeners of a map, and logs the notices.
 #[derive(Debug)]
-pub(crate) struct Reports {
+pub(crate) struct Notifier {
     /// `None` until the node has joined. Until then, notices are not logged.
     pub(crate) cluster: Option<Cluster>,
     pub(crate) changes: Listeners<Change>,
     pub(crate) notices: Listeners<Notice>,
 }
 
-impl Reports {
+impl Notifier {
     /// Creates the sets of listeners. Each listener's queue will hold up to `bound` bytes.
-    pub(crate) fn new(bound: usize) -> Reports {
-        Reports { cluster: None, changes: Listeners::new(bound), notices: Listeners::new(bound) }
+    pub(crate) fn new(bound: usize) -> Notifier {
+        Notifier { cluster: None, changes: Listeners::new(bound), notices: Listeners::new(bound) }
     }
 
     /// Reports a write of `key` that has just been applied to `map`.

@@ -17,7 +17,7 @@ pub(crate) const RETRY: Duration = Duration::from_millis(100);
 /// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.read", codec = "cbor", reply = Page)]
-pub(crate) struct Read {
+pub(crate) struct ReadRequest {
     /// The key, or the key prefix if `is_prefix` is set.
     key: String,
     is_prefix: bool,
@@ -29,25 +29,23 @@ pub(crate) struct Read {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Page {
     entries: Vec<(String, Bytes)>,
-    more: bool,
+    #[serde(rename = "more")]
+    has_more: bool,
 }
 
 /// Sets or deletes a key. The response to a delete is whether the key had a value.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.put", codec = "cbor", reply = bool)]
-pub(crate) struct Put {
+pub(crate) struct PutRequest {
     pub(crate) key: String,
     pub(crate) value: Option<Bytes>,
 }
 
 /// Sets a key with a TTL, or renews its TTL if `value` is `None`. The response is whether the key now has a
 /// value.
-///
-/// This is a separate request because older releases would ignore a TTL field in [`Put`], and keep the value
-/// forever.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.lend", codec = "cbor", reply = bool)]
-pub(crate) struct Lend {
+pub(crate) struct PutWithTtlRequest {
     pub(crate) key: String,
     pub(crate) value: Option<Bytes>,
     pub(crate) ttl: Duration,
@@ -56,25 +54,25 @@ pub(crate) struct Lend {
 /// Opens a channel that streams all later changes of keys with this prefix.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.follow", codec = "cbor")]
-pub(crate) struct Follow {
+pub(crate) struct WatchRequest {
     pub(crate) prefix: String,
 }
 
-/// A message on the channel that [`Follow`] opens.
+/// A message on the channel that [`WatchRequest`] opens.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Followed {
     Changed(String, Option<Bytes>),
     Lagged(u64),
 }
 
-impl Read {
+impl ReadRequest {
     /// Returns the requested page of the map.
-    pub(crate) fn answer(&self, store: &KvMap) -> Page {
+    pub(crate) fn respond(&self, map: &KvMap) -> Page {
         if !self.is_prefix {
-            let value = store.get(&self.key).map(|value| (self.key.clone(), value.clone()));
-            return Page { entries: value.into_iter().collect(), more: false };
+            let value = map.get(&self.key).map(|value| (self.key.clone(), value.clone()));
+            return Page { entries: value.into_iter().collect(), has_more: false };
         }
-        let mut rest = store.scan_after(&self.key, self.after.as_deref());
+        let mut rest = map.scan_after(&self.key, self.after.as_deref());
         let mut entries = Vec::new();
         let mut bytes = 0;
         while bytes < PAGE
@@ -83,7 +81,7 @@ impl Read {
             bytes += key.len() + value.len() + 16;
             entries.push((key.to_owned(), value.clone()));
         }
-        Page { entries, more: rest.next().is_some() }
+        Page { entries, has_more: rest.next().is_some() }
     }
 }
 
@@ -95,15 +93,15 @@ pub(crate) async fn follow<T>(
     to_change: impl Fn(T) -> Change,
 ) {
     let forward = async {
-        while let Some(fed) = changes.next().await {
-            let followed = match fed {
+        while let Some(item) = changes.next().await {
+            let message = match item {
                 FeedItem::Item(change) => {
                     let Change { key, value } = to_change(change);
                     Followed::Changed(key, value)
                 }
                 FeedItem::Lagged(count) => Followed::Lagged(count),
             };
-            if channel.send(followed).await.is_err() {
+            if channel.send(message).await.is_err() {
                 return;
             }
         }
@@ -154,7 +152,7 @@ impl RemoteKv {
 
     /// Returns the value of a key.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, RequestError> {
-        let read = Read { key: key.into(), is_prefix: false, after: None };
+        let read = ReadRequest { key: key.into(), is_prefix: false, after: None };
         Ok(self.cluster.request(self.node, read).await?.entries.pop().map(|(_, value)| value))
     }
 
@@ -165,10 +163,10 @@ impl RemoteKv {
         let mut entries: Vec<(String, Bytes)> = Vec::new();
         loop {
             let after = entries.last().map(|(key, _)| key.clone());
-            let read = Read { key: prefix.into(), is_prefix: true, after };
+            let read = ReadRequest { key: prefix.into(), is_prefix: true, after };
             let page = self.cluster.request(self.node, read).await?;
             entries.extend(page.entries);
-            if !page.more {
+            if !page.has_more {
                 return Ok(entries);
             }
         }
@@ -176,31 +174,30 @@ impl RemoteKv {
 
     /// Sets the value of a key.
     pub async fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<(), RequestError> {
-        let put = Put { key: key.into(), value: Some(value.into()) };
+        let put = PutRequest { key: key.into(), value: Some(value.into()) };
         self.cluster.request(self.node, put).await.map(drop)
     }
 
-    /// Sets the value of a key, which expires after `ttl`. Fails with `NoHandler` if the node runs a release
-    /// without TTLs.
+    /// Sets the value of a key, which expires after `ttl`.
     pub async fn put_with_ttl(
         &self,
         key: impl Into<String>,
         value: impl Into<Bytes>,
         ttl: Duration,
     ) -> Result<(), RequestError> {
-        let lend = Lend { key: key.into(), value: Some(value.into()), ttl };
-        self.cluster.request(self.node, lend).await.map(drop)
+        let put = PutWithTtlRequest { key: key.into(), value: Some(value.into()), ttl };
+        self.cluster.request(self.node, put).await.map(drop)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value. See
     /// [`Kv::touch`](crate::Kv::touch).
     pub async fn touch(&self, key: &str, ttl: Duration) -> Result<bool, RequestError> {
-        self.cluster.request(self.node, Lend { key: key.into(), value: None, ttl }).await
+        self.cluster.request(self.node, PutWithTtlRequest { key: key.into(), value: None, ttl }).await
     }
 
     /// Deletes a key, and returns whether it had a value.
     pub async fn delete(&self, key: &str) -> Result<bool, RequestError> {
-        self.cluster.request(self.node, Put { key: key.into(), value: None }).await
+        self.cluster.request(self.node, PutRequest { key: key.into(), value: None }).await
     }
 
     /// Streams all later changes of keys that start with `prefix`.
@@ -208,7 +205,8 @@ impl RemoteKv {
     /// Returns once the node has registered the watcher, so no later change is missed.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
-        let changes = RemoteChanges(self.cluster.open(self.node, Follow { prefix: prefix.into() }).await?);
+        let changes =
+            RemoteChanges(self.cluster.open(self.node, WatchRequest { prefix: prefix.into() }).await?);
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {
@@ -228,10 +226,10 @@ impl RemoteChanges {
     /// # Errors
     ///
     /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. Watch another node in that
-    /// case. Returns `NoHandler` if the node runs a release without remote watchers.
+    /// case.
     pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
-        let followed = self.0.recv().await?;
-        Ok(followed.map(|followed| match followed {
+        let message = self.0.recv().await?;
+        Ok(message.map(|message| match message {
             Followed::Changed(key, value) => FeedItem::Item(Change { key, value }),
             Followed::Lagged(count) => FeedItem::Lagged(count),
         }))

@@ -1,19 +1,20 @@
-//! The future of a write through a [`KvHandle`], which can also wait until the write is replicated.
+//! The future of a write through a [`KvHandle`](crate::KvHandle), which can also wait until the write is
+//! replicated.
 
 use super::error::KvError;
-use super::handle::KvHandle;
-use super::job::Job;
+use super::event::Written;
 use super::node::Kv;
-use devts::Context;
+use super::operation::Operation;
+use devts::{Context, NodeHandle};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The future of a write through a [`KvHandle`]. Set its options before awaiting it.
+/// The future of a write through a [`KvHandle`](crate::KvHandle). Set its options before awaiting it.
 ///
-/// See [`KvHandle::put`] for errors and cancel safety.
+/// See [`KvHandle::put`](crate::KvHandle::put) for errors and cancel safety.
 ///
 /// # Examples
 ///
@@ -28,8 +29,8 @@ use std::time::Duration;
 /// ```
 #[must_use = "nothing is written until this is awaited"]
 pub struct Writing<'a, T = ()> {
-    kv: &'a KvHandle,
-    job: Arc<Job>,
+    node: &'a NodeHandle<Kv>,
+    operation: Arc<Operation>,
     is_everywhere: bool,
     output: fn(bool) -> T,
     /// Set at the first poll.
@@ -39,8 +40,12 @@ pub struct Writing<'a, T = ()> {
 type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + 'a>>;
 
 impl<'a, T> Writing<'a, T> {
-    pub(crate) fn new(kv: &'a KvHandle, job: Job, output: fn(bool) -> T) -> Writing<'a, T> {
-        Writing { kv, job: Arc::new(job), is_everywhere: false, output, running: None }
+    pub(crate) fn new(
+        node: &'a NodeHandle<Kv>,
+        operation: Operation,
+        output: fn(bool) -> T,
+    ) -> Writing<'a, T> {
+        Writing { node, operation: Arc::new(operation), is_everywhere: false, output, running: None }
     }
 
     /// Makes the write wait until every current `Kv` member has applied it. A read on any of them then
@@ -61,31 +66,33 @@ impl<'a, T> Writing<'a, T> {
 
 impl<'a> Writing<'a> {
     /// Makes the keys expire on all nodes after `ttl`, unless they are written again or
-    /// [touched](KvHandle::touch).
+    /// [touched](crate::KvHandle::touch).
     ///
     /// Every write replaces the TTL, so a later write without one makes the key permanent.
     pub fn ttl(mut self, ttl: Duration) -> Writing<'a> {
-        if let Job::Write(_, lifetime) = Arc::make_mut(&mut self.job) {
-            *lifetime = Some(ttl);
-        }
+        Arc::make_mut(&mut self.operation).set_ttl(ttl);
         self
     }
 }
 
-/// The future of [`KvHandle::create`] or [`KvHandle::update`], which returns whether the write was applied.
-/// Set its options before awaiting it.
+/// The future of [`KvHandle::create`](crate::KvHandle::create) or
+/// [`KvHandle::update`](crate::KvHandle::update), which returns whether the write was applied. Set its
+/// options before awaiting it.
 ///
-/// See [`KvHandle::put`] for errors and cancel safety, and [`KvHandle::update`] for an example.
+/// See [`KvHandle::put`](crate::KvHandle::put) for errors and cancel safety, and
+/// [`KvHandle::update`](crate::KvHandle::update) for an example.
 #[derive(Debug)]
 #[must_use = "nothing is written until this is awaited"]
-pub struct WritingIf<'a>(pub(crate) Writing<'a, bool>);
+pub struct WritingIf<'a>(Writing<'a, bool>);
 
 impl<'a> WritingIf<'a> {
+    pub(crate) fn new(node: &'a NodeHandle<Kv>, operation: Operation) -> WritingIf<'a> {
+        WritingIf(Writing::new(node, operation, |is_applied| is_applied))
+    }
+
     /// Makes the key expire on all nodes after `ttl`. See [`Writing::ttl`].
     pub fn ttl(mut self, ttl: Duration) -> WritingIf<'a> {
-        if let Job::WriteIf(.., lifetime) = Arc::make_mut(&mut self.0.job) {
-            *lifetime = Some(ttl);
-        }
+        Arc::make_mut(&mut self.0.operation).set_ttl(ttl);
         self
     }
 
@@ -111,35 +118,40 @@ impl<T> Future for Writing<'_, T> {
         let this = &mut *self;
         let running = this
             .running
-            .get_or_insert_with(|| Box::pin(write(this.kv, this.job.clone(), this.is_everywhere)));
+            .get_or_insert_with(|| Box::pin(write(this.node, this.operation.clone(), this.is_everywhere)));
         running.as_mut().poll(cx).map_ok(this.output)
     }
 }
 
 impl<T> fmt::Debug for Writing<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Writing").field(&self.job).finish()
+        f.debug_tuple("Writing").field(&self.operation).finish()
     }
 }
 
-async fn write(kv: &KvHandle, job: Arc<Job>, is_everywhere: bool) -> Result<bool, KvError> {
+async fn write(
+    node: &NodeHandle<Kv>,
+    operation: Arc<Operation>,
+    is_everywhere: bool,
+) -> Result<bool, KvError> {
     loop {
-        let job = job.clone();
+        let operation = operation.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had_value = kv.run_job(&job, cx)?;
-            Ok((had_value, is_everywhere.then(|| kv.confirm(&job, had_value, cx))))
+            let had_value = kv.execute(&operation, cx)?;
+            Ok((had_value, is_everywhere.then(|| kv.confirm(&operation, had_value, cx))))
         };
-        match kv.node().with(turn).await? {
+        match node.with(turn).await? {
             Ok((had_value, None)) => return Ok(had_value),
             Ok((had_value, Some(confirmation))) => {
-                let unconfirmed = confirmation.wait(kv.node()).await;
+                let unconfirmed = confirmation.wait(node).await;
                 return if unconfirmed.is_empty() {
                     Ok(had_value)
                 } else {
                     Err(KvError::Unconfirmed(unconfirmed))
                 };
             }
-            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.wait_for_capacity().await?,
+            // Outside of a turn, `emit` waits for capacity in the outgoing buffer.
+            Err(error @ KvError::Emit(_)) if error.is_retryable() => node.emit(Written::default()).await?,
             Err(error) => return Err(error),
         }
     }

@@ -22,7 +22,7 @@ type Data = BTreeMap<String, Value>;
 ///
 /// The expiry date is not part of it, so that a renewal leaves the value unchanged.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub(super) struct StoredSession {
     data: Data,
     /// The [`Baseline::load_id`] of the request that wrote this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,7 +39,7 @@ pub(super) struct Baseline {
 
 impl Baseline {
     /// Returns `None` if the record was not loaded from the store, or has been cleared since.
-    pub(super) fn of(record: &Record) -> Option<Baseline> {
+    pub(super) fn from_record(record: &Record) -> Option<Baseline> {
         Baseline::deserialize(record.data.get(BASELINE_KEY)?).ok()
     }
 
@@ -48,17 +48,17 @@ impl Baseline {
     }
 }
 
-impl Stored {
+impl StoredSession {
     /// Returns the value that saving `record` would store.
-    pub(super) fn of(record: &Record, baseline: Option<&Baseline>) -> Stored {
+    pub(super) fn from_record(record: &Record, baseline: Option<&Baseline>) -> StoredSession {
         let data = record.data.iter().filter(|(key, _)| *key != BASELINE_KEY);
-        Stored {
+        StoredSession {
             data: data.map(|(key, value)| (key.clone(), value.clone())).collect(),
             writer: baseline.map(|baseline| baseline.load_id),
         }
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Stored> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<StoredSession> {
         serde_json::from_slice(bytes).map_err(|error| {
             Error::Decode(format!("a key under `session/` does not hold a session: {error}. Delete the key"))
         })
@@ -68,7 +68,7 @@ impl Stored {
         let failed = |error| Error::Encode(format!("cannot store the session as JSON: {error}"));
         let bytes = serde_json::to_vec(self).map_err(failed)?;
         // Only the decoder limits nesting. A session beyond that limit would fail every later request.
-        serde_json::from_slice::<Stored>(&bytes).map_err(failed)?;
+        serde_json::from_slice::<StoredSession>(&bytes).map_err(failed)?;
         Ok(bytes.into())
     }
 
@@ -80,16 +80,16 @@ impl Stored {
     }
 
     /// Returns whether the data is still what the request loaded.
-    pub(super) fn is_as_loaded(&self, baseline: Option<&Baseline>) -> bool {
+    pub(super) fn matches_baseline(&self, baseline: Option<&Baseline>) -> bool {
         baseline.is_some_and(|baseline| baseline.data == self.data)
     }
 
     /// Returns whether this value must be written over `current`.
-    pub(super) fn is_change(&self, baseline: Option<&Baseline>, current: &Stored) -> bool {
+    pub(super) fn must_overwrite(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
         // A request can save a change, revert it and save again. Its data then equals the baseline, but the
         // value that it replaces is its own.
         let replaces_own_write = self.writer == current.writer;
-        self.data != current.data && (replaces_own_write || !self.is_as_loaded(baseline))
+        self.data != current.data && (replaces_own_write || !self.matches_baseline(baseline))
     }
 }
 
@@ -101,9 +101,9 @@ mod tests {
     fn the_encoding_of_sessions_stays_readable() {
         let sample = br#"{"data":{"cart":[1,2],"user":"Ada"},"writer":7}"#;
         let data = Data::from([("user".into(), "Ada".into()), ("cart".into(), [1, 2].into())]);
-        let stored = Stored { data, writer: Some(7) };
-        assert_eq!(Stored::decode(sample).unwrap(), stored);
+        let stored = StoredSession { data, writer: Some(7) };
+        assert_eq!(StoredSession::decode(sample).unwrap(), stored);
         assert_eq!(stored.encode().unwrap(), &sample[..]);
-        assert!(Stored::decode(br#"{"data":{},"from_a_later_release":1}"#).is_ok());
+        assert!(StoredSession::decode(br#"{"data":{},"from_a_later_release":1}"#).is_ok());
     }
 }

@@ -1,6 +1,6 @@
 //! `SessionStore`: maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
-use super::data::{Baseline, Stored};
+use super::data::{Baseline, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use crate::hash::hash_words;
 use crate::kv::error::KvError;
@@ -84,8 +84,8 @@ pub struct SessionStore {
 struct LoadCount(AtomicU64);
 
 /// A session in the local replica that has not expired.
-struct Current {
-    stored: Stored,
+struct LiveSession {
+    stored: StoredSession,
     remaining: Duration,
 }
 
@@ -123,17 +123,17 @@ impl SessionStore {
         Ok(Id(i128::from_le_bytes(bytes)))
     }
 
-    async fn read(&self, id: &Id) -> Result<Option<Current>> {
-        let found = self.kv.get_unexpired(&key(id)).await.map_err(|error| failed("read", error))?;
+    async fn read(&self, id: &Id) -> Result<Option<LiveSession>> {
+        let found = self.kv.get_unexpired(&key(id)).await.map_err(|error| backend_error("read", error))?;
         let Some((value, remaining)) = found else { return Ok(None) };
-        Ok(Some(Current { stored: Stored::decode(&value)?, remaining }))
+        Ok(Some(LiveSession { stored: StoredSession::decode(&value)?, remaining }))
     }
 
     /// Reads a session, and reports it as missing only if the node is not known to be behind.
     ///
     /// `tower-sessions` deletes the cookie of a missing session, which would log out a user whose session is
     /// still on its way. After an error it keeps the cookie.
-    async fn read_when_caught_up(&self, id: &Id) -> Result<Option<Current>> {
+    async fn read_when_caught_up(&self, id: &Id) -> Result<Option<LiveSession>> {
         if let Some(current) = self.read(id).await? {
             return Ok(Some(current));
         }
@@ -171,7 +171,7 @@ impl SessionStore {
             Renewal::Extend => self.kv.extend_ttl(&key(id), ttl).await,
             Renewal::Shorten => self.kv.touch(&key(id), ttl).everywhere().await.map(drop),
         };
-        touched.map_err(|error| failed("renew", error))
+        touched.map_err(|error| backend_error("renew", error))
     }
 
     /// An error would turn every request that races with a logout into a server error, so this only logs.
@@ -194,13 +194,13 @@ impl tower_sessions_core::SessionStore for SessionStore {
         let Some(ttl) = ttl_until(record.expiry_date) else { return Ok(()) };
         // After `cycle_id`, the record still has the baseline of the old session.
         Baseline::remove(record);
-        let value = Stored::of(record, None).encode()?;
+        let value = StoredSession::from_record(record, None).encode()?;
         for _ in 0..ID_ATTEMPTS {
             // After `flush`, the record still has the id from the client's cookie. Reusing it would let a
             // delayed save undo the logout, and let a client choose the id of its next session.
             record.id = self.new_id()?;
             let created = self.kv.create(key(&record.id), value.clone()).ttl(ttl).everywhere().await;
-            if created.map_err(|error| failed("create", error))? {
+            if created.map_err(|error| backend_error("create", error))? {
                 return Ok(());
             }
         }
@@ -209,21 +209,21 @@ impl tower_sessions_core::SessionStore for SessionStore {
 
     async fn save(&self, record: &Record) -> Result<()> {
         let Some(ttl) = ttl_until(record.expiry_date) else { return self.delete(&record.id).await };
-        let baseline = Baseline::of(record);
-        let new = Stored::of(record, baseline.as_ref());
+        let baseline = Baseline::from_record(record);
+        let new = StoredSession::from_record(record, baseline.as_ref());
         let Some(current) = self.read(&record.id).await? else {
-            if !new.is_as_loaded(baseline.as_ref()) {
+            if !new.matches_baseline(baseline.as_ref()) {
                 self.report_discarded_change();
             }
             return Ok(());
         };
-        if !new.is_change(baseline.as_ref(), &current.stored) {
+        if !new.must_overwrite(baseline.as_ref(), &current.stored) {
             return self.renew(&record.id, current.remaining, ttl).await;
         }
         // The session may have been deleted since it was read, here or on another instance. An update loses
-        // against that delete.
+        // against that delete: `kv::order` explains why.
         let updated = self.kv.update(key(&record.id), new.encode()?).ttl(ttl).everywhere().await;
-        if !updated.map_err(|error| failed("save", error))? {
+        if !updated.map_err(|error| backend_error("save", error))? {
             self.report_discarded_change();
         }
         Ok(())
@@ -238,7 +238,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
     }
 
     async fn delete(&self, id: &Id) -> Result<()> {
-        self.kv.delete(&key(id)).everywhere().await.map(drop).map_err(|error| failed("delete", error))
+        self.kv.delete(&key(id)).everywhere().await.map(drop).map_err(|error| backend_error("delete", error))
     }
 }
 
@@ -247,6 +247,6 @@ fn key(id: &Id) -> String {
 }
 
 /// The message omits the session id, which is a credential.
-fn failed(action: &str, error: KvError) -> Error {
+fn backend_error(action: &str, error: KvError) -> Error {
     Error::Backend(format!("cannot {action} the session: {error}"))
 }

@@ -34,8 +34,8 @@ macro_rules! assert_types {
 
 assert_types! { is_plain:
     nodes::Applied, nodes::Change, nodes::Entry, nodes::KvConfig, nodes::KvError, nodes::KvInfo, nodes::KvMap,
-    nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::Saw, nodes::Snapshot, nodes::Stamp,
-    nodes::Version, nodes::Write, nodes::WriteError, nodes::Written,
+    nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::CausalContext, nodes::Snapshot,
+    nodes::Stamp, nodes::Version, nodes::Write, nodes::WriteError, nodes::Written,
     store::At, store::Change, store::Check<Counter>, store::Due, store::LeaseInfo, store::Leases, store::Missed,
     store::ScheduleError, store::Status, store::StoreError, store::Versioned,
 }
@@ -95,6 +95,3 @@ fn futures_of_a_machine(store: &StoreHandle<Counter>) {
     send(store.read_local(|_| 1));
     send(store.observe(|_| 1));
 }
-
-/// The previous name of a renamed type still works.
-const _: nodes::Fed<u8> = nodes::FeedItem::Lagged(1);

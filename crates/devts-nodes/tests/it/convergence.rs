@@ -376,11 +376,11 @@ fn batch_is_accepted_or_rejected_atomically() {
 #[test]
 fn version_list_from_a_peer_is_sorted_and_truncated() {
     let versions: Vec<Version> = (0..1000).map(|node| version(node, node)).collect();
-    let seen = devts_nodes::Saw::from(versions);
+    let seen = devts_nodes::CausalContext::from(versions);
     assert!(seen.covers(version(999, 999)));
     assert!(!seen.covers(version(1, 1)));
     assert_eq!(
         seen,
-        devts_nodes::Saw::from((0..1000).rev().map(|node| version(node, node)).collect::<Vec<_>>())
+        devts_nodes::CausalContext::from((0..1000).rev().map(|node| version(node, node)).collect::<Vec<_>>())
     );
 }

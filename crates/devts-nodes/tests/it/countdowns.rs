@@ -170,7 +170,7 @@ fn write_replayed_from_disk_does_not_restart_its_ttl() {
 
 /// The schema of a `Kv` snapshot.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Given {
+struct EncodedSnapshot {
     map: Snapshot,
     refused: Vec<(Write, i64)>,
 }
@@ -178,36 +178,37 @@ struct Given {
 /// Mimics a `Kv` of a release without countdowns: it applies the extra writes of a snapshot, and never
 /// expires an entry.
 #[derive(Default)]
-struct PreviousKv(Given);
+struct KvWithoutCountdowns(EncodedSnapshot);
 
 #[devts::node("kv")]
-impl Node for PreviousKv {
+impl Node for KvWithoutCountdowns {
     #[on]
     fn written(&mut self, _: Written) {}
 
     #[snapshot]
-    fn snapshot(&self) -> Given {
+    fn snapshot(&self) -> EncodedSnapshot {
         self.0.clone()
     }
 
     #[restore]
-    fn restore(&mut self, given: Given) -> Result {
+    fn restore(&mut self, snapshot: EncodedSnapshot) -> Result {
         let mut map = KvMap::default();
-        map.merge(given.map.clone(), |_| {})?;
-        for (write, number) in given.refused {
+        map.merge(snapshot.map.clone(), |_| {})?;
+        for (write, number) in snapshot.refused {
             assert!(
                 number < 0,
                 "a non-negative number would be read as the timestamp of an evicted tombstone"
             );
             assert_eq!(map.apply(write)?, devts_nodes::Applied::default());
         }
-        assert_eq!(map.snapshot(), given.map);
-        self.0.map = given.map;
+        assert_eq!(map.snapshot(), snapshot.map);
+        self.0.map = snapshot.map;
         Ok(())
     }
 }
 
-/// The TTL restarts once, when the entry passes through the previous release, but not on later transfers.
+/// The TTL restarts once, when the entry passes through a snapshot without countdowns, but not on later
+/// transfers.
 #[test]
 fn snapshots_are_exchanged_with_a_release_without_countdowns() {
     let world = World::new(1);
@@ -215,7 +216,8 @@ fn snapshots_are_exchanged_with_a_release_without_countdowns() {
         let first = KvHandle::from(devts::join((), Kv::default()).runtime(world.machine("a")).await?);
         first.put("session", "Ada").ttl(TTL).await?;
         world.sleep(100 * SECOND).await;
-        let old = devts::join(first.node().address(), PreviousKv::default()).runtime(world.machine("b"));
+        let old =
+            devts::join(first.node().address(), KvWithoutCountdowns::default()).runtime(world.machine("b"));
         let old = old.must_join().await?;
         first.node().stop().await?;
         let deadline = world.now() + TTL;
@@ -242,7 +244,7 @@ fn the_encoding_of_countdowns_stays_readable() {
         b"\x07session",
         &[0, 0, 0, 0, 0, 0xa1, 0x9c, 0x01], // 10 s remain, measured
     ];
-    let donor = PreviousKv(postcard::from_bytes(&state.concat()).unwrap());
+    let donor = KvWithoutCountdowns(postcard::from_bytes(&state.concat()).unwrap());
     let world = World::new(1);
     let ran = world.block_on(async {
         let donor = devts::join((), donor).runtime(world.machine("a")).await?;

@@ -1,11 +1,9 @@
 //! Tests of `Writing::everywhere`, which waits until all members have applied a write, in virtual time.
 
+use devts::Result;
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
-use devts::{Event, Node, Result};
-use devts_nodes::{Kv, KvError, KvHandle, Version, Written};
+use devts_nodes::{Kv, KvError, KvHandle};
 use futures_util::future::{Either, join, join_all, select, try_join_all};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -239,47 +237,19 @@ fn call_that_writes_nothing_does_not_delay_other_writes() {
     });
 }
 
-/// The request with which the previous release confirms one write.
-#[derive(Serialize, Deserialize, Event)]
-#[event("kv.has", codec = "cbor", reply = bool)]
-struct Has {
-    key: String,
-    version: Version,
-}
-
-/// Mimics a `Kv` of a release that confirms writes one at a time. It denies each write once.
-#[derive(Default)]
-struct PreviousKv {
-    denied: BTreeSet<String>,
-    confirmed: BTreeSet<String>,
-}
-
-#[devts::node("kv")]
-impl Node for PreviousKv {
-    #[on]
-    fn written(&mut self, _: Written) {}
-
-    #[on]
-    fn has(&mut self, Has { key, .. }: Has) -> bool {
-        let has = !self.denied.insert(key.clone());
-        self.confirmed.extend(has.then_some(key));
-        has
-    }
-}
-
+/// Each write fits into a message, but the request for a whole round does not.
 #[test]
-fn member_of_the_previous_release_confirms_each_write() {
+fn round_that_exceeds_the_message_size_is_confirmed_write_by_write() {
     let world = World::new(1);
+    let mut config = devts::Config::lan();
+    config.engine.max_message = 64 << 10;
     let ran = world.block_on(async {
-        let kv = KvHandle::from(devts::join((), Kv::default()).runtime(world.machine("a")).await?);
-        let old = devts::join(kv.node().address(), PreviousKv::default()).runtime(world.machine("b")).await?;
+        let writer = devts::join((), Kv::default()).config(config).runtime(world.machine("a")).await?;
+        let reader = devts::join(writer.address(), Kv::default()).runtime(world.machine("b")).await?;
         world.sleep(SECOND).await;
-        kv.put("first", "v").everywhere().await?;
-        try_join_all((0..200).map(|key| kv.put(key.to_string(), "v").everywhere())).await?;
-        assert_eq!(old.with(|old, _| old.confirmed.len()).await?, 201);
-        kv.put_all((0..5000).map(|key| (format!("batch/{key}"), "v"))).everywhere().await?;
-        assert_eq!(old.with(|old, _| old.confirmed.len()).await?, 202, "one key stands for a batch");
-        assert_eq!(old.counted().unknown, 1, "the new request is tried only once");
+        let writer = KvHandle::from(writer);
+        try_join_all((0..200).map(|key| writer.put(format!("{key:1000}"), "v").everywhere())).await?;
+        assert_eq!(KvHandle::from(reader).scan("").await?.len(), 200);
         Result::Ok(())
     });
     ran.unwrap().unwrap();

@@ -1,6 +1,6 @@
 //! The requests that check whether writes have been replicated.
 
-use crate::kv::entry::Version;
+use crate::kv::version::Version;
 use devts::Event;
 use serde::{Deserialize, Serialize};
 
@@ -11,15 +11,14 @@ pub(crate) type WriteId = (String, Version);
 /// negative response for up to half a second, in case the writes are about to arrive.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.has_all", reply = bool)]
-pub(crate) struct HasAll {
+pub(crate) struct ConfirmWrites {
     pub(crate) writes: Vec<WriteId>,
 }
 
-/// Queries whether a node has applied this version of a key, or a later one. Older releases handle only this
-/// request, and respond immediately.
+/// Queries whether a node has applied this version of a key, or a later one. The node responds immediately.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.has", codec = "cbor", reply = bool)]
-pub(crate) struct Has {
+pub(crate) struct ConfirmWrite {
     pub(crate) key: String,
     pub(crate) version: Version,
 }

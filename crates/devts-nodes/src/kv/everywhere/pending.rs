@@ -1,6 +1,6 @@
-//! The [`HasAll`] requests that a node holds until their writes have arrived.
+//! The [`ConfirmWrites`] requests that a node holds until their writes have arrived.
 
-use super::events::{HasAll, WriteId};
+use super::events::{ConfirmWrites, WriteId};
 use crate::kv::map::KvMap;
 use devts::{NodeId, Reply};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ impl Pending {
     /// Returns whether all writes have been applied. They arrive roughly in order, so this looks no further
     /// than the first one that is missing.
     fn is_satisfied(&mut self, map: &KvMap) -> bool {
-        while self.missing.front().is_some_and(|(key, version)| map.has(key, *version)) {
+        while self.missing.front().is_some_and(|(key, version)| map.has_applied(key, *version)) {
             self.missing.pop_front();
         }
         self.missing.is_empty()
@@ -29,7 +29,7 @@ impl Pending {
 
 impl PendingConfirmations {
     /// Responds to a request, or holds it if one of its writes is missing.
-    pub(crate) fn add(&mut self, writer: NodeId, request: HasAll, reply: Reply<bool>, map: &KvMap) {
+    pub(crate) fn add(&mut self, writer: NodeId, request: ConfirmWrites, reply: Reply<bool>, map: &KvMap) {
         let mut pending = Pending { missing: request.writes.into(), reply };
         match pending.is_satisfied(map) {
             true => pending.reply.send(true),

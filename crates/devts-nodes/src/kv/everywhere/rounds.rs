@@ -7,7 +7,7 @@
 //! Every round has exactly one task that polls it. The callers must not poll a round jointly through
 //! `futures::Shared`, which can lose a wakeup if one of them stops polling.
 
-use super::query::{Method, OlderMembers, Query, Writes};
+use super::query::{Method, Query, Writes};
 use devts::toolkit::poll_detached;
 use devts::{Cluster, NodeId};
 use futures_channel::oneshot::{self, Receiver, Sender};
@@ -36,9 +36,9 @@ impl Batch {
 /// How a caller gets the result of its round.
 enum Round {
     /// The call has emitted nothing, and takes part in no round.
-    None,
+    Skipped,
     Completed(Query),
-    Own(BoxFuture<'static, Query>),
+    Unbatched(BoxFuture<'static, Query>),
     Batched(Receiver<Query>),
 }
 
@@ -51,20 +51,20 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Returns a confirmation of entries that a call has found and left unchanged. They can come from a node
     /// that is cut off, so they must not hold up a round.
-    pub(crate) fn of_existing(writes: Writes) -> Confirmation {
-        Confirmation { writes, round: Round::None }
+    pub(crate) fn for_existing(writes: Writes) -> Confirmation {
+        Confirmation { writes, round: Round::Skipped }
     }
 
     /// Returns the members that have not confirmed the writes in time. The writes must be durable by now.
     pub(crate) async fn wait(self, cluster: &Cluster) -> Vec<NodeId> {
-        let method = if matches!(self.round, Round::None) { Method::Polled } else { Method::Batched };
+        let method = if matches!(self.round, Round::Skipped) { Method::Polled } else { Method::Batched };
         let result = match self.round {
-            Round::None => None,
+            Round::Skipped => None,
             Round::Completed(query) => Some(query),
-            Round::Own(round) => Some(round.await),
+            Round::Unbatched(round) => Some(round.await),
             Round::Batched(result) => result.await.ok(), // a node that stops aborts its rounds
         };
-        let mut query = result.unwrap_or_else(|| Query::new(cluster.clone(), OlderMembers::default()));
+        let mut query = result.unwrap_or_else(|| Query::new(cluster.clone()));
         // A round can complete before the writes are durable and have been sent, for example if there was no
         // other member. A member that became ready afterwards is still missing them.
         query.run(&[self.writes], method).await;
@@ -78,7 +78,6 @@ pub(crate) struct Rounds {
     /// Is closed when the latest round has completed or was cancelled.
     latest: Option<Receiver<()>>,
     next: Batch,
-    older_members: OlderMembers,
 }
 
 impl Rounds {
@@ -94,7 +93,7 @@ impl Rounds {
             return Round::Batched(result);
         }
         let (running, completed) = oneshot::channel();
-        let query = Query::new(cluster.clone(), self.older_members.clone());
+        let query = Query::new(cluster.clone());
         let mut previous = self.latest.replace(completed);
         if let Some(previous) = previous.take_if(|previous| previous.try_recv().is_ok()) {
             *self.next.lock() = Some(vec![(writes, sender)]);
@@ -108,7 +107,7 @@ impl Rounds {
         }
         // Start now, so that the requests travel together with the event and each member wakes up only once.
         let mut round: BoxFuture<'static, Query> = Box::pin(run(vec![writes], query, running));
-        poll_detached(cluster, &mut round).map_or(Round::Own(round), Round::Completed)
+        poll_detached(cluster, &mut round).map_or(Round::Unbatched(round), Round::Completed)
     }
 }
 

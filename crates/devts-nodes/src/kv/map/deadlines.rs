@@ -10,7 +10,7 @@ const BLOCK: usize = 64;
 
 /// How a deadline was determined. More reliable sources sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Source {
+pub(crate) enum DeadlineSource {
     /// Counted down on monotonic clocks ever since a node received the write. Wall clocks were not involved.
     Measured,
     /// The countdown was interrupted, and the downtime was taken from a wall clock. The deadline may be early
@@ -20,10 +20,18 @@ pub(crate) enum Source {
     Assumed,
 }
 
+/// The remaining TTL of an entry, and how it was determined. Unlike a [`Deadline`], it has a meaning on other
+/// nodes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct RemainingTtl {
+    pub(crate) time: Duration,
+    pub(crate) source: DeadlineSource,
+}
+
 /// The time at which an entry expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Deadline {
-    pub(crate) source: Source,
+    pub(crate) source: DeadlineSource,
     /// The two parts of the time. A `Duration` has padding, which would cost 8 more bytes per entry.
     seconds: u64,
     nanos: u32,
@@ -34,17 +42,21 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    pub(crate) fn new(source: Source, at: Duration) -> Deadline {
+    pub(crate) fn new(source: DeadlineSource, at: Duration) -> Deadline {
         Deadline {
             source,
             seconds: at.as_secs(),
             nanos: at.subsec_nanos(),
-            is_armed: source == Source::Measured,
+            is_armed: source == DeadlineSource::Measured,
         }
     }
 
     pub(crate) fn at(self) -> Duration {
         Duration::new(self.seconds, self.nanos)
+    }
+
+    pub(crate) fn remaining(self, now: Duration) -> RemainingTtl {
+        RemainingTtl { time: self.at().saturating_sub(now), source: self.source }
     }
 
     /// Returns whether this deadline has a better source than `other`, or an equal source and an earlier
@@ -57,7 +69,7 @@ impl Deadline {
     /// With the median, a single wrong wall clock cannot expire an entry early.
     pub(super) fn armed(self, others: &[Duration]) -> Deadline {
         let mut estimates = others.to_vec();
-        if self.source == Source::Estimated {
+        if self.source == DeadlineSource::Estimated {
             estimates.push(self.at());
         }
         estimates.sort_unstable();

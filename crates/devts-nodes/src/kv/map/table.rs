@@ -5,7 +5,8 @@
 //! or removed.
 
 use super::deadlines::{Deadline, DeadlineIndex};
-use crate::kv::entry::{Entry, Saw};
+use crate::kv::context::CausalContext;
+use crate::kv::entry::Entry;
 use indexmap::IndexMap;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,16 +19,16 @@ pub(super) struct Slot {
     entry: Entry,
     /// The causal context of the key, if it differs from that of `entry`. That happens only after concurrent
     /// writes.
-    wider_context: Option<Box<Saw>>,
+    wider_context: Option<Box<CausalContext>>,
     /// When `entry` expires on this node. A new entry gets a new slot, so a deadline never outlives its
     /// entry.
     deadline: Option<Deadline>,
 }
 
 impl Slot {
-    pub(super) fn new(entry: Entry, known: Saw) -> Slot {
+    pub(super) fn new(entry: Entry, context: CausalContext) -> Slot {
         let mut slot = Slot { entry, wider_context: None, deadline: None };
-        slot.set_known(known);
+        slot.set_context(context);
         slot
     }
 
@@ -42,12 +43,12 @@ impl Slot {
 
     /// Returns the causal context of the key: every write that arrived here, and every write that their
     /// writers had seen.
-    pub(super) fn known(&self) -> Saw {
-        self.wider_context.as_deref().cloned().unwrap_or_else(|| self.entry.known())
+    pub(super) fn context(&self) -> CausalContext {
+        self.wider_context.as_deref().cloned().unwrap_or_else(|| self.entry.context())
     }
 
-    fn set_known(&mut self, known: Saw) {
-        self.wider_context = (known != self.entry.known()).then(|| Box::new(known));
+    fn set_context(&mut self, context: CausalContext) {
+        self.wider_context = (context != self.entry.context()).then(|| Box::new(context));
     }
 
     pub(super) fn deadline(&self) -> Option<Deadline> {
@@ -127,9 +128,9 @@ impl Table {
         Some(slot)
     }
 
-    pub(super) fn set_known(&mut self, key: &str, known: Saw) {
+    pub(super) fn set_context(&mut self, key: &str, context: CausalContext) {
         if let Some(slot) = self.slots.get_mut(key) {
-            slot.set_known(known);
+            slot.set_context(context);
         }
     }
 
@@ -160,15 +161,15 @@ impl Table {
 mod tests {
     use super::*;
     use crate::clock::Stamp;
-    use crate::kv::entry::Version;
-    use crate::kv::map::deadlines::Source;
+    use crate::kv::map::deadlines::DeadlineSource;
+    use crate::kv::version::Version;
     use proptest::prelude::*;
     use proptest::test_runner::{Config, RngSeed};
     use std::collections::BTreeMap;
 
     fn slot() -> Slot {
         let version = Version { stamp: Stamp::default(), node: 1, boot: 1 };
-        Slot::new(Entry { version, value: None, saw: Saw::default() }, Saw::default())
+        Slot::new(Entry { version, value: None, saw: CausalContext::default() }, CausalContext::default())
     }
 
     proptest! {
@@ -186,7 +187,7 @@ mod tests {
                     0..=2 => assert_eq!(table.insert(&key, slot()).is_some(), model.insert(key, None).is_some()),
                     3 => assert_eq!(table.remove(&key).is_some(), model.remove(&key).is_some()),
                     4..=6 => {
-                        let source = if action == 4 { Source::Assumed } else { Source::Measured };
+                        let source = if action == 4 { DeadlineSource::Assumed } else { DeadlineSource::Measured };
                         table.update_deadline(&key, |_| Some(Deadline::new(source, time)));
                         model.entry(key).and_modify(|deadline| *deadline = Some(Deadline::new(source, time)));
                     }
@@ -207,7 +208,7 @@ mod tests {
         let mut table = Table::default();
         for key in (0..256).map(|key| key.to_string()) {
             table.insert(&key, slot());
-            table.update_deadline(&key, |_| Some(Deadline::new(Source::Measured, Duration::ZERO)));
+            table.update_deadline(&key, |_| Some(Deadline::new(DeadlineSource::Measured, Duration::ZERO)));
         }
         let returned: BTreeSet<_> = (0..4).flat_map(|_| table.due(Duration::ZERO, 64)).collect();
         assert_eq!(returned.len(), 256);

@@ -2,8 +2,9 @@
 //! part of snapshots, digests or comparisons.
 
 use super::KvMap;
-use super::deadlines::{Deadline, Source};
-use crate::kv::entry::{Entry, Version};
+use super::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use crate::kv::entry::Entry;
+use crate::kv::version::Version;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,25 @@ impl KvMap {
         Some((slot.entry(), remaining.or_else(|| slot.entry().lifetime())))
     }
 
+    /// Returns the remaining TTL of an entry for a snapshot. An entry without a deadline has its full TTL
+    /// left.
+    pub(crate) fn countdown(&self, key: &str, entry: &Entry, now: Duration) -> RemainingTtl {
+        match self.deadline(key, entry.version) {
+            Some(deadline) => deadline.remaining(now),
+            None => {
+                RemainingTtl { time: entry.lifetime().unwrap_or_default(), source: DeadlineSource::Assumed }
+            }
+        }
+    }
+
     /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
-    pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source, now: Duration) {
+    pub(crate) fn start_countdown(
+        &mut self,
+        key: &str,
+        version: Version,
+        source: DeadlineSource,
+        now: Duration,
+    ) {
         self.table.update_deadline(key, |slot| {
             // A duplicate says nothing about when the entry was written.
             let is_new = slot.entry().version == version && slot.deadline().is_none();
@@ -35,7 +53,7 @@ impl KvMap {
     pub(crate) fn offer_deadline(&mut self, key: &str, version: Version, new: Deadline) {
         self.table.update_deadline(key, |slot| {
             let is_current = slot.entry().version == version && slot.entry().lifetime().is_some();
-            (is_current && slot.deadline().is_none_or(|known| new.is_better_than(known))).then_some(new)
+            (is_current && slot.deadline().is_none_or(|current| new.is_better_than(current))).then_some(new)
         });
     }
 

@@ -3,9 +3,9 @@
 //! A node can only estimate the deadlines of entries from its own disk, or from a snapshot without
 //! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
-use crate::kv::entry::Version;
-use crate::kv::map::deadlines::{Deadline, Source};
+use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
 use crate::kv::node::Kv;
+use crate::kv::version::Version;
 use devts::{Cluster, Context, Event, Member, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,25 +20,20 @@ const MAX_PEERS: usize = 16;
 
 /// Queries the remaining TTL of these entries. The response has `None` for an entry without a known deadline.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("kv.remaining", codec = "cbor", reply = Vec<Option<Remaining>>)]
-pub(crate) struct AskRemaining {
+#[event("kv.remaining", codec = "cbor", reply = Vec<Option<RemainingTtl>>)]
+pub(crate) struct RemainingTtlsRequest {
     entries: Vec<(String, Version)>,
 }
 
-/// The remaining TTL of an entry, and how it was determined.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Remaining {
-    time: Duration,
-    source: Source,
-}
-
 impl Kv {
-    pub(crate) fn remaining_ttls(&self, request: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
-        let remaining = |deadline: Deadline| Remaining {
-            time: deadline.at().saturating_sub(now),
-            source: deadline.source,
-        };
-        request.entries.iter().map(|(key, version)| self.map.deadline(key, *version).map(remaining)).collect()
+    pub(crate) fn remaining_ttls(
+        &self,
+        request: &RemainingTtlsRequest,
+        now: Duration,
+    ) -> Vec<Option<RemainingTtl>> {
+        let remaining =
+            |(key, version): &(String, Version)| Some(self.map.deadline(key, *version)?.remaining(now));
+        request.entries.iter().map(remaining).collect()
     }
 
     /// Starts checking the unarmed deadlines with other members, unless a check is already running.
@@ -72,8 +67,10 @@ impl Kv {
                     continue;
                 }
                 match deadline.source {
-                    Source::Measured | Source::Assumed => kv.map.offer_deadline(&key, version, deadline),
-                    Source::Estimated => estimates.entry(key).or_default().push(deadline.at()),
+                    DeadlineSource::Measured | DeadlineSource::Assumed => {
+                        kv.map.offer_deadline(&key, version, deadline)
+                    }
+                    DeadlineSource::Estimated => estimates.entry(key).or_default().push(deadline.at()),
                 }
             }
             for (key, version) in &entries {
@@ -104,16 +101,17 @@ async fn query_peers(
 ) -> (VecDeque<NodeId>, Vec<(String, Version, Deadline)>) {
     let mut found = Vec::new();
     for peer in peers.clone() {
-        let Ok(responses) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
+        let Ok(responses) = cluster.request(peer, RemainingTtlsRequest { entries: entries.clone() }).await
+        else {
             peers.retain(|other| *other != peer);
             continue;
         };
         let now = cluster.now();
         let mut responses = responses.into_iter();
         entries.retain(|(key, version)| {
-            let Some(Remaining { time, source }) = responses.next().flatten() else { return true };
+            let Some(RemainingTtl { time, source }) = responses.next().flatten() else { return true };
             found.push((key.clone(), *version, Deadline::new(source, now.saturating_add(time))));
-            source != Source::Measured
+            source != DeadlineSource::Measured
         });
         if entries.is_empty() {
             break;

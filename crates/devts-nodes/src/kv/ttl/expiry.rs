@@ -1,19 +1,19 @@
 //! TTL expiry.
 //!
 //! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
-//! starts when the write arrives, and snapshots pass it on (`countdowns`). Where it was interrupted, a node
+//! starts when the write arrives, and snapshots pass it on. Where it was interrupted, a node
 //! estimates the deadline from wall clocks, and queries the other members for a better one (`estimates`).
 //!
 //! The longest-running node emits the tombstones for expired entries. The other nodes take over if it does
 //! not.
 
-use super::countdowns::{self, Countdowns};
 use super::renewal::Renewal;
 use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
-use crate::kv::map::deadlines::{Deadline, Source};
-use crate::kv::map::{Snapshot, Write};
+use crate::kv::map::Write;
+use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
 use crate::kv::node::Kv;
+use crate::kv::snapshot::{Countdown, Countdowns};
 use bytes::Bytes;
 use devts::{Cluster, Context, Member, Node};
 use std::time::Duration;
@@ -22,19 +22,9 @@ use std::time::Duration;
 /// tombstone.
 const EXPIRY_STAGGER: Duration = Duration::from_secs(1);
 /// The clock skew that is assumed when a deadline is estimated from another node's timestamp.
-const SKEW: Duration = Duration::from_secs(24 * 3600);
+const ASSUMED_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of keys that one turn expires.
-const BATCH: usize = 1000;
-
-/// The expiry state of a `Kv`.
-#[derive(Debug, Default)]
-pub(crate) struct Expiry {
-    /// Countdowns from snapshots that have not been converted to deadlines yet, because a node has no clock
-    /// until it has joined.
-    pub(crate) received: Vec<Countdowns>,
-    /// Whether estimates are being checked with other members.
-    pub(crate) is_checking: bool,
-}
+const KEYS_PER_TURN: usize = 1000;
 
 impl Kv {
     /// Sets the value of a key, which expires after `ttl`. A later write replaces both the value and the TTL.
@@ -65,7 +55,7 @@ impl Kv {
             return Ok(false);
         };
         let entry = entry.renewed(ttl, cx.wall());
-        self.send(vec![Write { key: key.to_owned(), entry }], cx)?;
+        self.emit_and_apply(vec![Write { key: key.to_owned(), entry }], cx)?;
         Ok(true)
     }
 
@@ -101,25 +91,16 @@ impl Kv {
         self.map.entry_with_ttl(key, cx.now())?.1
     }
 
-    /// Returns the remaining TTLs of the entries in a snapshot, encoded as markers.
-    pub(crate) fn countdown_markers(&self, map: &Snapshot) -> Vec<(Write, i64)> {
-        let Some(cluster) = &self.reports.cluster else { return Vec::new() };
-        let now = cluster.now();
-        countdowns::encode(map, cluster.id().get(), cluster.wall(), |key, entry| {
-            match self.map.deadline(key, entry.version) {
-                Some(deadline) => (deadline.source, deadline.at().saturating_sub(now)),
-                None => (Source::Assumed, entry.lifetime().unwrap_or_default()),
-            }
-        })
-    }
-
     /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
-    pub(crate) fn resume_countdowns(&mut self, is_start: bool) {
-        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` calls this again
+    pub(crate) fn resume_countdowns(&mut self, has_just_joined: bool) {
+        let Some(cluster) = self.notifier.cluster.clone() else { return }; // `joined` calls this again
         for countdowns in std::mem::take(&mut self.expiry.received) {
             self.adopt_countdowns(countdowns, &cluster);
         }
-        self.estimate_missing_deadlines(is_start && self.older_nodes(&cluster) == 0, &cluster);
+        self.estimate_missing_deadlines(
+            has_just_joined && self.longer_running_nodes(&cluster) == 0,
+            &cluster,
+        );
     }
 
     fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
@@ -128,25 +109,24 @@ impl Kv {
         let is_from_disk = node == cluster.id().get();
         let downtime = if is_from_disk { cluster.wall().saturating_sub(wall) } else { Duration::ZERO };
         let now = cluster.now();
-        for countdown in entries {
-            let source =
-                if is_from_disk { countdown.source.max(Source::Estimated) } else { countdown.source };
-            let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
-            self.map.offer_deadline(&countdown.key, countdown.version, Deadline::new(source, at));
+        for Countdown { key, version, remaining: RemainingTtl { time, source } } in entries {
+            let source = if is_from_disk { source.max(DeadlineSource::Estimated) } else { source };
+            let at = now.saturating_add(time.saturating_sub(downtime));
+            self.map.offer_deadline(&key, version, Deadline::new(source, at));
         }
     }
 
     /// Estimates the missing deadlines from the timestamps of the writes.
     ///
     /// Another node's clock may be wrong, so its writes get up to their full TTL again. The exception is
-    /// `is_first`: this node has just started as the longest-running one, so no member can know better.
-    fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
+    /// `is_first_node`: this node has just started as the longest-running one, so no member can know better.
+    fn estimate_missing_deadlines(&mut self, is_first_node: bool, cluster: &Cluster) {
         let now = cluster.now();
         let wall = cluster.wall();
         let estimates = self.map.missing_deadlines().map(|(key, entry, ttl)| {
-            let is_own = entry.version.node == cluster.id().get();
-            let source = if is_own { Source::Estimated } else { Source::Assumed };
-            let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
+            let is_own_write = entry.version.node == cluster.id().get();
+            let source = if is_own_write { DeadlineSource::Estimated } else { DeadlineSource::Assumed };
+            let skew = if is_first_node || is_own_write { Duration::ZERO } else { ASSUMED_CLOCK_SKEW };
             let remaining = entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
             (key.clone(), entry.version, Deadline::new(source, now.saturating_add(remaining.min(ttl))))
         });
@@ -158,23 +138,23 @@ impl Kv {
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
     /// tick.
     pub(crate) fn expire_entries(&mut self, cx: &mut Context<Self>) {
-        let cutoff = cx.now().saturating_sub(EXPIRY_STAGGER * self.older_nodes(cx));
-        let expired = self.map.due(cutoff, BATCH);
-        let is_full = expired.len() == BATCH;
+        let cutoff = cx.now().saturating_sub(EXPIRY_STAGGER * self.longer_running_nodes(cx));
+        let expired = self.map.due(cutoff, KEYS_PER_TURN);
+        let may_have_more = expired.len() == KEYS_PER_TURN;
         for key in expired {
             if let Some(entry) = self.map.entry(&key).map(Entry::expiry_tombstone)
-                && self.send(vec![Write { key: key.to_string(), entry }], cx).is_err()
+                && self.emit_and_apply(vec![Write { key: key.to_string(), entry }], cx).is_err()
             {
                 return;
             }
         }
-        if is_full {
+        if may_have_more {
             cx.then(async {}, |kv, cx, ()| kv.expire_entries(cx)); // yield to other turns
         }
     }
 
     /// Returns the number of `Kv` nodes that have been running longer than this one.
-    fn older_nodes(&self, cluster: &Cluster) -> u32 {
+    fn longer_running_nodes(&self, cluster: &Cluster) -> u32 {
         let seniority = (self.boot, cluster.id());
         let is_older = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < seniority;
         cluster.view().iter().filter(is_older).count() as u32

@@ -1,4 +1,4 @@
-//! Deprecated items, kept for source compatibility.
+//! A hybrid logical clock and its error. `Kv` uses neither, but both are public.
 
 use crate::clock::Stamp;
 use std::fmt;
@@ -58,7 +58,3 @@ impl Clock {
         Ok(())
     }
 }
-
-/// The map of a `Kv` node.
-#[deprecated = "renamed to `KvMap`. For the Raft-based store, use `devts_nodes::store::Store`"]
-pub type Store = super::map::KvMap;

@@ -1,0 +1,156 @@
+//! Golden bytes of entries and snapshots, and the order of packed versions. Never change the bytes: existing
+//! data directories contain them.
+
+use super::snapshot::EncodedSnapshot;
+use crate::kv::map::deadlines::DeadlineSource::{Assumed, Estimated, Measured};
+use crate::kv::map::deadlines::RemainingTtl;
+use crate::kv::order::{FIRST_GENERATION, Rank, Revision};
+use crate::kv::snapshot::Countdowns;
+use crate::{CausalContext, Entry, KvMap, Stamp, Version, Write};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+use serde::Serialize;
+use std::time::Duration;
+
+const NOW: Duration = Duration::from_secs(1_800_000_000);
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn put(value: &'static str, ttl: Option<Duration>) -> Entry {
+    let version = Version { stamp: Stamp::at(NOW), node: 7, boot: 3 };
+    Entry::new(version, Some(value.into()), &CausalContext::default(), ttl)
+}
+
+fn hex(value: &impl Serialize) -> String {
+    postcard::to_allocvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn entries_match_golden_bytes() {
+    let original = put("v", Some(MINUTE));
+    let renewed = original.renewed(MINUTE, NOW + MINUTE);
+    let updated = original.updated("w".into(), Some(MINUTE), NOW + MINUTE).unwrap();
+    let entries = [
+        put("v", None),
+        original.clone(),
+        original.expiry_tombstone(),
+        renewed.clone(),
+        renewed.expiry_tombstone(),
+        updated.clone(),
+        updated.renewed(MINUTE, NOW + 2 * MINUTE),
+        updated.expiry_tombstone(),
+    ];
+    let golden = [
+        "80808080c58bc6d101070301017600",
+        "80808080c58bc6d10107030101760180808080c58bc6d10100e0d403",
+        "81808080c58bc6d1010000000180808080c58bc6d1010703",
+        "81808080c58bc6d10100e0f4f4c2b1340101760281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100e1f4f4c2b134000180808080c58bc6d1010703",
+        "81808080c58bc6d10100f8a4a7dac6c7f4a46b0101770281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100b4a5a7dac6c7f4a46b0101770281808080c58bc6d10100e0d40380808080c58bc6d1010703",
+        "81808080c58bc6d10100f9a4a7dac6c7f4a46b000180808080c58bc6d1010703",
+    ];
+    assert_eq!(entries.map(|entry| hex(&entry)), golden);
+}
+
+/// Covers every sequence of four steps, with clocks and TTLs that include the extremes.
+#[test]
+fn sequences_of_derived_entries_match_a_golden_hash() {
+    let mut hash = 0;
+    let mut entries = vec![put("v", Some(MINUTE))];
+    for _ in 0..4 {
+        let mut next = Vec::new();
+        for entry in &entries {
+            next.push(entry.expiry_tombstone());
+            for wall in [Duration::ZERO, NOW + MINUTE / 7, Duration::MAX] {
+                for ttl in [Duration::ZERO, MINUTE, Duration::MAX] {
+                    next.push(entry.renewed(ttl, wall));
+                    next.extend(entry.updated("w".into(), Some(ttl).filter(|ttl| !ttl.is_zero()), wall));
+                }
+            }
+        }
+        for entry in &next {
+            let bytes = postcard::to_allocvec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
+            hash = crate::hash::hash_words(&[hash, crate::hash::hash_bytes(&bytes)]);
+        }
+        entries = next;
+    }
+    assert_eq!(hash, 0x6c84_007b_49ce_0b35);
+}
+
+#[test]
+fn snapshot_matches_golden_bytes() {
+    let mut map = KvMap::default();
+    for (key, entry) in [
+        ("a", put("long", Some(MINUTE))),
+        ("b", put("v", Some(MINUTE))),
+        ("c", put("", None)),
+        ("d", put("v", Some(MINUTE))),
+    ] {
+        map.apply(Write { key: key.into(), entry }).unwrap();
+    }
+    let mut snapshot = EncodedSnapshot::new(map.snapshot(), Some(Stamp::at(MINUTE)));
+    snapshot.add_countdowns(9, NOW, |key, _| match key {
+        "a" => RemainingTtl { time: Duration::from_micros(1500), source: Measured },
+        "b" => RemainingTtl { time: Duration::ZERO, source: Estimated },
+        _ => RemainingTtl { time: MINUTE, source: Assumed },
+    });
+    let golden = [
+        "04016180808080c58bc6d101070301046c6f6e670180808080c58bc6d10100e0d4030180808080c58bc6d10107030162",
+        "80808080c58bc6d10107030101760180808080c58bc6d10100e0d4030180808080c58bc6d1010703016380808080c58b",
+        "c6d10107030100000180808080c58bc6d1010703016480808080c58bc6d10107030101760180808080c58bc6d10100e0",
+        "d4030180808080c58bc6d101070305016380808080c58bc6d1010703010000808080a61d0162000009000081c0e285e3",
+        "680162000000000005016200000100000101620000020000c1a907",
+    ];
+    assert_eq!(hex(&snapshot), golden.concat());
+
+    let decoded = snapshot.decode();
+    assert_eq!(decoded.map, map.snapshot());
+    assert_eq!(decoded.newest_evicted, Some(Stamp::at(MINUTE)));
+    let Countdowns { node, wall, entries } = decoded.countdowns.unwrap();
+    assert_eq!((node, wall), (9, NOW));
+    let entries: Vec<_> = entries
+        .iter()
+        .map(|entry| (&*entry.key, entry.remaining.time.as_millis(), entry.remaining.source))
+        .collect();
+    assert_eq!(entries, [("a", 2, Measured), ("b", 0, Estimated), ("d", 60_000, Assumed)]);
+}
+
+#[test]
+fn the_encoding_of_revisions_stays_readable() {
+    let hour = 60 * MINUTE;
+    let original = put("v", None).version;
+    let stored = Version { stamp: original.stamp.next(), node: 0, boot: 0x6b49_d200_6b49_e010 };
+    assert_eq!(Rank::from(original).updated(NOW, hour), Some(stored.into()));
+    assert_eq!(Rank::from(stored).ttl_start(hour), NOW);
+}
+
+/// Draws mostly from the ends of a range, so that ties and carries are frequent.
+fn number(min: u64, max: u64) -> impl Strategy<Value = u64> {
+    prop_oneof![min..=min + 1, max - 1..=max, min..=max]
+}
+
+fn rank() -> impl Strategy<Value = Rank> {
+    let word = |min: u32| number(min.into(), u32::MAX.into()).prop_map(|number| number as u32);
+    let revision = prop_oneof![
+        (number(1, u64::MAX), number(0, u64::MAX)).prop_map(|(node, boot)| Revision::Original { node, boot }),
+        number(0, (1 << 48) - 1).prop_map(|at_millis| Revision::Renewed { at_millis }),
+        (word(FIRST_GENERATION), word(0))
+            .prop_map(|(generation, deadline_secs)| Revision::Updated { generation, deadline_secs }),
+    ];
+    let stamp = prop_oneof![0..3_u64, number(0, u64::MAX - 1)].prop_map(Stamp::from_raw);
+    (stamp, revision).prop_map(|(stamp, revision)| Rank { stamp, revision })
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 64, rng_seed: RngSeed::Fixed(1), ..Config::default() })]
+
+    #[test]
+    fn versions_compare_like_their_ranks(ranks in prop::collection::vec(rank(), 100)) {
+        for left in ranks.iter().copied() {
+            assert_eq!(Rank::from(Version::from(left)), left);
+            for right in ranks.iter().copied() {
+                assert_eq!(Version::from(left).cmp(&right.into()), left.cmp(&right), "{left:?}, {right:?}");
+            }
+        }
+    }
+}

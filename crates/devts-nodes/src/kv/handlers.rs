@@ -1,0 +1,179 @@
+//! The `Node` implementation of `Kv`: its handlers, its snapshots and its periodic work. No handler awaits.
+
+use super::backup::{Export, Import, Imported, SavedEntry};
+use super::event::Written;
+use super::everywhere::events::{ConfirmWrite, ConfirmWrites};
+use super::map::deadlines::{DeadlineSource, RemainingTtl};
+use super::node::{Kv, KvInfo};
+use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
+use super::snapshot::NodeSnapshot;
+use super::ttl::estimates::RemainingTtlsRequest;
+use crate::compat::kv::snapshot::EncodedSnapshot;
+use devts::toolkit::{log_line, share_state};
+use devts::{Context, Deferred, Node};
+use log::Level;
+use std::time::Duration;
+
+/// The interval at which a node expires entries and publishes its digest. Only operators and tests read the
+/// digest, so publishing it after every write would be wasteful.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+
+#[devts::node("kv")]
+impl Node for Kv {
+    async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
+        self.notifier.cluster = Some((**cx).clone());
+        self.notifier.changes.wait_for_disk(cx);
+        self.boot = cx.origin().boot;
+        share_state(cx, |kv| &mut kv.map);
+        self.resume_countdowns(true);
+        self.tick(cx);
+        cx.every(TICK_INTERVAL, Kv::tick);
+        cx.set_event_sourced();
+        Ok(())
+    }
+
+    #[on]
+    fn written(&mut self, event: Written, cx: &mut Context<Self>) {
+        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
+        // arrival says nothing about when the TTL started.
+        let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
+            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
+        event.writes.into_iter().for_each(|write| self.apply(write, source));
+        self.confirmations.applied(cx.from(), &self.map);
+    }
+
+    #[on]
+    fn get_remaining_ttls(
+        &mut self,
+        request: RemainingTtlsRequest,
+        cx: &mut Context<Self>,
+    ) -> Vec<Option<RemainingTtl>> {
+        self.remaining_ttls(&request, cx.now())
+    }
+
+    #[on]
+    fn read(&mut self, read: ReadRequest) -> Page {
+        read.respond(&self.map)
+    }
+
+    #[on]
+    fn confirm_write(&mut self, ConfirmWrite { key, version }: ConfirmWrite) -> bool {
+        self.map.has_applied(&key, version)
+    }
+
+    #[on]
+    fn confirm_writes(&mut self, request: ConfirmWrites, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, deferred) = cx.defer();
+        self.confirmations.add(cx.from(), request, reply, &self.map);
+        deferred
+    }
+
+    #[on]
+    fn remote_put(&mut self, request: PutRequest, cx: &mut Context<Self>) -> Deferred<bool> {
+        self.execute_remote(request.into(), cx)
+    }
+
+    #[on]
+    fn remote_put_with_ttl(&mut self, request: PutWithTtlRequest, cx: &mut Context<Self>) -> Deferred<bool> {
+        self.execute_remote(request.into(), cx)
+    }
+
+    #[on]
+    fn remote_watch(
+        &mut self,
+        WatchRequest { prefix }: WatchRequest,
+        cx: &mut Context<Self>,
+    ) -> devts::Result {
+        let changes = self.watch(prefix);
+        let channel = cx.accept()?;
+        cx.spawn(remote::follow(changes, channel, |change| change));
+        Ok(())
+    }
+
+    #[on]
+    fn export(&mut self, export: Export, cx: &mut Context<Self>) -> Vec<SavedEntry> {
+        export.respond(&self.map, cx)
+    }
+
+    #[on]
+    fn import(&mut self, import: Import, cx: &mut Context<Self>) -> Deferred<Imported> {
+        let (reply, deferred) = cx.defer();
+        let imported = import.run(&self.map, cx.handle().into());
+        cx.spawn(async move {
+            match imported.await {
+                Ok(imported) => reply.send(imported),
+                Err(error) => reply.fail(error),
+            }
+        });
+        deferred
+    }
+
+    #[snapshot]
+    fn snapshot(&self) -> EncodedSnapshot {
+        let mut snapshot = EncodedSnapshot::new(self.map.snapshot(), self.map.newest_evicted);
+        if let Some(cluster) = &self.notifier.cluster {
+            let now = cluster.now();
+            let remaining_ttl = |key: &str, entry: &_| self.map.countdown(key, entry, now);
+            snapshot.add_countdowns(cluster.id().get(), cluster.wall(), remaining_ttl);
+        }
+        snapshot
+    }
+
+    #[restore]
+    fn restore(&mut self, snapshot: EncodedSnapshot) -> devts::Result {
+        let snapshot = snapshot.decode();
+        self.map.retain(&snapshot.map, |change| self.notifier.changed(&change));
+        self.merge_snapshot(snapshot)
+    }
+
+    #[merge]
+    fn merge(&mut self, snapshot: EncodedSnapshot) -> devts::Result {
+        self.merge_snapshot(snapshot.decode())
+    }
+}
+
+impl Kv {
+    fn merge_snapshot(&mut self, snapshot: NodeSnapshot) -> devts::Result {
+        let NodeSnapshot { map, newest_evicted, countdowns, extra_writes } = snapshot;
+        self.map.merge_with_outcomes(map, |map, key, outcome| self.notifier.applied(map, &key, outcome))?;
+        self.map.newest_evicted = self.map.newest_evicted.max(newest_evicted);
+        for write in extra_writes {
+            self.apply_to_map(write);
+        }
+        self.expiry.received.extend(countdowns);
+        self.resume_countdowns(false);
+        Ok(())
+    }
+
+    fn tick(&mut self, cx: &mut Context<Self>) {
+        self.check_estimates(cx);
+        self.expire_entries(cx);
+        self.confirmations.flush(&self.map);
+        self.publish_info(cx);
+        self.set_gauges(cx);
+    }
+
+    fn set_gauges(&self, cx: &Context<Self>) {
+        let keys = self.map.live_keys() as u64;
+        let bytes = self.map.bytes() as u64;
+        cx.set_gauge("devts_kv_keys", "keys that have a value in this node's replica", keys);
+        cx.set_gauge("devts_kv_bytes", "total size of those keys and their values", bytes);
+    }
+
+    fn publish_info(&mut self, cx: &mut Context<Self>) {
+        let info = KvInfo { entries: self.map.entries() as u64, digest: self.map.digest() };
+        if self.published == Some(info) {
+            return;
+        }
+        match cx.set_info(&info) {
+            Ok(()) => self.published = Some(info),
+            Err(error) => {
+                log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

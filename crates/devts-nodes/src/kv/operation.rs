@@ -1,0 +1,63 @@
+//! The write operations that callers request.
+
+use super::remote::{PutRequest, PutWithTtlRequest};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// A write that a local task or a remote client has requested.
+#[derive(Clone, Debug)]
+pub(crate) enum Operation {
+    /// Sets keys atomically.
+    Put { values: Vec<(String, Option<Bytes>)>, ttl: Option<Duration> },
+    /// Sets a key that has no value in the local replica.
+    Create { key: String, value: Bytes, ttl: Option<Duration> },
+    /// Sets a key that has a value in the local replica.
+    Update { key: String, value: Bytes, ttl: Option<Duration> },
+    /// Writes a tombstone.
+    Delete { key: String },
+    /// Renews the TTL of a key.
+    Touch { key: String, ttl: Duration },
+    /// Touches a key, unless it has expired or was renewed recently.
+    RenewIfDue { key: String, ttl: Duration },
+}
+
+impl From<PutRequest> for Operation {
+    fn from(PutRequest { key, value }: PutRequest) -> Operation {
+        match value {
+            Some(_) => Operation::Put { values: vec![(key, value)], ttl: None },
+            None => Operation::Delete { key },
+        }
+    }
+}
+
+impl From<PutWithTtlRequest> for Operation {
+    fn from(PutWithTtlRequest { key, value, ttl }: PutWithTtlRequest) -> Operation {
+        match value {
+            Some(_) => Operation::Put { values: vec![(key, value)], ttl: Some(ttl) },
+            None => Operation::Touch { key, ttl },
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the keys that the operation writes.
+    pub(crate) fn keys(&self) -> Vec<&str> {
+        match self {
+            Operation::Put { values, .. } => values.iter().map(|(key, _)| key.as_str()).collect(),
+            Operation::Create { key, .. }
+            | Operation::Update { key, .. }
+            | Operation::Delete { key }
+            | Operation::Touch { key, .. }
+            | Operation::RenewIfDue { key, .. } => vec![key],
+        }
+    }
+
+    /// Sets the TTL, if this operation writes values.
+    pub(crate) fn set_ttl(&mut self, new: Duration) {
+        if let Operation::Put { ttl, .. } | Operation::Create { ttl, .. } | Operation::Update { ttl, .. } =
+            self
+        {
+            *ttl = Some(new);
+        }
+    }
+}
