@@ -42,13 +42,6 @@ impl<M: Machine> LeaseBuilder<M> {
         self
     }
 
-    #[doc(hidden)]
-    #[deprecated = "`duration` has the same effect"]
-    #[must_use]
-    pub fn term(self, duration: Duration) -> LeaseBuilder<M> {
-        self.duration(duration)
-    }
-
     /// Spawns a task that competes for the lease, and runs `work` whenever this node holds it.
     ///
     /// What happens next depends on how the work ends:
