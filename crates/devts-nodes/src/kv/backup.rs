@@ -3,7 +3,7 @@
 use super::error::KvError;
 use super::handle::KvHandle;
 use super::map::KvMap;
-use super::remote::PAGE;
+use super::remote::PAGE_BYTES;
 use crate::clock::Stamp;
 use bytes::Bytes;
 use devts::{Cluster, Event};
@@ -53,7 +53,7 @@ impl Export {
 fn take_page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
     let mut page = Vec::new();
     let mut bytes = 0;
-    while bytes < PAGE
+    while bytes < PAGE_BYTES
         && let Some(entry) = entries.next()
     {
         bytes += entry.len();

@@ -87,7 +87,7 @@ impl Node for Kv {
     ) -> devts::Result {
         let changes = self.watch(prefix);
         let channel = cx.accept()?;
-        cx.spawn(remote::follow(changes, channel, |change| change));
+        cx.spawn(remote::forward_changes(changes, channel, |change| change));
         Ok(())
     }
 

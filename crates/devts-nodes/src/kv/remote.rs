@@ -9,9 +9,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// The approximate size of one page of a scan, in bytes.
-pub(crate) const PAGE: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
 /// The delay before a request to a busy node is retried.
-pub(crate) const RETRY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Requests one entry, or a page of entries. CBOR has named fields, which keeps the request compatible across
 /// releases.
@@ -60,7 +60,7 @@ pub(crate) struct WatchRequest {
 
 /// A message on the channel that [`WatchRequest`] opens.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Followed {
+pub(crate) enum WatchMessage {
     Changed(String, Option<Bytes>),
     Lagged(u64),
 }
@@ -75,7 +75,7 @@ impl ReadRequest {
         let mut rest = map.scan_after(&self.key, self.after.as_deref());
         let mut entries = Vec::new();
         let mut bytes = 0;
-        while bytes < PAGE
+        while bytes < PAGE_BYTES
             && let Some((key, value)) = rest.next()
         {
             bytes += key.len() + value.len() + 16;
@@ -87,9 +87,9 @@ impl ReadRequest {
 
 /// Forwards changes to a remote watcher until the channel closes. The watcher never sends, so `recv` only
 /// detects the close.
-pub(crate) async fn follow<T>(
+pub(crate) async fn forward_changes<T>(
     mut changes: Feed<T>,
-    channel: Channel<Followed, ()>,
+    channel: Channel<WatchMessage, ()>,
     to_change: impl Fn(T) -> Change,
 ) {
     let forward = async {
@@ -97,9 +97,9 @@ pub(crate) async fn follow<T>(
             let message = match item {
                 FeedItem::Item(change) => {
                     let Change { key, value } = to_change(change);
-                    Followed::Changed(key, value)
+                    WatchMessage::Changed(key, value)
                 }
-                FeedItem::Lagged(count) => Followed::Lagged(count),
+                FeedItem::Lagged(count) => WatchMessage::Lagged(count),
             };
             if channel.send(message).await.is_err() {
                 return;
@@ -210,7 +210,7 @@ impl RemoteKv {
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {
-            self.cluster.sleep(RETRY).await;
+            self.cluster.sleep(RETRY_DELAY).await;
         }
         Ok(changes)
     }
@@ -218,7 +218,7 @@ impl RemoteKv {
 
 /// A stream of changes from [`RemoteKv::watch`] or [`RemoteStore::watch`](crate::store::RemoteStore::watch).
 #[derive(Debug)]
-pub struct RemoteChanges(pub(crate) Channel<(), Followed>);
+pub struct RemoteChanges(pub(crate) Channel<(), WatchMessage>);
 
 impl RemoteChanges {
     /// Waits for the next change.
@@ -230,8 +230,8 @@ impl RemoteChanges {
     pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
         let message = self.0.recv().await?;
         Ok(message.map(|message| match message {
-            Followed::Changed(key, value) => FeedItem::Item(Change { key, value }),
-            Followed::Lagged(count) => FeedItem::Lagged(count),
+            WatchMessage::Changed(key, value) => FeedItem::Item(Change { key, value }),
+            WatchMessage::Lagged(count) => FeedItem::Lagged(count),
         }))
     }
 }

@@ -1,6 +1,6 @@
 //! The requests that other nodes send to a store, and their handlers.
 
-use crate::kv::remote::{self, Followed, PAGE};
+use crate::kv::remote::{self, PAGE_BYTES, WatchMessage};
 use crate::store::client::{Client, TIMEOUT};
 use crate::store::error::StoreError;
 use crate::store::error_code;
@@ -100,7 +100,7 @@ impl Read {
             if self.after.as_ref().is_some_and(|after| key <= *after) {
                 continue;
             }
-            if bytes >= PAGE {
+            if bytes >= PAGE_BYTES {
                 page.more = true;
                 break;
             }
@@ -150,11 +150,11 @@ impl Forget {
 }
 
 impl Follow {
-    pub(crate) fn answer(self, server: &mut Server, channel: Channel<Followed, ()>, cx: &Cx) {
+    pub(crate) fn answer(self, server: &mut Server, channel: Channel<WatchMessage, ()>, cx: &Cx) {
         let changes = server.watch(self.prefix);
         let to_change =
             |Change { key, value }| crate::kv::map::Change { key, value: value.map(|value| value.value) };
-        cx.spawn(remote::follow(changes, channel, to_change));
+        cx.spawn(remote::forward_changes(changes, channel, to_change));
     }
 }
 

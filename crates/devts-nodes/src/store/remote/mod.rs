@@ -5,7 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod handlers;
 pub(crate) mod machine;
 
-use crate::kv::remote::{RETRY, RemoteChanges};
+use crate::kv::remote::{RETRY_DELAY, RemoteChanges};
 use crate::store::error_code;
 use crate::store::status::AskStatus;
 use crate::store::storage::backup::Piece;
@@ -190,7 +190,7 @@ impl RemoteStore {
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
             self.cluster.request(self.node, AskStatus {}).await
         {
-            self.cluster.sleep(RETRY).await;
+            self.cluster.sleep(RETRY_DELAY).await;
         }
         Ok(changes)
     }
