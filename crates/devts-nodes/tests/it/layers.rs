@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 42] = [
+const LAYERS: [&str; 52] = [
     "hash",
     "panic",
     "clock",
@@ -17,6 +17,16 @@ const LAYERS: [&str; 42] = [
     "hub::node",
     "presence",
     "hub",
+    "kv::order",
+    "kv::version",
+    "compat::kv::version",
+    "compat::kv::ttl",
+    "compat::kv::clock",
+    "kv::context",
+    "kv::entry",
+    "kv::map",
+    "kv::snapshot",
+    "compat::kv::snapshot",
     "kv",
     "sessions",
     "store::storage",
@@ -52,8 +62,17 @@ const LAYERS: [&str; 42] = [
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: [&str; 6] =
-    ["lib.rs", "queue/mod.rs", "store/mod.rs", "tests.rs", "raft/random.rs", "from_seeds.rs"];
+const EXEMPT: [&str; 9] = [
+    "lib.rs",
+    "compat/mod.rs",
+    "compat/names.rs",
+    "compat/kv/mod.rs",
+    "queue/mod.rs",
+    "store/mod.rs",
+    "tests.rs",
+    "raft/random.rs",
+    "from_seeds.rs",
+];
 
 struct Source {
     path: PathBuf,
