@@ -2,7 +2,7 @@
 //! versions.
 
 use super::*;
-use crate::{Entry, RemoteKv, Saw};
+use crate::{CausalContext, Entry, KvMap, RemoteKv, Stamp, Version, Write};
 
 struct Quiet;
 
@@ -16,7 +16,7 @@ fn remote_watcher_is_unregistered_when_dropped_or_disconnected() -> devts::Resul
         let guest = devts::join(node.address(), Quiet).guest().await?;
         let has_watchers = async |wanted: usize| {
             for _ in 0..1000 {
-                if node.with(|kv, _| kv.reports.changes.count()).await? == wanted {
+                if node.with(|kv, _| kv.notifier.changes.count()).await? == wanted {
                     return Ok(());
                 }
                 node.sleep(Duration::from_millis(10)).await;
@@ -24,10 +24,10 @@ fn remote_watcher_is_unregistered_when_dropped_or_disconnected() -> devts::Resul
             Err(devts::Error::msg(format!("timed out waiting for {wanted} watchers")))
         };
         let remote = RemoteKv::new(&guest, node.id());
-        let one = remote.watch("").await?;
-        let _two = remote.watch("").await?;
+        let first = remote.watch("").await?;
+        let _second = remote.watch("").await?;
         has_watchers(2).await?;
-        drop(one);
+        drop(first);
         has_watchers(1).await?;
         guest.stop().await?;
         has_watchers(0).await?;
@@ -41,9 +41,13 @@ fn remote_watcher_is_unregistered_when_dropped_or_disconnected() -> devts::Resul
 fn new_tombstone_is_not_evicted_after_a_clock_was_ahead() {
     let mut map = KvMap::default();
     let mut delete = |key: String, stamp| {
-        let entry = Entry { version: Version { stamp, node: 1, boot: 1 }, value: None, saw: Saw::default() };
+        let entry = Entry {
+            version: Version { stamp, node: 1, boot: 1 },
+            value: None,
+            saw: CausalContext::default(),
+        };
         map.apply(Write { key: key.clone(), entry }).unwrap();
-        (map.entry(&key).is_some(), map.delete_stamp(Duration::ZERO))
+        (map.entry(&key).is_some(), map.min_delete_stamp(Duration::ZERO))
     };
     let ahead = |key: u64| Stamp::at(Duration::from_millis(1_000_000 + key));
     let (_, stamp) = (0..=100_000).map(|key| delete(key.to_string(), ahead(key))).last().unwrap();
@@ -58,7 +62,7 @@ fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Resu
         let version = Version { stamp: Stamp::at(Duration::from_millis(millis)), node: 1, boot: 1 };
         donor.apply_to_map(Write {
             key: key.to_string(),
-            entry: Entry { version, value, saw: Saw::default() },
+            entry: Entry { version, value, saw: CausalContext::default() },
         });
     };
     (0..=100_000).for_each(|key| write(key, 5 + key, None));
@@ -71,37 +75,31 @@ fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Resu
 }
 
 /// Builds a write at wall time `millis`. The writer's node id varies with the time.
-fn write_at(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> Write {
+fn write_at(map: &KvMap, key: &str, millis: u64, ttl: Option<Duration>) -> Write {
     let stamp = map.stamp([key], Duration::from_millis(millis));
     let value = (key.to_owned(), Some(millis.to_string().into()));
-    map.prepare_with_ttl(lifetime, Version { stamp, node: 1 + millis % 3, boot: 1 }, [value])
-        .unwrap()
-        .remove(0)
+    map.prepare_with_ttl(ttl, Version { stamp, node: 1 + millis % 3, boot: 1 }, [value]).unwrap().remove(0)
 }
 
-/// Older releases know nothing about TTLs and only compare versions, so the version order alone must give the
-/// right result.
 #[test]
 fn expiry_loses_to_renewal_and_both_lose_to_a_later_write() {
-    let lifetime = Duration::from_secs(1);
+    let ttl = Duration::from_secs(1);
     let mut map = KvMap::default();
-    let first = write_at(&map, "k", 1_000_000, Some(lifetime));
+    let first = write_at(&map, "k", 1_000_000, Some(ttl));
     map.apply(first.clone()).unwrap();
     // The next writer's clock is behind.
     let next = write_at(&map, "k", 0, None).entry;
-    for renewed in
-        [first.entry.renewed(lifetime, Duration::ZERO), first.entry.renewed(lifetime, Duration::MAX)]
-    {
+    for renewed in [first.entry.renewed(ttl, Duration::ZERO), first.entry.renewed(ttl, Duration::MAX)] {
         let tombstones = [first.entry.expiry_tombstone(), renewed.expiry_tombstone()];
         assert!(first.entry.order() < tombstones[0].order() && tombstones[0].order() < renewed.order());
         assert!(renewed.order() < tombstones[1].order());
-        assert!(renewed.renewed(lifetime, Duration::ZERO).order() > tombstones[1].order());
+        assert!(renewed.renewed(ttl, Duration::ZERO).order() > tombstones[1].order());
         for derived in tombstones.iter().chain([&renewed]) {
             assert!(derived.order() < next.order());
             assert!(next.has_seen(derived) && derived.has_seen(&first.entry));
         }
     }
-    assert_eq!((first.entry.lifetime(), next.lifetime()), (Some(lifetime), None));
+    assert_eq!((first.entry.lifetime(), next.lifetime()), (Some(ttl), None));
 }
 
 #[test]
