@@ -77,4 +77,4 @@ pub use remote::RemoteQueues;
 pub use report::{DeadJob, JobId, QueueStats, Selection};
 pub use typed::Queue;
 pub use worker::Workers;
-pub use worker::attempt::Attempt;
+pub use worker::handler::Attempt;

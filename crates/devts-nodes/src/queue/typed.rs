@@ -5,8 +5,9 @@ use super::machine::Queues;
 use super::push::Push;
 use super::report::QueueStats;
 use super::worker::Workers;
-use super::worker::attempt::{Attempt, Handler};
+use super::worker::handler::{Attempt, Handler};
 use super::worker::policy::{Backoff, Policy};
+use crate::attempt::MAX_DURATION;
 use crate::store::{StoreError, StoreHandle};
 use devts::Codec;
 use devts::process::Outcome;
@@ -17,9 +18,6 @@ use serde::de::DeserializeOwned;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
-
-/// Durations are clamped to this value, so that arithmetic on them cannot overflow.
-const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A queue of jobs of type `T`. Created by [`QueuesHandle::queue`](super::QueuesHandle::queue), and cheap to
 /// clone.
@@ -88,7 +86,7 @@ impl<T> Queue<T> {
     /// handler that hangs keeps its job, which shows in [`QueueStats::running_age`].
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Queue<T> {
-        self.policy.timeout = Some(limit.min(MAX_DURATION));
+        self.policy.limits.timeout = Some(limit.min(MAX_DURATION));
         self
     }
 
@@ -99,7 +97,7 @@ impl<T> Queue<T> {
     /// quorum.
     #[must_use]
     pub fn grace_period(mut self, grace: Duration) -> Queue<T> {
-        self.policy.grace = grace.min(MAX_DURATION);
+        self.policy.limits.grace = grace.min(MAX_DURATION);
         self
     }
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 42] = [
+const LAYERS: &[&str] = &[
     "hash",
     "panic",
+    "attempt",
     "clock",
     "limits",
     "feed",

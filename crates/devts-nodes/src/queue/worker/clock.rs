@@ -21,7 +21,7 @@ pub(super) async fn run(context: &Context) {
             && read(context).await == before
         {
             let advance = Operation::Advance { queue: context.queue.clone(), from, by: millis(STEP) };
-            // A step that fails only makes jobs later, and the runner reports the trouble with the store.
+            // A step that fails only makes jobs later, and the claim loop logs the trouble with the store.
             _ = context.store.apply(Command(advance)).await;
         }
     }

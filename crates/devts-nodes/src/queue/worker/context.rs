@@ -1,16 +1,16 @@
 //! What the tasks of one worker share: its queue, its settings and the request to stop.
 
 use super::policy::Policy;
+use crate::attempt::first;
 use crate::queue::machine::Queues;
 use crate::store::StoreHandle;
 use devts::Cluster;
 use devts::toolkit::warn_throttled;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use futures_util::future::{Shared, select};
+use futures_util::future::Shared;
 use std::fmt::Display;
 use std::future::pending;
-use std::pin::pin;
 
 pub(super) struct Context {
     pub(super) store: StoreHandle<Queues>,
@@ -55,9 +55,4 @@ impl Context {
         let key = format!("{topic} {}", self.queue);
         warn_throttled(self.node(), module_path!(), &key, format_args!("queue {:?}: {text}", self.queue));
     }
-}
-
-/// Returns the output of whichever future completes first. `preferred` wins a tie.
-pub(super) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    select(pin!(preferred), pin!(other)).await.factor_first().0
 }

@@ -1,22 +1,23 @@
 //! Workers: the tasks that claim and run the jobs of a queue.
 
-pub(super) mod attempt;
+mod claim_expiry;
+mod claim_loop;
 mod clock;
 mod context;
+pub(super) mod handler;
 mod pacing;
 pub(super) mod policy;
-mod reaper;
-mod runner;
 
 use super::limits::CONCURRENCY;
 use super::machine::Queues;
+use crate::attempt::first;
 use crate::store::StoreHandle;
-use attempt::Handler;
-use context::{Context, first};
+use claim_loop::ClaimLoop;
+use context::Context;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
+use handler::Handler;
 use policy::Policy;
-use runner::Runner;
 use std::sync::Arc;
 
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
@@ -78,6 +79,6 @@ impl Workers {
 async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
     // A random id, so that a restarted process does not inherit claims whose loss must be counted.
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
-    let runner = Runner::new(context.clone(), id, concurrency, handler);
-    first(runner.run(), first(reaper::run(&context, id), clock::run(&context))).await;
+    let claim_loop = ClaimLoop::new(context.clone(), id, concurrency, handler);
+    first(claim_loop.run(), first(claim_expiry::run(&context, id), clock::run(&context))).await;
 }

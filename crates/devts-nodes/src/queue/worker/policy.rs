@@ -1,5 +1,6 @@
 //! The settings of a worker, and how it turns a failure into a retry or a dead letter.
 
+use crate::attempt::TimeLimits;
 use crate::hash::hash_words;
 use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{Claimed, Outcome};
@@ -30,8 +31,7 @@ impl Backoff {
 pub(crate) struct Policy {
     pub(crate) max_attempts: u32,
     pub(crate) backoff: Backoff,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) grace: Duration,
+    pub(crate) limits: TimeLimits,
 }
 
 impl Default for Policy {
@@ -39,10 +39,7 @@ impl Default for Policy {
         Policy {
             max_attempts: 20,
             backoff: Backoff { first: Duration::from_secs(1), max: Duration::from_secs(3600) },
-            timeout: None,
-            // It counts from the stop signal. Together with reporting the outcomes and stopping the nodes, it
-            // fits into Kubernetes' default grace period of 30 s.
-            grace: Duration::from_secs(20),
+            limits: TimeLimits::default(),
         }
     }
 }

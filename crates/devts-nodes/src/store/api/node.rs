@@ -8,7 +8,7 @@ use crate::store::raft::message::{Answer, Ask, AskFurther, AskLeads, Hello, Pack
 use crate::store::remote::backup::{AskBackup, AskStaleBackup};
 use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor};
 use crate::store::remote::machine::AskMachine;
-use crate::store::schedule::reaper::Reaper;
+use crate::store::schedule::abandoned_runs::AbandonedRuns;
 use crate::store::server::Server;
 use crate::store::server::consistency::{AskDigest, COMPARE_INTERVAL};
 use crate::store::server::context::Cx;
@@ -144,10 +144,10 @@ impl<M: Machine> Store<M> {
 
 /// Starts the periodic turns and the tasks of a node that has joined.
 fn start_timers(cx: &Cx) {
-    let mut reaper = Reaper::default();
+    let mut abandoned_runs = AbandonedRuns::default();
     cx.every(TICK, Box::new(Server::tick));
     cx.every(GAUGES, Box::new(Server::publish_gauges));
-    cx.every(GAUGES, Box::new(move |server, cx| reaper.run(server, cx)));
+    cx.every(GAUGES, Box::new(move |server, cx| abandoned_runs.close(server, cx)));
     cx.every(COMPARE_INTERVAL, Box::new(Server::compare_maps));
     cx.every(COMPARE_INTERVAL, Box::new(Server::poll_peers));
     Server::prepare_shutdown(cx);

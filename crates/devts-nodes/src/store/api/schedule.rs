@@ -1,6 +1,7 @@
 //! `Schedule`: configures a job that runs at the times of a cron expression.
 
 use super::lease::Lease;
+use crate::attempt::{MAX_DURATION, TimeLimits};
 use crate::store::cron::times::{Due, ScheduleError, Times};
 use crate::store::lease::LeaseClient;
 use crate::store::lease::renew::HeldLease;
@@ -12,9 +13,6 @@ use futures_util::future::BoxFuture;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::time::Duration;
-
-/// Durations are clamped to this value, so that arithmetic on them cannot overflow.
-const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A job that runs at the times of a cron expression. Created by
 /// [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
@@ -56,10 +54,7 @@ impl<M: Machine> Schedule<M> {
     ) -> Result<Schedule<M>, ScheduleError> {
         let options = Options {
             missed: Missed::default(),
-            // Together with recording the outcome and the node's `stop_timeout`, this fits into Kubernetes'
-            // default grace period of 30 s.
-            grace: Duration::from_secs(20),
-            timeout: None,
+            limits: TimeLimits::default(),
             retries: 0,
             retry_delay: Duration::from_secs(5),
         };
@@ -78,7 +73,7 @@ impl<M: Machine> Schedule<M> {
     /// The supervisor of the process must allow this much time before SIGKILL, plus the time that the node
     /// needs to stop.
     pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
-        self.options.grace = grace.min(MAX_DURATION);
+        self.options.limits.grace = grace.min(MAX_DURATION);
         self
     }
 
@@ -87,7 +82,7 @@ impl<M: Machine> Schedule<M> {
     /// An attempt that exceeds the limit is dropped at its next `.await`, and has
     /// [failed](crate::store::RunOutcome::Failed).
     pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
-        self.options.timeout = Some(limit.min(MAX_DURATION));
+        self.options.limits.timeout = Some(limit.min(MAX_DURATION));
         self
     }
 

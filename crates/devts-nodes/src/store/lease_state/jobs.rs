@@ -4,6 +4,7 @@
 //! therefore runs the jobs of all schedules in its group.
 
 use super::ownership::Ownership;
+use crate::attempt::TimeLimits;
 use crate::store::cron::times::{Due, Times};
 use devts::Result;
 use futures_channel::oneshot;
@@ -37,8 +38,7 @@ pub enum Missed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub(crate) missed: Missed,
-    pub(crate) grace: Duration,
-    pub(crate) timeout: Option<Duration>,
+    pub(crate) limits: TimeLimits,
     pub(crate) retries: u32,
     pub(crate) retry_delay: Duration,
 }

@@ -3,16 +3,16 @@
 //! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job
 //! starts, so any node can tell that it never ended.
 
-mod attempt;
+pub(crate) mod abandoned_runs;
 mod conflict;
 mod ledger;
-pub(crate) mod reaper;
-mod runner;
+mod recorded_attempt;
+mod scheduler;
 
+use crate::attempt::first;
 use crate::store::cron::times::Times;
 use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::jobs::{Job, JobWork, Options};
-use attempt::first;
 use devts::Task;
 
 /// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
@@ -27,7 +27,7 @@ pub(crate) fn spawn(lease: LeaseClient, times: Times, options: Options, work: Jo
         let Ok(group) = node.with(move |server, _| server.jobs().register(name, &registered)).await else {
             return;
         };
-        let compete = lease.compete(Box::new(move |held| Box::pin(runner::run(held, group.clone()))));
+        let compete = lease.compete(Box::new(move |held| Box::pin(scheduler::run(held, group.clone()))));
         first(compete, conflict::watch_owner(&lease, &job)).await;
         // The task of another schedule may be running this job, which returning would cancel.
         while node.with(|server, _| server.jobs().is_running()).await.unwrap_or(false) {

@@ -7,6 +7,7 @@
 //! A node reports that it has finished before it queries its peers. So two nodes cannot both leave on the
 //! assumption that the other one stays, and two finished nodes never wait for each other.
 
+use crate::attempt::{COMMIT_TIMEOUT, DEFAULT_GRACE};
 use crate::store::server::Server;
 use crate::store::server::context::Handle;
 use devts::toolkit::{time_to_finish, work_finished};
@@ -21,7 +22,7 @@ const POLL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long after its own signal a node waits for a stopping peer, unless the peer reports that it needs
 /// more. It covers the default grace period of a job, and recording the outcome.
-const DEFAULT_GRACE: Duration = Duration::from_secs(22);
+const DEFAULT_WAIT: Duration = DEFAULT_GRACE.saturating_add(COMMIT_TIMEOUT);
 /// How long after its own stop request a node waits for a working peer that may be about to get its signal.
 const NOTICE: Duration = Duration::from_secs(2);
 /// The same for a peer of the previous release, which reports a stop only after its last requests.
@@ -61,7 +62,7 @@ impl Activity {
         match self.has_finished {
             Some(true) => Duration::ZERO,
             _ if self.is_draining || self.is_running => {
-                signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_GRACE))
+                signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_WAIT))
             }
             // A peer that is not draining keeps taking new jobs, so waiting for their end is futile.
             Some(false) => self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE),

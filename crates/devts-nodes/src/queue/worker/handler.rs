@@ -1,15 +1,13 @@
-//! One attempt to run a job: the handler, raced against its timeout and the grace period of a stop.
+//! Calls the user's handler on a claimed job, and turns the result into an outcome for the queue.
 
-use super::context::{Context, first};
+use super::context::Context;
 use super::policy::undecodable;
-use crate::panic::panic_message;
+use crate::attempt::{self, AttemptResult, catch_panic};
 use crate::queue::machine::command::{Claimed, Outcome};
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::DecodeError;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Describes the current attempt to a handler of [`Queue::workers_with`](crate::queue::Queue::workers_with).
@@ -24,54 +22,36 @@ pub struct Attempt {
 }
 
 /// Decodes a job and runs the user's handler on it.
-pub(crate) type Run = BoxFuture<'static, Result<devts::Result, DecodeError>>;
+pub(crate) type JobFuture = BoxFuture<'static, Result<devts::Result, DecodeError>>;
 /// The user's handler, without its types.
-pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> Run + Send>;
+pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> JobFuture + Send>;
 
 /// A panic while the handler is cloned is moved into the attempt, so that it does not end the worker.
-pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> Run {
+pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> JobFuture {
     let attempt = Attempt { id: job.id, number: job.failures.saturating_add(1) };
     match catch_unwind(AssertUnwindSafe(|| handler(job.payload.clone(), attempt))) {
-        Ok(run) => run,
+        Ok(future) => future,
         Err(panic) => Box::pin(async move { resume_unwind(panic) }),
     }
 }
 
 /// Runs the attempt to its end, and logs the outcome unless the job has completed.
-pub(super) async fn run(context: &Context, job: &Claimed, run: Run) -> Outcome {
-    // The whole race is covered, because user code also runs when the handler is dropped and when its error
-    // is formatted.
-    let outcome = match AssertUnwindSafe(race(context, job, run)).catch_unwind().await {
-        Ok(outcome) => outcome,
-        Err(panic) => context.policy.failed(job, format!("it panicked: {}", panic_message(&*panic))),
-    };
+pub(super) async fn run(context: &Context, job: &Claimed, future: JobFuture) -> Outcome {
+    // User code also runs when the handler is dropped and when its error is formatted. A panic there must not
+    // end the task without an outcome either.
+    let outcome = catch_panic(outcome_of(context, job, future)).await;
+    let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
     outcome
 }
 
-async fn race(context: &Context, job: &Claimed, run: Run) -> Outcome {
-    let policy = &context.policy;
-    let work = async {
-        match run.await {
-            Ok(Ok(())) => Outcome::Completed,
-            Ok(Err(error)) => {
-                let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
-                policy.failed(job, causes.join(": "))
-            }
-            Err(error) => undecodable(job, &error.to_string()),
-        }
-    };
-    let timeout = async {
-        let Some(limit) = policy.timeout else { return pending().await };
-        context.node().sleep(limit).await;
-        policy.failed(job, format!("it exceeded its timeout of {limit:?}"))
-    };
-    let grace = async {
-        context.draining().await;
-        context.node().sleep(policy.grace).await;
-        Outcome::Released
-    };
-    first(work, first(timeout, grace)).await
+async fn outcome_of(context: &Context, job: &Claimed, future: JobFuture) -> Outcome {
+    match attempt::run(context.node(), context.policy.limits, context.draining(), future).await {
+        Ok(AttemptResult::Completed) => Outcome::Completed,
+        Ok(AttemptResult::Failed(cause)) => context.policy.failed(job, cause),
+        Ok(AttemptResult::GraceExpired) => Outcome::Released,
+        Err(error) => undecodable(job, &error.to_string()),
+    }
 }
 
 fn log(context: &Context, id: JobId, outcome: &Outcome) {
@@ -90,7 +70,7 @@ fn log(context: &Context, id: JobId, outcome: &Outcome) {
             context.warn("undecodable", format_args!("job {id} is left for another binary, because {error}"));
         }
         Outcome::Released => {
-            let grace = context.policy.grace;
+            let grace = context.policy.limits.grace;
             let text = format_args!("job {id} outlasted the grace period of {grace:?}, and will run again");
             context.warn("interrupted", text);
         }

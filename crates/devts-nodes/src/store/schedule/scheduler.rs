@@ -1,6 +1,6 @@
 //! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
-use super::attempt::Attempt;
+use super::recorded_attempt::RecordedAttempt;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::grant::Plan;
@@ -28,12 +28,12 @@ const UNRECORDED: &str = "a node with a previous version of devts started it, an
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
 pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
     let now = lease.node().wall().as_secs();
-    let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
-    match runner.run().await {
+    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
+    match scheduler.run().await {
         // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
         // closure that the attempt has left behind, and no other run starts before such a closure has
         // returned.
-        Ok(()) | Err(StoreError::LeaseLost) => runner.lease.give_up(),
+        Ok(()) | Err(StoreError::LeaseLost) => scheduler.lease.give_up(),
         Err(StoreError::Stopped) => {}
         Err(error) => return Err(error.into()),
     }
@@ -41,7 +41,7 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
 }
 
 /// The state of the schedule loop. All times are in seconds since the Unix epoch.
-struct Runner {
+struct Scheduler {
     lease: HeldLease,
     group: Arc<Group>,
     ledger: Ledger,
@@ -51,7 +51,7 @@ struct Runner {
     idle_since: u64,
 }
 
-impl Runner {
+impl Scheduler {
     /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
     async fn run(&mut self) -> Result<(), StoreError> {
         let client = self.lease.client().clone();
@@ -71,7 +71,8 @@ impl Runner {
                 node: Some(self.lease.node().id()),
                 awaits_retry: None,
             };
-            let attempt = Attempt::start(&self.lease, &self.group, &job, self.ledger.clone(), run).await?;
+            let ledger = self.ledger.clone();
+            let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
             let (outcome, ledger) = attempt.run(&job).await?;
             if outcome != RunOutcome::Completed {
                 return Ok(());

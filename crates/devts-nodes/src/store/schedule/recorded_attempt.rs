@@ -1,6 +1,6 @@
-//! One attempt to run a scheduled job, from its start until its outcome is recorded.
+//! Records the start and the outcome of a scheduled job's attempt in the ledger.
 
-use crate::panic::panic_message;
+use crate::attempt::{self, AttemptResult, first};
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::jobs::{Group, Job};
@@ -10,15 +10,7 @@ use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
 use devts::StopGuard;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use futures_util::future::select;
-use std::future::pending;
-use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a stopping node waits, beyond the grace period, for an outcome to be committed.
-const RECORDING: Duration = Duration::from_secs(2);
 
 /// What an attempt holds until its outcome is recorded.
 struct Permit {
@@ -27,15 +19,22 @@ struct Permit {
     _counts_as_running: Option<Arc<()>>,
 }
 
+/// Why the job of an attempt was not called.
+enum NotStarted {
+    /// The due time had already been committed as a number of `once`.
+    NumberTaken,
+    Store(StoreError),
+}
+
 /// An attempt that is committed to the ledger. Dropping it records an interruption.
-pub(crate) struct Attempt {
+pub(crate) struct RecordedAttempt {
     lease: HeldLease,
     run: CurrentRun,
     /// `None` once the attempt has ended.
     open: Option<(Ledger, Permit)>,
 }
 
-impl Attempt {
+impl RecordedAttempt {
     /// Commits the start of an attempt, so that other nodes notice if it never ends.
     ///
     /// Fails with `Stopped` if the node is draining.
@@ -45,8 +44,8 @@ impl Attempt {
         job: &Job,
         mut ledger: Ledger,
         run: CurrentRun,
-    ) -> Result<Attempt, StoreError> {
-        let guard = lease.node().start_work(job.options.grace + RECORDING);
+    ) -> Result<RecordedAttempt, StoreError> {
+        let guard = job.options.limits.delay_stop(lease.node());
         let permit = Permit {
             _delays_stop: guard.ok_or(StoreError::Stopped)?,
             _keeps_lease: lease.retain()?,
@@ -55,49 +54,44 @@ impl Attempt {
         ledger.settled = secs(run.due);
         ledger.runs.current = Some(run.clone());
         ledger.save(lease.client()).await?;
-        Ok(Attempt { lease: lease.clone(), run, open: Some((ledger, permit)) })
+        Ok(RecordedAttempt { lease: lease.clone(), run, open: Some((ledger, permit)) })
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
     pub(crate) async fn run(mut self, job: &Job) -> Result<(RunOutcome, Ledger), StoreError> {
-        let (outcome, cause) = self.race(job).await?;
+        let (outcome, cause) = self.run_job(job).await?;
         let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
         Ok((outcome, ledger))
     }
 
-    /// Runs the job against its timeout, the grace period of a stop, and the cancellation of its task.
-    async fn race(&self, job: &Job) -> Result<(RunOutcome, String), StoreError> {
+    /// Runs the job within its time limits, unless its task is cancelled. Returns the outcome and its cause.
+    async fn run_job(&self, job: &Job) -> Result<(RunOutcome, String), StoreError> {
         let node = self.lease.node();
         let due = job.times.due(secs(self.run.due)).expect("the time was derived from a valid date");
         let work = async {
-            // Nodes of the previous version ignore the ledger. `once` keeps them from repeating this due
-            // time.
-            if !self.lease.once(due.secs()).await? && self.run.attempt == 1 {
-                return Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()));
+            // The number of `once` is the high-water mark that keeps a due time from starting twice, even if
+            // a clock is set back.
+            let is_first = self.lease.once(due.secs()).await.map_err(NotStarted::Store)?;
+            if !is_first && self.run.attempt == 1 {
+                return Err(NotStarted::NumberTaken);
             }
-            let work = AssertUnwindSafe(async { job.start(self.lease.ownership(), due).await });
-            Ok(match work.catch_unwind().await {
-                Ok(Ok(())) => (RunOutcome::Completed, String::new()),
-                Ok(Err(error)) => {
-                    let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
-                    (RunOutcome::Failed, causes.join(": "))
-                }
-                Err(panic) => (RunOutcome::Failed, format!("it panicked: {}", panic_message(&*panic))),
-            })
+            Ok(job.start(self.lease.ownership(), due).await)
         };
-        let timeout = async {
-            let Some(limit) = job.options.timeout else { return pending().await };
-            node.sleep(limit).await;
-            (RunOutcome::Failed, format!("it exceeded its timeout of {limit:?}"))
-        };
-        let grace = async {
-            let grace = job.options.grace;
-            node.draining().await;
-            node.sleep(grace).await;
-            (RunOutcome::Interrupted, format!("its node stopped, and the grace period of {grace:?} expired"))
-        };
+        let limits = job.options.limits;
+        let outcome = attempt::run(node, limits, node.draining(), work).map(|result| match result {
+            Ok(AttemptResult::Completed) => Ok((RunOutcome::Completed, String::new())),
+            Ok(AttemptResult::Failed(cause)) => Ok((RunOutcome::Failed, cause)),
+            Ok(AttemptResult::GraceExpired) => {
+                let cause = format!("its node stopped, and the grace period of {:?} expired", limits.grace);
+                Ok((RunOutcome::Interrupted, cause))
+            }
+            Err(NotStarted::NumberTaken) => {
+                Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()))
+            }
+            Err(NotStarted::Store(error)) => Err(error),
+        });
         let cancelled = job.cancelled().map(|()| (RunOutcome::Interrupted, "its task was cancelled".into()));
-        first(work, first(timeout, first(grace, cancelled)).map(Ok)).await
+        first(outcome, cancelled.map(Ok)).await
     }
 
     /// Logs the outcome and commits it.
@@ -131,13 +125,8 @@ impl Attempt {
     }
 }
 
-impl Drop for Attempt {
+impl Drop for RecordedAttempt {
     fn drop(&mut self) {
         drop(self.end(RunOutcome::Interrupted, self.lease.why_dropped()));
     }
-}
-
-/// Returns the output of whichever future completes first. `preferred` wins a tie.
-pub(crate) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    select(pin!(preferred), pin!(other)).await.factor_first().0
 }

@@ -17,16 +17,17 @@ use std::time::Duration;
 /// The head start of a successor, or of a previous holder that is still recording the true outcome.
 const MARGIN: Duration = Duration::from_secs(5);
 
+/// The open runs that the leader suspects to be abandoned.
 #[derive(Debug, Default)]
-pub(crate) struct Reaper {
+pub(crate) struct AbandonedRuns {
     /// For each lease with an open attempt: the versions of its ledger and of the holder's grant, and since
     /// when they have not changed. As for the lease itself, expiry is measured without comparing clocks.
     watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
 }
 
-impl Reaper {
-    /// Looks for abandoned runs. This is called periodically on every node, but only the leader acts.
-    pub(crate) fn run(&mut self, server: &Server, cx: &Cx) {
+impl AbandonedRuns {
+    /// Closes the runs that have been abandoned. Every node calls this periodically, but only the leader acts.
+    pub(crate) fn close(&mut self, server: &Server, cx: &Cx) {
         let previous = std::mem::take(&mut self.watched);
         // While there is no quorum the holder cannot renew, so only time spent as a working leader counts.
         let Some(map) = server.map_at(0).filter(|_| server.leads_quorum(cx.now(), MARGIN)) else { return };

@@ -3,9 +3,10 @@
 //! One command is in flight at a time, and does all of that for as many jobs as have accumulated. Between
 //! commands the worker watches the local replica, so it writes nothing while it has nothing to do.
 
-use super::attempt::{self, Handler};
-use super::context::{Context, first};
+use super::context::Context;
+use super::handler::{self, Handler};
 use super::pacing::Pacing;
+use crate::attempt::{COMMIT_TIMEOUT, first};
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{
     Claimed, Command, Exchange, Held, Operation, Outcome, Report, Response,
@@ -30,10 +31,8 @@ const RENEWAL: Duration = Duration::from_secs(1);
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The delay after a call to the store has failed.
 const RETRY: Duration = Duration::from_millis(250);
-/// How long a stopping worker tries to report its outcomes after its last job has ended.
-const REPORTING: Duration = Duration::from_secs(2);
 
-pub(super) struct Runner {
+pub(super) struct ClaimLoop {
     context: Arc<Context>,
     id: u64,
     concurrency: usize,
@@ -60,9 +59,9 @@ pub(super) struct Runner {
     deadline: Option<Duration>,
 }
 
-impl Runner {
-    pub(super) fn new(context: Arc<Context>, id: u64, concurrency: usize, handler: Handler) -> Runner {
-        Runner {
+impl ClaimLoop {
+    pub(super) fn new(context: Arc<Context>, id: u64, concurrency: usize, handler: Handler) -> ClaimLoop {
+        ClaimLoop {
             context,
             id,
             concurrency,
@@ -108,7 +107,7 @@ impl Runner {
             return false;
         }
         let now = self.context.node().now();
-        let is_late = now >= *self.deadline.get_or_insert(now + REPORTING);
+        let is_late = now >= *self.deadline.get_or_insert(now + COMMIT_TIMEOUT);
         if is_late && !self.reports.is_empty() {
             let jobs = self.reports.len();
             let text =
@@ -226,7 +225,7 @@ impl Runner {
     /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
     fn limit(&mut self) -> usize {
         if self.guard.is_none() {
-            self.guard = self.context.node().start_work(self.context.policy.grace + REPORTING);
+            self.guard = self.context.policy.limits.delay_stop(self.context.node());
         }
         match self.guard.is_none() || self.context.is_draining() {
             true => 0,
@@ -250,7 +249,7 @@ impl Runner {
         // Without a quorum, the call would hold up a stop for its whole timeout.
         let abandon = async {
             context.stop_requested().await;
-            node.sleep(REPORTING).await;
+            node.sleep(COMMIT_TIMEOUT).await;
             Err(StoreError::Unknown)
         };
         let reply = first(context.store.apply(command), abandon).await;
@@ -302,12 +301,12 @@ impl Runner {
     fn start(&mut self, job: Claimed) {
         let id = job.id;
         let (sender, receiver) = oneshot::channel();
-        let run = attempt::prepare(&mut self.handler, &job);
+        let future = handler::prepare(&mut self.handler, &job);
         let context = self.context.clone();
         self.running.insert(id, Some(job.claim));
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());
         self.endings.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
-        self.context.node().spawn(async move { _ = sender.send(attempt::run(&context, &job, run).await) });
+        self.context.node().spawn(async move { _ = sender.send(handler::run(&context, &job, future).await) });
     }
 }
