@@ -1,5 +1,9 @@
-//! The [`Hub`](node::Hub) node, which runs rate limits, presence and topics, and its handle.
+//! The [`Hub`](node::Hub) node, with the state and the events of rate limits, presence and topics.
+//!
+//! The public modules with those names are its clients, which run in the caller's task.
 
-pub(crate) mod handle;
 pub(crate) mod node;
+pub(crate) mod presence;
+pub(crate) mod rate_limit;
 pub(crate) mod support;
+pub(crate) mod topics;

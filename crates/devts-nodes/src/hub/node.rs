@@ -1,15 +1,15 @@
 //! The `Hub` node. It routes events and hooks to its three parts, and sends the heartbeats from which they
 //! detect lost events. None of its handlers awaits.
 
+use super::presence::events::{Delta, Fetch, Snapshot};
+use super::presence::index::Index;
+use super::presence::local::Local;
+use super::presence::replicas::{Host, Replicas};
+use super::rate_limit::buckets::Buckets;
+use super::rate_limit::events::{Check, Verdict};
 use super::support::payload;
 use super::support::peers::{KIND, broadcast, other_hubs};
-use crate::presence::state::events::{Delta, Fetch, Snapshot};
-use crate::presence::state::index::Index;
-use crate::presence::state::local::Local;
-use crate::presence::state::replicas::{Host, Replicas};
-use crate::rate_limit::buckets::Buckets;
-use crate::rate_limit::events::{Check, Verdict};
-use crate::topics::router::{Published, Router};
+use super::topics::{Published, Router};
 use devts::handlers::Gap;
 use devts::membership::PeerEvent;
 use devts::{Cluster, Context, Event, Node};

@@ -1,6 +1,6 @@
 //! Entries and their changes as the user sees them, with decoded metadata.
 
-use super::state::index::{Change, ChangeKind, EntryId, Keys};
+use crate::hub::presence::index::{Change, ChangeKind, EntryId, Keys};
 use crate::hub::support::payload::Payload;
 use devts::Cluster;
 use devts::errors::DecodeError;

@@ -1,8 +1,8 @@
 //! [`PresenceFeed`]: a snapshot of a topic, followed by its changes.
 
 use super::entry::{Decoder, PresenceEvent};
-use super::state::index::{Change, Keys};
 use crate::hub::node::Hub;
+use crate::hub::presence::index::{Change, Keys};
 use crate::hub::support::subscribers::Subscriber;
 use devts::{FeedItem, NodeHandle};
 use futures_util::stream::{BoxStream, unfold};

@@ -2,9 +2,9 @@
 
 use super::entry::{Decoder, Roster};
 use super::follow::PresenceFeed;
-use super::state::index::{EntryId, Keys};
-use super::state::local::Released;
 use crate::hub::node::Hub;
+use crate::hub::presence::index::{EntryId, Keys};
+use crate::hub::presence::local::Released;
 use crate::hub::support::error::{HubError, NAME_MAX, check_len};
 use crate::hub::support::lock;
 use crate::hub::support::payload::encode;

@@ -7,9 +7,8 @@
 mod entry;
 mod follow;
 mod handle;
-pub(crate) mod state;
 
+pub use crate::hub::presence::index::EntryId;
 pub use entry::{Entry, PresenceEvent, Roster};
 pub use follow::PresenceFeed;
 pub use handle::{Presence, Tracked};
-pub use state::index::EntryId;

@@ -1,6 +1,6 @@
 //! [`RateLimiter`], which runs in the caller's task and sends each check to the key's owner.
 
-use super::events::{Check, Verdict};
+use crate::hub::rate_limit::events::{Check, Verdict};
 use crate::hub::support::error::{HubError, NAME_MAX, check_len};
 use crate::hub::support::peers::KIND;
 use devts::errors::{RequestError, TurnError};

@@ -3,8 +3,6 @@
 //! Each key has one owner among the [hubs](crate::Hub), chosen by rendezvous hashing. The owner keeps the
 //! key's token bucket in memory and decides each check with its own monotonic clock.
 
-pub(crate) mod buckets;
-pub(crate) mod events;
 mod limiter;
 
 pub use limiter::{Decision, RateLimiter};

@@ -1,9 +1,9 @@
 //! [`Services`]: starts the three nodes that a web service needs, and delegates to their handles.
 
 use crate::backup::Backups;
-use crate::hub::handle::HubHandle;
 use crate::hub::node::Hub;
 use crate::hub::support::error::HubError;
+use crate::hub_handle::HubHandle;
 use crate::kv::handle::KvHandle;
 use crate::kv::node::Kv;
 use crate::presence::Presence;

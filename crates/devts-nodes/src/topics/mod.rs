@@ -3,7 +3,6 @@
 //! A [hub](crate::Hub) numbers its messages and sends each one to every other hub, which passes it to the
 //! local subscribers of its topic. A hub that finds a number missing reports `Lagged`.
 
-pub(crate) mod router;
 mod subscription;
 
 pub use subscription::Subscription;

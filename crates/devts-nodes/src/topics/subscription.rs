@@ -1,8 +1,8 @@
 //! [`Subscription`], which decodes the messages of one topic in the subscriber's task.
 
-use super::router::subscribers;
 use crate::hub::support::payload::Payload;
 use crate::hub::support::subscribers::Subscriber;
+use crate::hub::topics::subscribers;
 use devts::{Cluster, FeedItem};
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;

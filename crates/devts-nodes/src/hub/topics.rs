@@ -7,10 +7,10 @@
 //! * A heartbeat reports a number that never arrived. This covers the last message before a pause.
 //! * A hub departs without a final heartbeat. It may have accepted messages that it never sent.
 
-use crate::hub::support::error::{HubError, NAME_MAX, check_len};
-use crate::hub::support::payload::Payload;
-use crate::hub::support::peers::broadcast;
-use crate::hub::support::subscribers::Subscribers;
+use super::support::error::{HubError, NAME_MAX, check_len};
+use super::support::payload::Payload;
+use super::support::peers::broadcast;
+use super::support::subscribers::Subscribers;
 use devts::membership::Life;
 use devts::toolkit::extension;
 use devts::{Bytes, Cluster, Context, Event};

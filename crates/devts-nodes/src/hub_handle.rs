@@ -1,12 +1,12 @@
 //! `HubHandle`: the entry point to rate limits, presence and topics.
 
-use super::node::Hub;
-use super::support::error::HubError;
-use super::support::payload::encode;
+use crate::hub::node::Hub;
+use crate::hub::support::error::HubError;
+use crate::hub::support::payload::encode;
+use crate::hub::topics::Message;
 use crate::presence::Presence;
 use crate::rate_limit::RateLimiter;
 use crate::topics::Subscription;
-use crate::topics::router::Message;
 use devts::{Cluster, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
