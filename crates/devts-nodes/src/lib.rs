@@ -102,11 +102,13 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod attempt;
 pub mod backup;
 mod clock;
 mod feed;
 mod hash;
 mod hub;
+mod hub_handle;
 mod kv;
 mod limits;
 #[cfg(feature = "page")]
@@ -127,9 +129,9 @@ pub use clock::Stamp;
 #[doc(hidden)]
 pub use devts::Fed;
 pub use devts::{Feed, FeedItem};
-pub use hub::handle::HubHandle;
 pub use hub::node::Hub;
 pub use hub::support::error::HubError;
+pub use hub_handle::HubHandle;
 pub use kv::deprecated::ClockTooFarAhead;
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use kv::deprecated::{Clock, Store};
