@@ -76,7 +76,8 @@ impl Backups {
         if archive.sections.is_empty() {
             return Err(BackupError::NoNodes);
         }
-        // Older releases restore the first section, and expect the store of the instance that was addressed.
+        // A store that finds no section of its kind restores the first one, and so does the previous release.
+        // That should be the store of the instance that was addressed.
         archive.sections.sort_by_key(|section| {
             let first = self.members(section.kind.as_deref().unwrap_or_default()).into_iter().next();
             (!section.is_store(), first.map(|member| member.address) != Some(self.preferred))
@@ -117,7 +118,7 @@ impl Backups {
         archive.and_then(|mut archive| Some(archive.sections.pop()?.data)).ok_or(BackupError::Damaged)
     }
 
-    /// Returns `None` if all `Kv` nodes run an older release.
+    /// Returns `None` if all `Kv` nodes run the previous release, which cannot export its map.
     async fn read_kv(&self) -> Result<Option<Bytes>, BackupError> {
         let members = self.ready_members(KV).await;
         if members.is_empty() {

@@ -79,8 +79,8 @@ impl StoreError {
     }
 }
 
-/// The phrase that marks an error as "definitely not applied". Older [`RemoteStore`](super::RemoteStore)
-/// clients match on it, so it must never change.
+/// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
+/// it in errors without a code, so it must never change.
 pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {

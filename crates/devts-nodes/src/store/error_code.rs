@@ -14,15 +14,8 @@ const INDETERMINATE: &str = " [code: indeterminate]";
 
 /// Converts an error for sending to another node, and appends its code.
 pub(crate) fn encode(error: &StoreError) -> Error {
-    let text = error.to_string();
-    if !is_not_applied(error) {
-        Error::msg(format!("{text}{INDETERMINATE}"))
-    } else if text.contains(NOT_APPLIED_PHRASE) {
-        Error::msg(format!("{text}{NOT_APPLIED}"))
-    } else {
-        // Clients of previous versions look for the phrase instead of the code.
-        Error::msg(format!("{text}; {NOT_APPLIED_PHRASE}{NOT_APPLIED}"))
-    }
+    let code = if is_not_applied(error) { NOT_APPLIED } else { INDETERMINATE };
+    Error::msg(format!("{error}{code}"))
 }
 
 /// Returns whether a write may have been applied, according to the error text that another node has sent.
@@ -30,7 +23,7 @@ pub(crate) fn may_have_been_applied(text: &str) -> bool {
     if text.ends_with(NOT_APPLIED) {
         return false;
     }
-    // Nodes of previous versions send the phrase without a code.
+    // The error of a backup has no code, and neither has a `StoreError` that a user has formatted.
     text.ends_with(INDETERMINATE) || !text.contains(NOT_APPLIED_PHRASE)
 }
 

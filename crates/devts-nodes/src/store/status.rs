@@ -36,7 +36,7 @@ pub struct Status {
     /// All leases in this node's replica.
     pub leases: Vec<LeaseInfo>,
     /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store,
-    /// or runs a release that does not report it.
+    /// or runs the previous release.
     pub availability: Option<Availability>,
 }
 
@@ -68,16 +68,14 @@ pub struct LeaseInfo {
     pub since: Stamp,
     /// When the lease expires unless it is renewed.
     pub until: Stamp,
-    /// How long the lease is valid without a renewal. Zero if the queried node runs a release that does not
-    /// report it.
+    /// How long the lease is valid without a renewal.
     pub duration: Duration,
     /// The due time that its [`Schedule`](super::Schedule) is waiting for or currently running. `None`
     /// without a schedule.
     pub next_run: Option<Stamp>,
     /// The due time of the last run that completed.
     pub last_run: Option<Stamp>,
-    /// The outcomes of the lease's schedule. `None` if it has no schedule, or the queried node runs a
-    /// previous version.
+    /// The outcomes of the lease's schedule. `None` if it has no schedule.
     // Filled in from `AskRuns`: a serialized field would change the schema fingerprint of `AskStatus`.
     #[serde(skip)]
     pub runs: Option<Runs>,
@@ -145,10 +143,7 @@ pub(crate) async fn status_within(
 async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result<Status, RequestError> {
     let mut status = cluster.request(node, AskStatus {}).timeout(timeout).await?;
     if status.leases.iter().any(|lease| lease.next_run.is_some()) {
-        let mut runs = match cluster.request(node, AskRuns {}).timeout(timeout).await {
-            Err(RequestError::NoHandler { .. }) => BTreeMap::new(), // the previous version
-            response => response?,
-        };
+        let mut runs = cluster.request(node, AskRuns {}).timeout(timeout).await?;
         status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
     }
     Ok(status)

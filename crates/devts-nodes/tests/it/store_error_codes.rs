@@ -1,4 +1,4 @@
-//! Tests how a `RemoteStore` determines whether a failed write may have been applied, also across versions.
+//! Tests how a `RemoteStore` determines whether a failed write may have been applied.
 
 use devts::sim::World;
 use devts::{NodeId, RequestError, Runtime};
@@ -17,13 +17,13 @@ fn error_code_takes_precedence_over_the_wording() {
 }
 
 #[test]
-fn errors_of_previous_versions_are_recognized_by_their_phrase() {
+fn errors_without_a_code_are_recognized_by_their_phrase() {
     assert!(!may_have_happened("a key has at most 1 KiB; nothing has happened"));
     assert!(may_have_happened("the node of the store has stopped"));
 }
 
 #[test]
-fn refused_write_carries_the_code_and_the_phrase_for_previous_versions() {
+fn refused_write_carries_the_code_and_the_phrase() {
     let world = World::new(1);
     let machine = world.machine("n1");
     let error = world.block_on(async {

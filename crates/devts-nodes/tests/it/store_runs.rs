@@ -439,7 +439,7 @@ fn schedule_and_continuous_work_on_one_lease_warn_whichever_wins() {
     });
 }
 
-/// The job itself stands in for a node of the previous version, which takes a due time with `once` alone.
+/// The job itself stands in for a release without ledgers, whose data has only the number of `once`.
 #[test]
 fn run_started_without_a_ledger_is_adopted_and_retried() {
     simulate(1, |run| async move {

@@ -237,13 +237,10 @@ impl Client {
         remaining: Duration,
     ) -> Result<Answer, StoreError> {
         let Route { leader, forwarded, permit: _permit } = route;
-        let mut answer = match (ask, forwarded) {
+        let answer = match (ask, forwarded) {
             (Ask::Write(write), Some(forwarded)) => self.propose(leader, write, forwarded, remaining).await,
             _ => self.node.request(leader, ask.clone()).timeout(remaining).await,
         };
-        if let Err(RequestError::NoHandler { .. }) = answer {
-            answer = self.node.request(leader, ask.clone()).timeout(remaining).await; // an older leader
-        }
         match answer {
             Ok(answer) => Ok(answer),
             Err(RequestError::Stopped) => Err(StoreError::Stopped),

@@ -37,12 +37,11 @@ impl Reading {
 /// between the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
-    /// `None` for a node of a release that does not report its clock.
-    peers: BTreeMap<DiskId, Option<Reading>>,
+    peers: BTreeMap<DiskId, Reading>,
 }
 
 impl Clocks {
-    pub(crate) fn record(&mut self, disk: DiskId, reading: Option<Reading>) {
+    pub(crate) fn record(&mut self, disk: DiskId, reading: Reading) {
         self.peers.insert(disk, reading);
     }
 
@@ -50,7 +49,7 @@ impl Clocks {
         self.peers.retain(|disk, _| is_member(*disk));
     }
 
-    pub(crate) fn has_heard(&self, disk: DiskId) -> bool {
+    pub(crate) fn has_reading(&self, disk: DiskId) -> bool {
         self.peers.contains_key(&disk)
     }
 
@@ -61,8 +60,7 @@ impl Clocks {
     /// same.
     pub(crate) fn median(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
         let estimate = |reading: &Reading| reading.estimate(own_wall, now);
-        let mut times: Vec<Duration> =
-            self.peers.values().flatten().map(estimate).chain([own_wall]).collect();
+        let mut times: Vec<Duration> = self.peers.values().map(estimate).chain([own_wall]).collect();
         times.sort_unstable();
         let earlier = times[(times.len() - 1) / 2];
         if earlier < agreed.saturating_sub(TOLERANCE) { times[times.len() / 2] } else { earlier }

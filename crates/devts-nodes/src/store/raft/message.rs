@@ -61,8 +61,7 @@ pub(crate) enum Ask {
     Read,
 }
 
-/// Like [`Ask::Write`], but the leader also sends the write's [`Place`] immediately. Older releases have no
-/// handler for it.
+/// Like [`Ask::Write`], but the leader also sends the write's [`Place`] immediately.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.propose", reply = Answer)]
 pub(crate) struct Propose {
@@ -101,13 +100,12 @@ pub(crate) enum Refused {
 }
 
 /// Queries whether a node still leads a quorum. A follower sends it when heartbeats stop, before it starts an
-/// election. Older releases have no handler for it.
+/// election.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.leads", reply = bool)]
 pub(crate) struct AskLeads;
 
-/// Queries whether a voter has a log that is more recent than `last`, and is able to lead. Older releases
-/// have no handler for it.
+/// Queries whether a voter has a log that is more recent than `last`, and is able to lead.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.further", reply = bool)]
 pub(crate) struct AskFurther {

@@ -23,7 +23,7 @@ pub(crate) struct AskBackup {
 }
 
 /// Starts a backup of the receiver's own replica, which needs no quorum. [`AskBackup`] requests the further
-/// pieces. Older releases have no handler for it.
+/// pieces.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.stale-backup", codec = "cbor", reply = Piece)]
 pub(crate) struct AskStaleBackup {}

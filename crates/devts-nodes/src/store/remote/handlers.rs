@@ -55,17 +55,13 @@ pub(crate) struct WriteFor {
 #[event("raft-store.forget", codec = "cbor", reply = bool)]
 pub(crate) struct Forget {
     pub(super) name: String,
-    /// The timeout in milliseconds. Older releases do not send it.
-    #[serde(default = "minute")]
+    // The two defaults are part of the schema fingerprint, although every sender sets these fields.
+    /// The timeout in milliseconds.
+    #[serde(default)]
     pub(super) time: u64,
-    /// Whether to reset only the `once` number, even if the lease is held. Older releases ignore this and try
-    /// to delete the lease.
+    /// Whether to reset only the `once` number, even if the lease is held.
     #[serde(default)]
     pub(super) numbers: bool,
-}
-
-fn minute() -> u64 {
-    60_000
 }
 
 /// Opens a channel that streams all later changes of keys with this prefix.

@@ -136,7 +136,7 @@ impl RemoteStore {
 
     /// Resets the `once` number of a lease, like [`LeaseBuilder::renumber`](super::LeaseBuilder::renumber).
     ///
-    /// Returns `false` if the lease is held and the contacted node runs a release that cannot renumber.
+    /// Returns `true` on success, even if the lease is held.
     pub async fn renumber_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
         self.forget(name.into(), true).await
     }

@@ -50,7 +50,7 @@ impl AbandonedRuns {
             } else if ledger.runs.running().is_some() {
                 cx.spawn(interrupt(Client::new(cx.handle()), name.to_owned(), ledger));
             } else {
-                // A node of the previous version has forgotten the lease, and does not know about ledgers.
+                // The lease has been deleted without its ledger, for example by an interrupted `forget`.
                 let store = Client::new(cx.handle());
                 let write =
                     Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };

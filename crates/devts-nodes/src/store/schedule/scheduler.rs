@@ -114,9 +114,6 @@ impl Scheduler {
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
-            // A node of the previous version has completed this run. It could start it because the holder had
-            // crashed between recording the attempt and calling `once`.
-            Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
                 self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
                 self.lease.once(due).await?;

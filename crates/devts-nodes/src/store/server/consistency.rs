@@ -16,8 +16,7 @@ pub(crate) const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node waits for the responses.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Requests the most recent `(index, digest)` of the map at or before `until`. Older releases have no handler
-/// for it.
+/// Requests the most recent `(index, digest)` of the map at or before `until`.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.digest", reply = Option<(u64, u64)>)]
 pub(crate) struct AskDigest {

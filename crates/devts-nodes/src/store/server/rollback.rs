@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node abstains before it logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// Reports the progress of the sender's disk. Older releases have no handler for it.
+/// Reports the progress of the sender's disk.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.progress", codec = "cbor", reply = Option<Remembered>)]
 pub(crate) struct Report {
@@ -44,7 +44,7 @@ pub(crate) struct Remembered {
 }
 
 /// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
-/// covers the most recent entries. Older releases have no handler for it.
+/// covers the most recent entries.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.rolled-back", codec = "cbor", reply = ())]
 pub(crate) struct RolledBack {
@@ -63,8 +63,8 @@ struct Exchange {
     next_report: Duration,
     /// Until when the peer counts as abstaining. It repeats its report for as long as it does.
     abstains_until: Duration,
-    /// The node with this disk, if it runs an older release.
-    older_release: Option<NodeId>,
+    /// The node with this disk, if it runs the previous release, which has no handler for reports.
+    node_without_handler: Option<NodeId>,
 }
 
 /// The state of a node that knows that its disk was rolled back.
@@ -219,7 +219,7 @@ impl Server {
         let progress = if is_check { rollback.first_report } else { rollback.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
         let is_needed = is_check || has_news || rollback.abstention.is_some();
-        if !is_needed || cx.now() < exchange.next_report || exchange.older_release == Some(node) {
+        if !is_needed || cx.now() < exchange.next_report || exchange.node_without_handler == Some(node) {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
@@ -242,7 +242,7 @@ impl Server {
                         server.abstain(remembered.term, cx);
                     }
                 }
-                Err(RequestError::NoHandler { .. }) => exchange.older_release = Some(node),
+                Err(RequestError::NoHandler { .. }) => exchange.node_without_handler = Some(node),
                 Ok(None) | Err(_) => {}
             }
             if let Some(vote) = server.rollback.held_vote.take() {

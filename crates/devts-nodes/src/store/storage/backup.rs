@@ -94,8 +94,8 @@ impl StoreData {
 
 /// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
 ///
-/// If the file has no store of this kind, its first one is used, as earlier releases do. That is how a store
-/// gains a state machine. The data of another state machine is refused when it is decoded.
+/// If the file has no store of this kind, its first one is used. That is how a store gains a state machine.
+/// The data of another state machine is refused when it is decoded.
 pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
     let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
     let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));

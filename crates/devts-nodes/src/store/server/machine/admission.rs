@@ -59,7 +59,7 @@ impl Server {
             return Ok(Admission::Unconfirmed);
         }
         let clocks = &self.clocks;
-        let has_clock = |disk| disk == self.me || clocks.has_heard(disk);
+        let has_clock = |disk| disk == self.me || clocks.has_reading(disk);
         if !self.replica.as_ref().is_some_and(|replica| replica.is_quorum(has_clock)) {
             return Ok(Admission::Retry(StoreError::NoMajority));
         }

@@ -33,10 +33,10 @@ pub(crate) struct Program {
     form: u64,
     /// The digest of the requested state, if the node has sampled it.
     digest: Option<Digest>,
-    /// See [`Sample::is_served`]. Older releases do not send it, so their digests never stop this node.
+    /// See [`Sample::is_served`].
     is_served: bool,
-    /// The node's wall clock. Earlier releases do not report it.
-    wall: Option<Duration>,
+    /// The node's wall clock.
+    wall: Duration,
 }
 
 impl Program {
@@ -76,7 +76,7 @@ impl AskProgram {
             form,
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
-            wall: Some(wall),
+            wall,
         }
     }
 }
@@ -115,7 +115,7 @@ impl Server {
             if is_running && program.commands == local.commands {
                 self.members.mark_verified(life.node);
             }
-            self.clocks.record(disk, program.wall.map(|wall| Reading { wall, requested, received }));
+            self.clocks.record(disk, Reading { wall: program.wall, requested, received });
             if program.form == local.form {
                 samples.extend(program.sample().map(|sample| (disk, sample)));
             }
@@ -145,8 +145,7 @@ impl Server {
             );
             warn_throttled(cx, module_path!(), "clock offset", text);
         }
-        // This can only happen in a single-node store, with a majority of wrong clocks, or with a caller on
-        // an older release.
+        // This can only happen in a single-node store, or with a majority of wrong clocks.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
         if ahead > clock::TOLERANCE {
             let text = format!(

@@ -28,8 +28,7 @@ use std::time::Duration;
 /// An upload may exceed twice the limit of the state machine by this much, which covers the map.
 const UPLOAD_MARGIN: usize = 64 << 20;
 
-/// A piece of a backup file. The piece at offset 0 starts a new upload. Older releases have no handler for
-/// it.
+/// A piece of a backup file. The piece at offset 0 starts a new upload.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.upload", codec = "cbor", reply = ())]
 pub(crate) struct Upload {

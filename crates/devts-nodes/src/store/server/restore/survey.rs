@@ -10,7 +10,7 @@ use devts::toolkit::unblock_disk;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Queries what a node's disk holds. Older releases have no handler for it.
+/// Queries what a node's disk holds.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.survey", codec = "cbor", reply = Survey)]
 pub(crate) struct AskSurvey {}

@@ -9,7 +9,7 @@ use crate::store::server::Server;
 use crate::store::server::context::{Cx, Handle};
 use crate::store::storage::record::DiskId;
 use devts::toolkit::log_line;
-use devts::{Event, NodeId, RequestError};
+use devts::{Event, NodeId};
 use futures_util::future::join_all;
 use log::Level;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Announces that the sender is stopping. Older releases have no handler for it.
+/// Announces that the sender is stopping.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.stopping", codec = "cbor", reply = Release)]
 pub(crate) struct Stopping {}
@@ -116,15 +116,11 @@ pub(super) async fn wait_for_release(node: &Handle, requested_at: Duration) {
 
 /// Announces the stop to all nodes of the store, including this one. Returns whether the node may leave.
 async fn announce(node: &Handle) -> bool {
-    let find = |server: &mut Server, cx: &mut Cx| {
-        (server.members.nodes().chain([cx.id()]).collect::<Vec<_>>(), server.leader(cx.id()))
-    };
-    let Ok((audience, leader)) = node.with(find).await else { return true };
-    let ask = async |to: &NodeId| match node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await {
-        Ok(release) => release.may_leave,
-        // A leader on an older release never moves votes for a stop, so there is nothing to wait for.
-        Err(RequestError::NoHandler { .. }) => leader == Some(*to),
-        Err(_) => false,
+    let find = |server: &mut Server, cx: &mut Cx| server.members.nodes().chain([cx.id()]).collect::<Vec<_>>();
+    let Ok(audience) = node.with(find).await else { return true };
+    let ask = async |to: &NodeId| {
+        let response = node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await;
+        response.is_ok_and(|release| release.may_leave)
     };
     join_all(audience.iter().map(ask)).await.contains(&true)
 }
