@@ -45,19 +45,18 @@
 mod api;
 mod client;
 mod cron;
-mod error;
-mod error_code;
+pub(crate) mod error;
 #[cfg(test)]
 mod from_seeds;
 mod lease;
-mod lease_state;
+pub(crate) mod lease_state;
 mod machine;
 mod raft;
 mod remote;
 mod schedule;
 mod server;
 mod status;
-mod storage;
+pub(crate) mod storage;
 mod waiters;
 
 pub use api::handle::{Put, StoreHandle};

@@ -23,13 +23,19 @@ const LAYERS: &[&str] = &[
     "kv",
     "sessions",
     "store::storage",
+    "compat::store::head",
+    "compat::store::ledger",
+    "compat::store::machine_entries",
+    "compat::store::proposal",
+    "compat::store::record",
     "store::raft",
     "store::waiters",
     "store::error",
-    "store::error_code",
+    "compat::store::error_code",
     "store::machine",
     "store::cron",
     "store::lease_state",
+    "compat::store::unrecorded_run",
     "store::status",
     "store::server",
     "store::client",
@@ -55,8 +61,15 @@ const LAYERS: &[&str] = &[
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: [&str; 6] =
-    ["lib.rs", "queue/mod.rs", "store/mod.rs", "tests.rs", "raft/random.rs", "from_seeds.rs"];
+const EXEMPT: &[&str] = &[
+    "lib.rs",
+    "compat/mod.rs",
+    "queue/mod.rs",
+    "store/mod.rs",
+    "tests.rs",
+    "raft/random.rs",
+    "from_seeds.rs",
+];
 
 struct Source {
     path: PathBuf,

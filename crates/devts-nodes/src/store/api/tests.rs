@@ -6,7 +6,7 @@ use crate::store::machine::check::Check;
 use crate::store::machine::format::Sent;
 use crate::store::machine::{At, Machine};
 use crate::store::server::machine::commands::Commands;
-use crate::store::storage::map::{MACHINE, Only, Write};
+use crate::store::storage::proposal::{Command, Proposal};
 use crate::store::storage::record::{Entry, Record, Saved, Voters};
 use devts::Context;
 use devts::data::{Identity, Journal, Owner};
@@ -146,8 +146,7 @@ fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>
     let (mut journal, _) = Journal::open(disk, &owner, identity)?;
     let add = |amount: u64| -> devts::Result<Entry> {
         let sent = Sent::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
-        let value = Some(to_cbor(&sent)?.into());
-        Ok(Entry::Write(Write { key: MACHINE.into(), value, only: Only::Version(1) }))
+        Ok(Entry::Proposal(Proposal::Command(Command { term: 1, payload: to_cbor(&sent)?.into() })))
     };
     let voters = Voters { voters: [DISK].into(), ..Voters::default() };
     let mut records = Vec::new();
@@ -155,7 +154,7 @@ fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>
         Record::State(Saved { founders: [DISK].into(), voters, ..Saved::default() }),
         Record::Vote { term: 1, vote: Some(DISK) },
         Record::Append { after: 0, entries: vec![Entry::Term(1), add(1)?] },
-        Record::committed(2),
+        Record::Committed { until: 2 },
         Record::Append { after: 2, entries: vec![add(2)?] },
     ] {
         record.add_to(&mut records);

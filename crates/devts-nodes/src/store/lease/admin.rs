@@ -80,7 +80,7 @@ impl LeaseClient {
             let grant = Grant::read(&now)?;
             // This write changes the version, so the fencing token must be stored explicitly. The holder's
             // next renewal conflicts, finds its own id in the new grant, and adopts it.
-            let fence = if grant.fence == 0 { now.version } else { grant.fence };
+            let fence = grant.fencing_token(now.version);
             let new = Grant { fence, once: None, ..grant };
             match self.store.write(new.write(self.key.clone(), Only::Version(now.version)), TIMEOUT).await {
                 Ok(_) => return Ok(()),

@@ -53,6 +53,11 @@ impl Grant {
         self.holder == [0; 8]
     }
 
+    /// Returns the fencing token of a grant that is stored with this version.
+    pub(crate) fn fencing_token(&self, version: u64) -> u64 {
+        if self.fence == 0 { version } else { self.fence }
+    }
+
     /// Returns how long other nodes must see no renewal before they may take over.
     ///
     /// The margin of 20 % covers clock drift: while chrony slews a clock, it can run up to a twelfth too slow

@@ -1,12 +1,10 @@
 //! `Ledger`: the stored outcomes of a lease's schedule, and how they are updated.
 //!
-//! A ledger has a key of its own. It cannot be part of the lease's grant, because a node of the previous
-//! version drops the fields it does not know whenever it rewrites a grant.
-//!
 //! Every update is a compare-and-swap, and a new holder of the lease starts by writing the ledger. So when a
 //! previous holder and its successor both try to record the outcome of a run, exactly one of them succeeds.
 
 use super::runs::{CurrentRun, RunOutcome, Runs};
+use crate::compat::store::ledger::{self as format, PREFIX};
 use crate::store::error::StoreError;
 use crate::store::storage::map::{LEASES, Map, Only, Versioned, Write};
 use bytes::Bytes;
@@ -14,13 +12,6 @@ use devts::Cluster;
 use devts::toolkit::log_line;
 use log::Level;
 use serde::{Deserialize, Serialize};
-
-/// Ledgers are stored among the leases, where all versions hide them from the user's `scan` and `watch`.
-const PREFIX: &str = "\0lease/\0runs/";
-
-/// Starts each ledger. Read as a grant, the bytes 0xff are an overlong varint, which keeps all versions from
-/// listing a ledger as a lease. The last byte is the number of the format.
-const HEADER: &[u8] = b"run-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 /// The cause of an interruption that the interrupted node could not record itself.
 pub(crate) const ABANDONED: &str =
@@ -65,12 +56,12 @@ impl Ledger {
     /// Decodes a ledger. An unknown format is an error, so that it is never overwritten.
     pub(crate) fn decode(value: &Versioned) -> Result<Ledger, StoreError> {
         let text = "the runs of this schedule were recorded by a newer version of devts: upgrade this node";
-        let ledger = value.value.strip_prefix(HEADER).and_then(|bytes| postcard::from_bytes(bytes).ok());
+        let ledger = format::decode(&value.value);
         Ok(Ledger { version: value.version, ..ledger.ok_or(StoreError::Invalid { text })? })
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, HEADER.to_vec()).expect("all lists have a known length").into()
+        format::encode(self)
     }
 }
 

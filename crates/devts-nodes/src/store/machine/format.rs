@@ -66,12 +66,13 @@ mod tests {
     use super::{Field, Sent, decode, encode, encode_checked};
     use crate::store::At;
     use crate::store::machine::fields::FieldUsage;
-    use crate::store::machine::replay::Head;
     use devts::Codec;
     use devts::toolkit::to_cbor;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
     use std::time::Duration;
+
+    type Head = crate::compat::store::head::Head<FieldUsage>;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     struct Stock {
@@ -120,7 +121,7 @@ mod tests {
         let mut fields = FieldUsage::default();
         fields.defaults.insert(field("rice"));
         fields.in_use.insert(field("tea"));
-        let head = Head { fields: Some(fields), ..Head::default() };
+        let head = Head::new(Duration::ZERO, fields);
         assert_eq!(encode(&head).unwrap(), HEAD);
         assert_eq!(Codec::Cbor.decode::<Head>(HEAD).unwrap(), head);
     }

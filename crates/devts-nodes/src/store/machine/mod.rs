@@ -1,8 +1,7 @@
 //! The user's state machine: every node applies the same commands to it, in the order of the Raft log.
 //!
-//! A command is a write to a reserved key, tagged with the term in which it is valid. Each node applies it to
-//! the running state, and appends it to the encoded state in its map. So a store with a state machine uses
-//! the same log, files and messages as one without.
+//! Each node applies a command to its running state, and appends it to the encoded state in its map. So a
+//! store with a state machine uses the same log, files and messages as one without.
 
 pub(crate) mod callers;
 pub(crate) mod check;

@@ -7,33 +7,13 @@ use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{Sent, encode, guard};
+use crate::compat::store::head::{self, BaseContents, Head};
 use crate::store::storage::encoded::{Base, Encoded, freed_in_steps};
 use bytes::Bytes;
 use devts::Codec;
-use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
-
-/// The metadata of a stored state. New fields need `#[serde(default)]`, and older releases ignore them.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Head {
-    /// The state itself, in data that embeds it here. It is still read, but always written empty.
-    pub(crate) state: Bytes,
-    /// The time of the last command.
-    pub(crate) time: Duration,
-    /// Missing in states that earlier releases wrote.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fields: Option<FieldUsage>,
-}
-
-impl Head {
-    /// Returns the encoded state: the embedded one if there is one, otherwise the one that is stored
-    /// separately.
-    fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
-        if self.state.is_empty() { beside } else { &self.state }
-    }
-}
 
 /// A decoded state machine.
 pub(crate) struct Loaded {
@@ -103,8 +83,8 @@ impl Loaded {
         if written.len() == base.state.len() {
             return None;
         }
-        let head: Head = Codec::Cbor.decode(&base.head).ok()?;
-        let (_, stored) = decode_with_fields(self.machine_type, head.state_or(&base.state), true).ok()?;
+        let contents = head::read::<FieldUsage>(base).ok()?;
+        let (_, stored) = decode_with_fields(self.machine_type, &contents.state, true).ok()?;
         let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
         if current.iter().all(|field| stored.contains(field)) {
             return None;
@@ -131,16 +111,15 @@ impl Loaded {
     }
 
     fn decode(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
-        let head: Head = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-        let bytes = head.state_or(&base.state);
-        let (state, in_use) = match &head.fields {
+        let BaseContents { state: bytes, time, fields } = head::read(base)?;
+        let (state, in_use) = match &fields {
             Some(FieldUsage { defaults, in_use }) => {
                 let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
-                ((machine_type.decode)(bytes, &is_droppable)?, in_use.clone())
+                ((machine_type.decode)(&bytes, &is_droppable)?, in_use.clone())
             }
-            None => decode_with_fields(machine_type, bytes, false)?,
+            None => decode_with_fields(machine_type, &bytes, false)?,
         };
-        Ok((Loaded { machine_type, state, time: head.time }, in_use))
+        Ok((Loaded { machine_type, state, time }, in_use))
     }
 
     /// Applies the command in the log entry at `index`.
@@ -216,7 +195,7 @@ pub(super) fn to_base(
         return Err("it changes when it is serialized and deserialized".into());
     }
     let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
-    let head = encode(&Head { state: Bytes::new(), time, fields: Some(fields) })?;
+    let head = encode(&Head::new(time, fields))?;
     Ok((Base { head, state, index }, digest))
 }
 

@@ -10,10 +10,9 @@ use super::replay::{Compacted, Done, Loaded, compact, not_reproduced};
 use super::served::ServedState;
 use crate::hash::hash_bytes;
 use crate::store::error::StoreError;
-use crate::store::raft::replica::Applied;
+use crate::store::raft::replica::{Applied, Effect};
 use crate::store::storage::discard::discard;
 use crate::store::storage::encoded::{Base, Encoded};
-use crate::store::storage::map::{Outcome, Part, Write};
 use crate::store::storage::record::Position;
 use devts::Cluster;
 use devts::toolkit::warn_throttled;
@@ -148,14 +147,9 @@ impl RunningMachine {
         encoded: &Encoded,
         node: &Cluster,
     ) -> Result<(), String> {
-        let Some((Write { key, value: Some(value), .. }, Outcome::Done(index))) = &applied.write else {
-            return Ok(());
-        };
-        if Part::of(key) != Part::Machine {
-            return Ok(());
-        }
+        let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
-        let Done { id, command, at, reply } = self.running.apply(*index, value)?;
+        let Done { id, command, at, reply } = self.running.apply(applied.position.index, payload)?;
         if let Some(check) = &self.check {
             check.applied(id, &at, &command, self.state(), &*reply);
         }

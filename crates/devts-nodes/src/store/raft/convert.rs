@@ -30,7 +30,7 @@ pub(super) fn to_entries(after: Position, entries: &[Entry]) -> LogEntries {
     let entry = |entry: &Entry| match entry {
         Entry::Term(term) => LogEntry::Term(Term::new(*term)),
         Entry::Voters(voters) => LogEntry::ClusterConfig(to_config(voters)),
-        Entry::Write(_) => LogEntry::Command,
+        Entry::Proposal(_) => LogEntry::Command,
     };
     LogEntries::from_iter(to_core(after), entries.iter().map(entry))
 }

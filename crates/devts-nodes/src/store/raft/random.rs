@@ -8,7 +8,7 @@
 //! --test unit replicas_agree`.
 
 use super::message::Packet;
-use super::replica::{Output, Replica};
+use super::replica::{Effect, Output, Replica};
 use crate::hash::hash_bytes;
 use crate::store::from_seeds::from_seeds;
 use crate::store::storage::map::{Only, Write};
@@ -71,7 +71,7 @@ impl Machine {
 /// The global history that the invariants are checked against.
 #[derive(Default)]
 struct History {
-    entries: BTreeMap<u64, (u64, Option<Write>)>,
+    entries: BTreeMap<u64, (u64, Effect)>,
     /// A hash of the map after each entry.
     maps: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, DiskId>,
@@ -165,7 +165,7 @@ impl World {
         assert!(output.lost_data.is_empty(), "no disk loses acknowledged entries in this test");
         self.network.extend(output.packets);
         while let Some(applied) = replica.apply_next(output.commit) {
-            let entry = (applied.position.term, applied.write.map(|(write, _)| write));
+            let entry = (applied.position.term, applied.effect);
             let known = self.history.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
             assert_eq!(*known, entry, "two different entries were committed at {}", applied.position.index);
             self.history.check_map(replica);
@@ -212,7 +212,7 @@ impl World {
                 let key = ["a", "b"][random as usize % 2].into();
                 let value = Some(random.to_string().into());
                 let only = if random.is_multiple_of(3) { Only::Version(acknowledged) } else { Only::Always };
-                machine.writers.extend(replica.propose(Write { key, value, only }));
+                machine.writers.extend(replica.propose(Write { key, value, only }.into()));
             }
             34..46 => {
                 let (round, index) = replica.begin_round();

@@ -17,15 +17,16 @@ use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
 use crate::hash::hash_words;
 use crate::store::storage::journal::Records;
-use crate::store::storage::map::{Map, Write};
+use crate::store::storage::map::Map;
 use crate::store::storage::progress::Progress;
+use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::{DiskId, Position, Saved, Stored, Voters};
-pub(crate) use apply::Applied;
+pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use noraft::{Log, LogIndex, Message, Node, Term};
+use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use writes::Writes;
 
 /// The maximum payload size of one `Append`. A message always carries at least one entry, however large.
 const MAX_APPEND: usize = 1 << 20;
@@ -76,7 +77,7 @@ pub(crate) struct Replica {
     me: DiskId,
     founders: BTreeSet<DiskId>,
     raft: Node,
-    writes: Writes,
+    proposals: Proposals,
     map: Map,
     applied: u64,
     /// The digests of the map after the most recent entries, with their indexes, newest first.
@@ -137,7 +138,7 @@ impl Replica {
             me,
             founders: saved.founders,
             raft,
-            writes: Writes::default(),
+            proposals: Proposals::default(),
             map: saved.map,
             applied: saved.applied,
             digests: VecDeque::new(),
@@ -264,11 +265,11 @@ impl Replica {
 
     // ---- input ----
 
-    /// Appends a write to the log. Returns `None` if this replica is not the leader.
-    pub(crate) fn propose(&mut self, write: Write) -> Option<Position> {
+    /// Appends a proposal to the log. Returns `None` if this replica is not the leader.
+    pub(crate) fn propose(&mut self, proposal: Proposal) -> Option<Position> {
         let at = self.raft.propose_command();
         (!at.is_invalid()).then(|| {
-            self.writes.insert(from_core(at), write);
+            self.proposals.insert(from_core(at), proposal);
             from_core(at)
         })
     }
@@ -395,7 +396,7 @@ impl Replica {
         }
         let old = std::mem::replace(&mut self.map, map);
         self.applied = at.index;
-        self.writes.forget(at);
+        self.proposals.forget(at);
         // The new state supersedes the pending records. The pending responses are dropped as well: they
         // report the old, short log, and would make the leader send the snapshot again.
         self.output = Output::default();
@@ -474,6 +475,6 @@ mod checkpoint;
 mod damage;
 mod heartbeat;
 mod messages;
+mod proposals;
 #[cfg(test)]
 mod tests;
-mod writes;

@@ -1,9 +1,9 @@
 //! The requests that other nodes send to a store, and their handlers.
 
+use crate::compat::store::error_code;
 use crate::kv::remote::{self, Followed, PAGE};
 use crate::store::client::{Client, TIMEOUT};
 use crate::store::error::StoreError;
-use crate::store::error_code;
 use crate::store::lease::LeaseClient;
 use crate::store::raft::message::{Answer, Place, Propose};
 use crate::store::server::Server;
@@ -162,8 +162,8 @@ pub(crate) fn write(
     reply: Reply<Answer>,
     cx: &mut Cx,
 ) -> Option<Position> {
-    if reply.is_awaited() || server.refusal(Some(&write)).is_none() {
-        return server.write(write, reply, cx);
+    if reply.is_awaited() || server.refusal(Some(&write.clone().into())).is_none() {
+        return server.propose(write.into(), reply, cx);
     }
     // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,
     // so this node does that on its behalf.

@@ -1,9 +1,9 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
+use crate::compat::store::error_code;
 use crate::store::client::Client;
 use crate::store::error::StoreError;
-use crate::store::error_code;
 use crate::store::machine::erased::MachineType;
 use crate::store::server::context::Cx;
 use bytes::Bytes;

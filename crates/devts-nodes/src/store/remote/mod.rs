@@ -5,8 +5,8 @@ pub(crate) mod backup;
 pub(crate) mod handlers;
 pub(crate) mod machine;
 
+use crate::compat::store::error_code;
 use crate::kv::remote::{RETRY, RemoteChanges};
-use crate::store::error_code;
 use crate::store::status::AskStatus;
 use crate::store::storage::backup::Piece;
 use crate::store::storage::map::Versioned;

@@ -39,7 +39,7 @@ impl AbandonedRuns {
             }
             let owner = stored.and_then(|stored| {
                 let grant = Grant::read(stored).ok().filter(|grant| !grant.is_free())?;
-                let fence = if grant.fence == 0 { stored.version } else { grant.fence };
+                let fence = grant.fencing_token(stored.version);
                 (fence == ledger.fence).then_some((stored.version, grant.expiry()))
             });
             let versions = (ledger.version, owner.map(|(version, _)| version));

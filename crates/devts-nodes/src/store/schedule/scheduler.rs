@@ -1,6 +1,7 @@
 //! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
 use super::recorded_attempt::RecordedAttempt;
+use crate::compat::store::unrecorded_run::UnrecordedRun;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::grant::Plan;
@@ -23,7 +24,6 @@ const COUNT_BATCH: u64 = 200;
 
 const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
 const OVERLAP: &str = "another schedule of the same lease was due in the same second";
-const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
 pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
@@ -123,30 +123,26 @@ impl Scheduler {
         // A new schedule starts now. Otherwise we resume at the time that the previous holder was waiting
         // for, not at its last run: if the expression has changed, the times in between were never due.
         if plan.next > 0 {
-            self.adopt_unrecorded_run(plan).await?;
+            if let Some(run) = UnrecordedRun::find(self.lease.last_number(), plan, self.ledger.settled) {
+                self.adopt(run).await?;
+            }
             self.cursor = self.ledger.settled.max(plan.next - 1);
         }
         Ok(())
     }
 
-    /// Records the last run of a node of the previous version, which leaves only its number of `once`.
-    async fn adopt_unrecorded_run(&mut self, plan: Plan) -> Result<(), StoreError> {
-        let Some(due) = self.lease.last_number().filter(|due| *due > self.ledger.settled) else {
-            return Ok(());
-        };
+    /// Adds a run to the ledger, if it belongs to one of the schedules.
+    async fn adopt(&mut self, run: UnrecordedRun) -> Result<(), StoreError> {
+        let UnrecordedRun { due, outcome, cause, may_retry } = run;
         let Some(job) = self.group.jobs().into_iter().find(|job| job.times.contains(due)) else {
             return Ok(());
         };
         self.abandon_retries().await?;
-        // If that node has moved on to a later time, the run may be arbitrarily old.
-        let retries = if due >= plan.next { job.options.retries } else { 0 };
+        let retries = if may_retry { job.options.retries } else { 0 };
         self.ledger.settled = due;
         self.ledger.runs.current =
             Some(CurrentRun { due: stamp(due), attempt: 1, retries, node: None, awaits_retry: None });
-        match due == plan.last {
-            true => self.end_attempt(RunOutcome::Completed, "").await,
-            false => self.end_attempt(RunOutcome::Interrupted, UNRECORDED).await,
-        }
+        self.end_attempt(outcome, cause).await
     }
 
     /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's

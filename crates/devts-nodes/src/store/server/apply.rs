@@ -55,7 +55,7 @@ impl Server {
             }
             self.writers.answer(&applied);
             self.watchers.applied(&applied);
-            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(MIN_ENTRY_BYTES);
+            bytes += applied.len.max(MIN_ENTRY_BYTES);
         }
         if replica.map().machine.last() > last_command {
             replica.announce(); // callers on followers get their reply only once their node applies the command

@@ -3,45 +3,50 @@
 use super::Server;
 use super::context::Cx;
 use crate::store::raft::message::{Answer, Refused};
-use crate::store::storage::map::{Part, Write};
+use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
+use crate::store::waiters::writers::Writer;
 use devts::Reply;
 
 impl Server {
-    /// Returns the reason why this node cannot serve the given write, or a read if `write` is `None`.
-    pub(crate) fn refusal(&self, write: Option<&Write>) -> Option<Refused> {
+    /// Returns the reason why this node cannot serve the given proposal, or a read if it is `None`.
+    pub(crate) fn refusal(&self, proposal: Option<&Proposal>) -> Option<Refused> {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_ready()) else {
             return Some(Refused::NotLeader);
         };
-        match write {
+        match proposal {
             _ if !self.is_serving() => Some(Refused::NotLeader),
             None => None,
             Some(_) if self.journal.is_full() => Some(Refused::StorageFull),
-            Some(write) => self.writers.refusal(write, replica.map()),
+            Some(proposal) => self.writers.refusal(proposal, replica.map()),
         }
     }
 
-    /// Appends a write that has passed [`Server::refusal`], and returns its log position. `reply` gets the
+    /// Appends a proposal that has passed [`Server::refusal`], and returns its log position. `reply` gets the
     /// outcome once the entry is applied.
-    pub(crate) fn add(&mut self, write: Write, reply: Option<Reply<Answer>>) -> Position {
-        let part = Part::of(&write.key);
-        let len = write.len();
+    pub(crate) fn append(&mut self, proposal: Proposal, reply: Option<Reply<Answer>>) -> Position {
+        let writer = Writer::new(&proposal, reply);
         let at = self
             .replica
             .as_mut()
-            .and_then(|replica| replica.propose(write))
-            .expect("only a leader admits writes");
-        self.writers.add(at, (part, len), reply);
+            .and_then(|replica| replica.propose(proposal))
+            .expect("only a leader admits proposals");
+        self.writers.add(at, writer);
         at
     }
 
-    /// Proposes a write, and returns its position in the log unless it is refused. `reply` gets the outcome.
-    pub(crate) fn write(&mut self, write: Write, reply: Reply<Answer>, cx: &mut Cx) -> Option<Position> {
-        if let Some(refused) = self.refusal(Some(&write)) {
+    /// Appends a proposal, and returns its position in the log unless it is refused. `reply` gets the outcome.
+    pub(crate) fn propose(
+        &mut self,
+        proposal: Proposal,
+        reply: Reply<Answer>,
+        cx: &mut Cx,
+    ) -> Option<Position> {
+        if let Some(refused) = self.refusal(Some(&proposal)) {
             reply.send(Answer::Refused(refused));
             return None;
         }
-        let at = self.add(write, Some(reply));
+        let at = self.append(proposal, Some(reply));
         self.advance(cx);
         Some(at)
     }

@@ -5,6 +5,7 @@
 
 use super::Server;
 use super::context::Cx;
+use crate::compat::store::machine_entries;
 use crate::store::machine::replay::Loaded;
 use crate::store::raft::members::short;
 use crate::store::raft::message::{Body, Packet};
@@ -151,7 +152,7 @@ impl Server {
 
 async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), ChannelError> {
     let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
-    let entries: Vec<(String, Versioned)> = state.into_entries().collect();
+    let entries: Vec<(String, Versioned)> = machine_entries::of(state).collect();
     let parts = entries.iter().map(|(key, part)| (key.clone(), part.version, part.value.len() as u64));
     let sent = async {
         let channel: Channel<Bytes, ()> = node.open(to, Offer { packet, parts: parts.collect() }).await?;
@@ -177,5 +178,5 @@ async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -
         }
         entries.insert(key, Versioned { value: value.into(), version });
     }
-    Some(Encoded::take(&mut entries))
+    Some(machine_entries::take(&mut entries))
 }

@@ -47,7 +47,7 @@ impl Server {
             Some(LeaseInfo {
                 name: key.strip_prefix(LEASES)?.to_owned(),
                 node: NodeId::new(grant.node).filter(|_| !grant.is_free()),
-                fence: if grant.fence == 0 { value.version } else { grant.fence },
+                fence: grant.fencing_token(value.version),
                 last: grant.once.map(|(last, _)| last),
                 since: stamp(grant.since),
                 until: stamp(grant.renewed + grant.duration),

@@ -1,21 +1,13 @@
 //! The encoded state machine: a base state, and the commands that were applied after it.
 //!
 //! With this representation, a checkpoint, snapshot or backup can be taken after any entry without encoding a
-//! large state in a turn. They store the parts as entries of the map:
-//!
-//! | key | value | version |
-//! |---|---|---|
-//! | `\0machine` | the metadata of the base state: see `machine::replay::Head` | |
-//! | `\0machine/state` | the state | the index of its last command |
-//! | `\0machine/<index>` | a chunk of commands | the index of its last command, as in the key |
+//! large state in a turn.
 //!
 //! In a chunk, each command is preceded by its index (8 bytes) and its length (4 bytes), little endian.
 
-use super::map::{MACHINE, Versioned};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
-const STATE: &str = "\0machine/state";
 /// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
 /// The number of bytes that a large buffer returns to the allocator at a time.
@@ -131,38 +123,23 @@ impl Encoded {
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
-    /// Extracts the parts of an encoded state from the entries of a map.
-    pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> Encoded {
-        let keys = entries.keys().filter(|key| key.starts_with(MACHINE)).cloned().collect::<Vec<_>>();
-        let mut encoded = Encoded::default();
-        for (key, Versioned { value, version }) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
-            encoded.last = encoded.last.max(version);
-            match &*key {
-                MACHINE => encoded.base.head = value,
-                STATE => (encoded.base.state, encoded.base.index) = (freed_in_steps(value), version),
-                _ => {
-                    encoded.command_bytes += value.len();
-                    encoded.chunks.insert(version, value);
-                }
-            }
-        }
-        encoded
+    /// Assembles a base and the chunks of commands after it, each by the index of its last command.
+    pub(crate) fn from_parts(base: Base, chunks: BTreeMap<u64, Bytes>) -> Encoded {
+        let last = chunks.keys().copied().fold(base.index, u64::max);
+        let command_bytes = chunks.values().map(Bytes::len).sum();
+        Encoded { base, chunks, open: Vec::new(), last, command_bytes }
     }
 
-    /// Converts the parts into entries of a map.
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = (String, Versioned)> {
-        let Encoded { base: Base { head, state, index }, chunks, open, last, .. } = self;
-        let chunks = chunks.into_iter().chain([(last, open.into())]);
-        let chunks = chunks.map(|(last, chunk)| (format!("{MACHINE}/{last}"), chunk, last));
-        let parts = [(MACHINE.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(chunks);
-        let parts = parts.filter(|(_, value, _)| !value.is_empty());
-        parts.map(|(key, value, version)| (key, Versioned { value, version }))
+    /// Returns the base and all chunks, each with the index of its last command. The last chunk may be empty.
+    pub(crate) fn into_parts(self) -> (Base, impl Iterator<Item = (u64, Bytes)>) {
+        (self.base, self.chunks.into_iter().chain([(self.last, self.open.into())]))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Base, CHUNK, Encoded};
+    use crate::compat::store::machine_entries;
     use crate::store::storage::map::Map;
     use crate::store::storage::record::encode;
 
@@ -177,7 +154,7 @@ mod tests {
             let mut encoded = Encoded::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
             encoded.replace_base(base(until));
-            let mut read = Encoded::take(&mut encoded.clone().into_entries().collect());
+            let mut read = machine_entries::take(&mut machine_entries::of(encoded.clone()).collect());
             assert_eq!((read.base(), read.last()), (&base(until), 10));
             assert_eq!(read.commands_len(), encoded.commands_len());
             read.push(11, &command(11));

@@ -9,26 +9,20 @@ use std::ops::Bound;
 
 /// The key prefix of leases. User keys cannot start with a NUL character.
 pub(crate) const LEASES: &str = "\0lease/";
-/// The reserved key of the [`Machine`](crate::store::Machine). Each write to it is a command.
-pub(crate) const MACHINE: &str = "\0machine";
 
-/// A namespace of the map. Each has its own limits, so that user entries, leases and commands cannot starve
-/// each other.
+/// A namespace of the map. Each has its own limits, so that user entries and leases cannot starve each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Users,
     Leases,
-    Machine,
 }
 
 impl Part {
-    /// Returns the part that a key belongs to.
+    pub(crate) const COUNT: usize = 2;
+
+    /// Returns the namespace that a key belongs to.
     pub(crate) fn of(key: &str) -> Part {
-        match key {
-            MACHINE => Part::Machine,
-            _ if key.starts_with(LEASES) => Part::Leases,
-            _ => Part::Users,
-        }
+        if key.starts_with(LEASES) { Part::Leases } else { Part::Users }
     }
 }
 
@@ -46,8 +40,7 @@ pub struct Versioned {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Only {
     Always,
-    /// The key has this version, where 0 means that it does not exist. For a command, this is instead the
-    /// term in which it is valid.
+    /// The key has this version, where 0 means that it does not exist.
     Version(u64),
     /// The value starts with these bytes.
     Begins(Bytes),
@@ -81,36 +74,18 @@ pub(crate) enum Outcome {
 const OVERHEAD: usize = 32;
 
 /// The replicated map. It is identical on all nodes that have applied the same writes.
+///
+/// Its encoding is in `compat/store/machine_entries.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, Versioned>", into = "BTreeMap<String, Versioned>")]
 pub(crate) struct Map {
     entries: BTreeMap<String, Versioned>,
     /// The total size of the entries in each [`Part`].
-    bytes: [usize; 3],
+    bytes: [usize; Part::COUNT],
     /// The sum of the hashes of all entries.
     digest: u64,
     /// The encoded state machine. It is not part of the digest, because nodes compact it at different times.
     pub(crate) machine: Box<Encoded>,
-}
-
-impl From<BTreeMap<String, Versioned>> for Map {
-    fn from(mut entries: BTreeMap<String, Versioned>) -> Map {
-        let machine = Encoded::take(&mut entries).into();
-        let mut bytes = [0; 3];
-        let mut digest = 0_u64;
-        for (key, value) in &entries {
-            bytes[Part::of(key) as usize] += len(key, Some(&value.value));
-            digest = digest.wrapping_add(hash(key, value));
-        }
-        Map { entries, bytes, digest, machine }
-    }
-}
-
-impl From<Map> for BTreeMap<String, Versioned> {
-    fn from(Map { mut entries, machine, .. }: Map) -> BTreeMap<String, Versioned> {
-        entries.extend(machine.into_entries());
-        entries
-    }
 }
 
 /// Returns the approximate size of an entry in a message or on disk.
@@ -123,6 +98,20 @@ fn hash(key: &str, value: &Versioned) -> u64 {
 }
 
 impl Map {
+    pub(crate) fn from_parts(entries: BTreeMap<String, Versioned>, machine: Encoded) -> Map {
+        let mut bytes = [0; Part::COUNT];
+        let mut digest = 0_u64;
+        for (key, value) in &entries {
+            bytes[Part::of(key) as usize] += len(key, Some(&value.value));
+            digest = digest.wrapping_add(hash(key, value));
+        }
+        Map { entries, bytes, digest, machine: machine.into() }
+    }
+
+    pub(crate) fn into_parts(self) -> (BTreeMap<String, Versioned>, Encoded) {
+        (self.entries, *self.machine)
+    }
+
     /// Returns a hash of all entries, excluding the state machine.
     pub(crate) fn digest(&self) -> u64 {
         self.digest

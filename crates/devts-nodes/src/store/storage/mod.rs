@@ -8,4 +8,5 @@ pub(crate) mod journal;
 pub(crate) mod map;
 pub(crate) mod misplaced;
 pub(crate) mod progress;
+pub(crate) mod proposal;
 pub(crate) mod record;

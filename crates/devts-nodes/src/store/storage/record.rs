@@ -5,7 +5,8 @@
 //! variant to [`Record`], [`Entry`] or `Only`. The last two also appear in messages, so a new variant must be
 //! hidden from the schema fingerprint. `tests/it/store_events.rs` shows how.
 
-use super::map::{Map, Write};
+use super::map::Map;
+use super::proposal::Proposal;
 use devts::data::{DataError, Found};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -37,7 +38,8 @@ pub(crate) struct Voters {
 pub(crate) enum Entry {
     Term(u64),
     Voters(Voters),
-    Write(Write),
+    #[serde(rename = "Write")]
+    Proposal(Proposal),
 }
 
 /// The full durable state of a replica.
@@ -61,10 +63,16 @@ impl Saved {
     pub(crate) fn starting_after(index: u64) -> Saved {
         Saved { start: Position { term: 0, index }, applied: index, ..Saved::default() }
     }
+
+    /// Removes the entries after this index. Returns `None` if the index is outside of the log.
+    fn truncate_log(&mut self, index: u64) -> Option<()> {
+        let kept = usize::try_from(index.checked_sub(self.start.index)?).ok()?;
+        (kept <= self.entries.len()).then(|| self.entries.truncate(kept))
+    }
 }
 
-/// A record of the journal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A record of the journal. Its encoding is in `compat/store/record.rs`.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
     /// A full state, which supersedes all earlier records.
     State(Saved),
@@ -72,11 +80,14 @@ pub(crate) enum Record {
         term: u64,
         vote: Option<DiskId>,
     },
-    /// Truncates the log after index `after`, then appends `entries`. Without entries, it records the commit
-    /// index (see [`Record::committed`]).
+    /// Truncates the log after index `after`, then appends `entries`.
     Append {
         after: u64,
         entries: Vec<Entry>,
+    },
+    /// Marks the log as committed up to index `until`, and truncates it there.
+    Committed {
+        until: u64,
     },
 }
 
@@ -93,7 +104,7 @@ impl Stored {
     pub(crate) fn to_records(&self) -> Vec<u8> {
         let mut records = encode(&Record::State(self.saved.clone()));
         // The record of the commit index cuts the log there, so the entries after it are appended again.
-        Record::committed(self.committed).add_to(&mut records);
+        Record::Committed { until: self.committed }.add_to(&mut records);
         let committed_entries = (self.committed - self.saved.start.index) as usize;
         let entries = self.saved.entries[committed_entries..].to_vec();
         Record::Append { after: self.committed, entries }.add_to(&mut records);
@@ -108,12 +119,6 @@ impl From<Saved> for Stored {
 }
 
 impl Record {
-    /// Returns a record that marks the log as committed up to `until`, and truncates it there. Older releases
-    /// read it as an empty append.
-    pub(crate) fn committed(until: u64) -> Record {
-        Record::Append { after: until, entries: Vec::new() }
-    }
-
     /// Appends the encoded record to a commit.
     pub(crate) fn add_to(&self, commit: &mut Vec<u8>) {
         *commit = postcard::to_extend(self, std::mem::take(commit)).expect("all lengths are known");
@@ -154,16 +159,13 @@ fn replay(stored: Option<Stored>, record: Record) -> Option<Stored> {
         Record::State(_) => {}
         Record::Vote { term, vote } => (saved.term, saved.vote) = (term, vote),
         Record::Append { after, mut entries } => {
-            let kept = usize::try_from(after.checked_sub(saved.start.index)?).ok()?;
-            if kept > saved.entries.len() {
-                return None;
-            }
-            stored.committed = match entries.is_empty() {
-                true => stored.committed.max(after),
-                false => stored.committed.min(after),
-            };
-            saved.entries.truncate(kept);
+            saved.truncate_log(after)?;
             saved.entries.append(&mut entries);
+            stored.committed = stored.committed.min(after);
+        }
+        Record::Committed { until } => {
+            saved.truncate_log(until)?;
+            stored.committed = stored.committed.max(until);
         }
     }
     Some(stored)
@@ -176,12 +178,12 @@ mod tests {
     use devts::data::Found;
 
     fn write(key: &str, value: Option<&'static str>, only: Only) -> Entry {
-        Entry::Write(Write { key: key.into(), value: value.map(Into::into), only })
+        Entry::Proposal(Write { key: key.into(), value: value.map(Into::into), only }.into())
     }
 
     fn saved() -> Saved {
         let mut map = Map::default();
-        let Entry::Write(first) = write("a", Some("1"), Only::Always) else { unreachable!() };
+        let first = Write { key: "a".into(), value: Some("1".into()), only: Only::Always };
         map.apply(&first, 2);
         Saved {
             founders: [3, 500].into(),

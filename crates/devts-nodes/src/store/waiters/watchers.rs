@@ -2,7 +2,7 @@
 //! they missed some.
 
 use crate::feed::Listeners;
-use crate::store::raft::replica::Applied;
+use crate::store::raft::replica::{Applied, Effect};
 use crate::store::storage::map::{Map, Outcome, Part, Versioned};
 use devts::Feed;
 
@@ -22,7 +22,7 @@ pub struct Change {
 #[derive(Debug)]
 pub(crate) struct Watchers {
     /// The listeners for each [`Part`] of the map. Lease changes go only to the tasks that watch leases.
-    listeners: [Listeners<Change>; 3],
+    listeners: [Listeners<Change>; Part::COUNT],
     /// The index up to which the watchers have been notified.
     notified: u64,
     /// The map that the watchers last saw, kept after a disk error because the replica restarts from its last
@@ -32,7 +32,11 @@ pub(crate) struct Watchers {
 
 impl Default for Watchers {
     fn default() -> Watchers {
-        Watchers { listeners: [(); 3].map(|()| Listeners::new(FEED_BYTES)), notified: 0, known: None }
+        Watchers {
+            listeners: [(); Part::COUNT].map(|()| Listeners::new(FEED_BYTES)),
+            notified: 0,
+            known: None,
+        }
     }
 }
 
@@ -54,7 +58,7 @@ impl Watchers {
         }
         self.notified = applied.position.index;
         self.known = None;
-        if let Some((write, Outcome::Done(version))) = &applied.write {
+        if let Effect::Write(write, Outcome::Done(version)) = &applied.effect {
             let value = write.value.clone().map(|value| Versioned { value, version: *version });
             self.notify(&write.key, value);
         }

@@ -2,21 +2,22 @@
 
 use crate::feed::Listener;
 use crate::store::raft::message::{Answer, Refused};
-use crate::store::raft::replica::Applied;
-use crate::store::storage::map::{Map, Part, Write};
+use crate::store::raft::replica::{Applied, Effect};
+use crate::store::storage::map::{Map, Part};
+use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use devts::{Feed, Reply};
 use std::collections::BTreeMap;
 
-/// The limit for uncommitted writes in each part of the map. Commands are limited only by size, because they
-/// hold no request open.
+/// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
+/// limited only by size, because they hold no request open.
 const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
 ///
 /// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
 /// whether a command frees up space.
-const MAX_BYTES: [usize; 3] = [8 << 20, 7 << 20, usize::MAX];
+const MAX_BYTES: [usize; Part::COUNT] = [8 << 20, 7 << 20];
 
 /// Matches applied log entries to the callers that are waiting for them.
 #[derive(Debug, Default)]
@@ -29,7 +30,8 @@ pub(crate) struct Writers {
     /// applies the entry.
     placed: BTreeMap<Position, Listener<Answer>>,
     /// The uncommitted writes in each [`Part`] of the map.
-    loads: [Load; 3],
+    write_loads: [Load; Part::COUNT],
+    command_load: Load,
 }
 
 /// The number and total size of uncommitted writes.
@@ -39,11 +41,23 @@ struct Load {
     bytes: usize,
 }
 
+/// An uncommitted proposal of this leader, and its caller.
 #[derive(Debug)]
-struct Writer {
-    part: Part,
+pub(crate) struct Writer {
+    /// The namespace of a write, or `None` for a command.
+    part: Option<Part>,
     len: usize,
     reply: Option<Reply<Answer>>,
+}
+
+impl Writer {
+    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<Answer>>) -> Writer {
+        let part = match proposal {
+            Proposal::Write(write) => Some(Part::of(&write.key)),
+            Proposal::Command(_) => None,
+        };
+        Writer { part, len: proposal.len(), reply }
+    }
 }
 
 #[derive(Debug)]
@@ -70,14 +84,15 @@ impl Writers {
         self.waiting.len()
     }
 
-    /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
-    pub(crate) fn refusal(&self, write: &Write, map: &Map) -> Option<Refused> {
+    /// Returns the reason to refuse a proposal, if too many are in flight or the map would be too large.
+    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refused> {
+        let Proposal::Write(write) = proposal else {
+            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refused::Busy);
+        };
         let part = Part::of(&write.key);
-        let load = self.loads[part as usize];
+        let load = self.write_loads[part as usize];
         let limit = MAX_BYTES[part as usize];
-        if load.writes >= MAX_WAITING.writes && part != Part::Machine
-            || load.bytes + write.len() > MAX_WAITING.bytes
-        {
+        if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
             return Some(Refused::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
@@ -90,12 +105,19 @@ impl Writers {
         }
     }
 
-    /// Registers a write that was appended at this position.
-    pub(crate) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Option<Reply<Answer>>) {
-        let load = &mut self.loads[part as usize];
+    /// Registers a proposal that was appended at this position.
+    pub(crate) fn add(&mut self, at: Position, writer: Writer) {
+        let load = self.load_mut(writer.part);
         load.writes += 1;
-        load.bytes += len;
-        self.waiting.insert(at, Writer { part, len, reply });
+        load.bytes += writer.len;
+        self.waiting.insert(at, writer);
+    }
+
+    fn load_mut(&mut self, part: Option<Part>) -> &mut Load {
+        match part {
+            Some(part) => &mut self.write_loads[part as usize],
+            None => &mut self.command_load,
+        }
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
@@ -131,7 +153,7 @@ impl Writers {
             return Some((at, Caller::Task(task)));
         }
         let (at, Writer { part, len, reply }) = take_first(&mut self.waiting, until)?;
-        let load = &mut self.loads[part as usize];
+        let load = self.load_mut(part);
         load.writes -= 1;
         load.bytes -= len;
         Some((at, Caller::Request(reply)))
@@ -143,8 +165,8 @@ impl Writers {
     /// earlier term and were overwritten, so they can never be committed.
     pub(crate) fn answer(&mut self, applied: &Applied) {
         while let Some((at, caller)) = self.take(applied.position) {
-            caller.answer(match &applied.write {
-                Some((_, outcome)) if at == applied.position => Answer::Wrote(outcome.clone()),
+            caller.answer(match &applied.effect {
+                Effect::Write(_, outcome) if at == applied.position => Answer::Wrote(outcome.clone()),
                 _ => Answer::Refused(Refused::NotLeader),
             });
         }

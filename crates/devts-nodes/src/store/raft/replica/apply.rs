@@ -2,8 +2,10 @@
 
 use super::Replica;
 use crate::store::storage::encoded::Base;
-use crate::store::storage::map::{Map, Only, Outcome, Part, Write};
+use crate::store::storage::map::{Map, Outcome, Part, Write};
+use crate::store::storage::proposal::{Command, Proposal};
 use crate::store::storage::record::Position;
+use bytes::Bytes;
 use noraft::{LogEntry, LogIndex};
 
 /// The number of past digests that are kept for comparison with lagging nodes.
@@ -13,8 +15,19 @@ const DIGESTS: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Applied {
     pub(crate) position: Position,
-    /// The write and its outcome. `None` for an entry that is not a write.
-    pub(crate) write: Option<(Write, Outcome)>,
+    /// The size of the entry's proposal, or 0 if it has none.
+    pub(crate) len: usize,
+    pub(crate) effect: Effect,
+}
+
+/// What applying an entry has done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The entry starts a term, changes the configuration, or is a void command.
+    None,
+    Write(Write, Outcome),
+    /// The command with this payload was stored, and the running state machine has to apply it.
+    Command(Bytes),
 }
 
 impl Replica {
@@ -35,15 +48,13 @@ impl Replica {
         if self.applied >= commit {
             return None;
         }
-        let (position, write) = self.entry(self.applied + 1);
-        let write = write.map(|write| {
-            let outcome = apply(&mut self.map, &write, position);
-            (write, outcome)
-        });
+        let (position, proposal) = self.entry(self.applied + 1);
+        let len = proposal.as_ref().map_or(0, Proposal::len);
+        let effect = proposal.map_or(Effect::None, |proposal| apply(&mut self.map, proposal, position));
         self.applied = position.index;
         self.digests.truncate(DIGESTS - 1);
         self.digests.push_front((position.index, self.map.digest()));
-        Some(Applied { position, write })
+        Some(Applied { position, len, effect })
     }
 
     /// Returns the map as it would be if the whole log were committed.
@@ -53,8 +64,8 @@ impl Replica {
     pub(crate) fn map_with_whole_log(&self) -> Map {
         let mut map = self.map.clone();
         for index in self.applied + 1..=self.last().index {
-            if let (position, Some(write)) = self.entry(index) {
-                apply(&mut map, &write, position);
+            if let (position, Some(proposal)) = self.entry(index) {
+                apply(&mut map, proposal, position);
             }
         }
         map
@@ -65,30 +76,32 @@ impl Replica {
         let mut unapplied = (self.applied + 1..=self.last().index).filter_map(|index| self.entry(index).1);
         self.map.bytes_of(Part::Users) > 0
             || self.map.machine.last() > 0
-            || unapplied.any(|write| Part::of(&write.key) != Part::Leases)
+            || unapplied.any(|proposal| match proposal {
+                Proposal::Write(write) => Part::of(&write.key) == Part::Users,
+                Proposal::Command(_) => true,
+            })
     }
 
-    /// Returns the position of an entry that has not been applied yet, and its write if it has one.
-    fn entry(&self, index: u64) -> (Position, Option<Write>) {
+    /// Returns the position of an entry that has not been applied yet, and its proposal if it has one.
+    fn entry(&self, index: u64) -> (Position, Option<Proposal>) {
         let entries = self.raft.log().entries();
         let term = entries.get_term(LogIndex::new(index)).expect("unapplied entries are in the log").get();
         let position = Position { term, index };
-        let is_write = entries.get_entry(LogIndex::new(index)) == Some(LogEntry::Command);
-        (position, is_write.then(|| self.writes.get(position).clone()))
+        let has_proposal = entries.get_entry(LogIndex::new(index)) == Some(LogEntry::Command);
+        (position, has_proposal.then(|| self.proposals.get(position).clone()))
     }
 }
 
-fn apply(map: &mut Map, write: &Write, position: Position) -> Outcome {
-    match Part::of(&write.key) {
-        // A command that was appended in another term than it was sent for is void. Its sender relies on
-        // this: once it has applied an entry of a later term, it may resend the command.
-        Part::Machine if write.value.is_some() && write.only != Only::Version(position.term) => {
-            Outcome::Changed(None)
+fn apply(map: &mut Map, proposal: Proposal, position: Position) -> Effect {
+    match proposal {
+        Proposal::Write(write) => {
+            let outcome = map.apply(&write, position.index);
+            Effect::Write(write, outcome)
         }
-        Part::Machine => {
-            write.value.iter().for_each(|command| map.machine.push(position.index, command));
-            Outcome::Done(position.index)
+        Proposal::Command(Command { term, .. }) if term != position.term => Effect::None,
+        Proposal::Command(Command { payload, .. }) => {
+            map.machine.push(position.index, &payload);
+            Effect::Command(payload)
         }
-        _ => map.apply(write, position.index),
     }
 }

@@ -61,19 +61,19 @@ impl Replica {
         let followers = self.raft.peers().filter(|id| is_connected(id.get()));
         let min_match = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
         let most = self.max_log_bytes().max(kept).max(grace_bytes);
-        let mut remaining = self.writes.bytes();
+        let mut remaining = self.proposals.bytes();
         let can_trim = |(index, len): &(u64, usize)| {
             remaining -= len;
             let is_needed = min_match.is_some_and(|matched| matched.get() < *index);
             *index <= self.applied && remaining >= if is_needed { most } else { kept }
         };
-        let until = self.writes.lens().take(STEP).take_while(can_trim).map(|(index, _)| index).max();
+        let until = self.proposals.lens().take(STEP).take_while(can_trim).map(|(index, _)| index).max();
         let log = self.raft.log();
         if let Some((at, config)) = until.and_then(|until| log.get_position_and_config(LogIndex::new(until)))
         {
             self.raft.handle_snapshot_installed(at, config.clone());
         }
-        self.writes.forget(from_core(self.raft.log().snapshot_position()));
+        self.proposals.forget(from_core(self.raft.log().snapshot_position()));
     }
 
     /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
@@ -90,7 +90,7 @@ impl Replica {
     fn oldest_kept(&self) -> u64 {
         let most = KEPT.0;
         let mut bytes = 0;
-        let applied = self.writes.lens().rev().filter(|(index, _)| *index <= self.applied).take(most);
+        let applied = self.proposals.lens().rev().filter(|(index, _)| *index <= self.applied).take(most);
         let fits = |(_, len): &(u64, usize)| {
             bytes += len;
             bytes <= KEPT.1

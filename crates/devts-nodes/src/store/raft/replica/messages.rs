@@ -26,7 +26,7 @@ impl Replica {
                     // entries without a leader. This record truncates the log at `after`, just as the append
                     // does.
                     if self.committed() >= after {
-                        Record::committed(after).add_to(&mut self.output.records.encoded);
+                        Record::Committed { until: after }.add_to(&mut self.output.records.encoded);
                     }
                     let entries = self.entries(&list, usize::MAX);
                     Record::Append { after, entries }.add_to(&mut self.output.records.encoded);
@@ -126,7 +126,7 @@ impl Replica {
             let entry = match entry {
                 LogEntry::Term(term) => Entry::Term(term.get()),
                 LogEntry::ClusterConfig(config) => Entry::Voters(from_config(&config)),
-                LogEntry::Command => Entry::Write(self.writes.get(from_core(at)).clone()),
+                LogEntry::Command => Entry::Proposal(self.proposals.get(from_core(at)).clone()),
             };
             let len = payload_len(&entry);
             if len > budget && !entries.is_empty() {
@@ -141,13 +141,13 @@ impl Replica {
     /// Stores the payloads of `entries`, whose positions are in `list`.
     pub(super) fn store_payloads(&mut self, list: &LogEntries, entries: Vec<Entry>) {
         for ((at, _), entry) in list.iter_with_positions().zip(entries) {
-            if let Entry::Write(write) = entry {
-                self.writes.insert(from_core(at), write);
+            if let Entry::Proposal(proposal) = entry {
+                self.proposals.insert(from_core(at), proposal);
             }
         }
     }
 }
 
 fn payload_len(entry: &Entry) -> usize {
-    if let Entry::Write(write) = entry { write.len() } else { 0 }
+    if let Entry::Proposal(proposal) = entry { proposal.len() } else { 0 }
 }

@@ -11,7 +11,7 @@ fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
     leader.on_timeout();
     leader
-        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
+        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())
         .expect("the replica is the leader");
     let commit = leader.take_output().commit;
     while leader.apply_next(commit).is_some() {}
@@ -31,7 +31,7 @@ fn messages_in_flight_stay_bounded_under_continuous_writes() {
     let mut packets = Vec::new();
     let mut most = 0;
     for _ in 0..100 {
-        replicas[0].propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always });
+        replicas[0].propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into());
         for (to, packet) in std::mem::take(&mut packets) {
             replicas[to as usize - 1].receive(packet).unwrap();
         }
@@ -64,7 +64,7 @@ fn deliver(from: &mut Replica, to: &mut Replica) {
 
 /// Appends a write, and returns its broadcast.
 fn broadcast_write(leader: &mut Replica) -> Packet {
-    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always });
+    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into());
     leader.take_output().packets.remove(0).1
 }
 
@@ -104,7 +104,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
     let mut exchange = |follower: &mut Replica, is_stored: bool| {
         let value = Some(vec![0; 1 << 20].into());
-        leader.propose(Write { key: "a".into(), value, only: Only::Always });
+        leader.propose(Write { key: "a".into(), value, only: Only::Always }.into());
         leader.on_timeout();
         for (_, packet) in leader.take_output().packets.into_iter().filter(|(to, _)| *to == 2) {
             follower.receive(packet).unwrap();
@@ -129,7 +129,8 @@ fn follower_drops_appends_while_its_disk_is_behind() {
 #[test]
 fn entries_after_a_gap_are_not_buffered() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
-    let entries = vec![Entry::Write(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })];
+    let entries =
+        vec![Entry::Proposal(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())];
     let body = Body::Append { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
     follower.receive(Packet { store_id: follower.store_id(), from: 1, term: 1, body }).unwrap();
     assert_eq!(follower.writes.bytes(), 0);
@@ -148,7 +149,8 @@ fn entries_covered_by_a_snapshot_are_dropped() {
     let at = Position { term: 1, index: 10_000 };
     let voters = follower.voters();
     follower.receive(packet(Body::Snapshot { at, voters, map: Map::default() })).unwrap();
-    let entries = vec![Entry::Write(Write { key: "a".into(), value: None, only: Only::Always }); 9000];
+    let entries =
+        vec![Entry::Proposal(Write { key: "a".into(), value: None, only: Only::Always }.into()); 9000];
     let after = Position { term: 1, index: 1 };
     follower.receive(packet(Body::Append { after, entries, commit: 1, round: 1 })).unwrap();
     follower.trim_log(0, 0, |_| true);
@@ -182,7 +184,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
 fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
     let (mut leader, mut follower) = settled_pair();
     leader
-        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
+        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())
         .expect("the replica is the leader");
     deliver(&mut leader, &mut follower);
     let _being_stored = follower.take_output();

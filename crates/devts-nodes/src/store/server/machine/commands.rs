@@ -6,7 +6,7 @@ use crate::store::raft::message::Refused;
 use crate::store::raft::replica::Replica;
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
-use crate::store::storage::map::{MACHINE, Only, Write};
+use crate::store::storage::proposal::{Command, Proposal};
 use bytes::Bytes;
 use devts::{Event, NodeId, RequestError};
 use serde::{Deserialize, Serialize};
@@ -55,16 +55,16 @@ impl Server {
     }
 
     /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
-    /// `Replica::apply_next`).
+    /// [`Command::term`]).
     fn take(&mut self, Commands { term, values }: Commands) -> Taken {
         let mut taken = Taken { count: 0, refused: None, last: None };
-        for value in values {
-            let write = Write { key: MACHINE.into(), value: Some(value), only: Only::Version(term) };
-            taken.refused = self.refusal(Some(&write));
+        for payload in values {
+            let command = Proposal::Command(Command { term, payload });
+            taken.refused = self.refusal(Some(&command));
             if taken.refused.is_some() {
                 break;
             }
-            self.add(write, None);
+            self.append(command, None);
             taken.count += 1;
         }
         let leader = self.replica.as_ref().filter(|replica| replica.is_leader() && replica.term() == term);

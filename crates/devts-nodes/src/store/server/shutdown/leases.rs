@@ -50,7 +50,7 @@ impl Server {
         }
         let (Some(replica), Some(journal)) = (&mut self.replica, self.journal.get()) else { return };
         for release in releases {
-            replica.propose(release);
+            replica.propose(release.into());
         }
         // This hook is the last turn, so the normal write path will not run again. Persist the releases here,
         // and send each follower the entries that it is missing, so that the next leader commits them.

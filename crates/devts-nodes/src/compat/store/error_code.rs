@@ -1,10 +1,10 @@
-//! The error code that tells a [`RemoteStore`](super::RemoteStore) whether a failed write may have been
+//! The error code that tells a [`RemoteStore`](crate::store::RemoteStore) whether a failed write may have been
 //! applied.
 //!
 //! A failed request carries only text, and changing the reply types would change their schema fingerprints.
 //! So the code is a suffix of the text. The codes are part of the wire protocol and never change.
 
-use super::error::{NOT_APPLIED_PHRASE, StoreError};
+use crate::store::error::{NOT_APPLIED_PHRASE, StoreError};
 use devts::Error;
 
 /// The write was not applied and never will be.
