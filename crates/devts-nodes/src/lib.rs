@@ -105,6 +105,7 @@
 mod attempt;
 pub mod backup;
 mod clock;
+mod compat;
 mod feed;
 mod hash;
 mod hub;
