@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of the crate, lowest first. Each includes its submodules.
+/// The modules of the crate, lowest first. Each includes the submodules that are not listed before it.
+///
+/// A file of `compat` is directly above the types that it converts, and below the code that works on them.
 const LAYERS: &[&str] = &[
     "hash",
     "panic",
@@ -20,6 +22,16 @@ const LAYERS: &[&str] = &[
     "topics",
     "presence",
     "hub_handle",
+    "kv::version",
+    "kv::order",
+    "compat::kv::clock",
+    "compat::kv::ttl",
+    "compat::kv::version",
+    "kv::context",
+    "kv::entry",
+    "kv::map",
+    "kv::snapshot",
+    "compat::kv::snapshot",
     "kv",
     "sessions",
     "store::storage",
@@ -58,12 +70,15 @@ const LAYERS: &[&str] = &[
     "queue",
     "backup",
     "services",
+    "compat::names",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
 const EXEMPT: &[&str] = &[
     "lib.rs",
     "compat/mod.rs",
+    "compat/kv/mod.rs",
+    "compat/store/mod.rs",
     "queue/mod.rs",
     "store/mod.rs",
     "tests.rs",
@@ -146,7 +161,8 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     for source in sources().iter().filter(|source| source.code.contains(": Machine>")) {
         let module = source.module.join("::");
         let is_allowed = module.starts_with("store::api::")
-            || ["store::machine::erased", "store::machine::check"].contains(&module.as_str());
+            || ["store::machine::erased", "store::machine::check", "compat::names"]
+                .contains(&module.as_str());
         assert!(is_allowed, "`{module}` is generic over `Machine`: use `MachineType` or `AnyMachine`");
     }
 }
