@@ -97,7 +97,7 @@ impl Page {
 }
 
 /// Renders the static page. If JavaScript is enabled, the script then keeps it up to date.
-async fn index(State(page): State<Page>) -> Result<Response, Failed> {
+async fn index(State(page): State<Page>) -> Result<Response, HttpError> {
     let mut members = String::new();
     let mut entries = String::new();
     for member in page.cluster.view().iter() {
@@ -125,17 +125,17 @@ async fn index(State(page): State<Page>) -> Result<Response, Failed> {
     Ok(([(header::CONTENT_SECURITY_POLICY, POLICY)], Html(html)).into_response())
 }
 
-async fn why(State(page): State<Page>, Path(node): Path<String>) -> Result<String, Failed> {
+async fn why(State(page): State<Page>, Path(node): Path<String>) -> Result<String, HttpError> {
     let id = u64::from_str_radix(&node, 16).ok().and_then(NodeId::new);
-    let id = id.ok_or_else(|| Failed(StatusCode::BAD_REQUEST, format!("{node:?} is not a node id")))?;
+    let id = id.ok_or_else(|| HttpError(StatusCode::BAD_REQUEST, format!("{node:?} is not a node id")))?;
     Ok(page.cluster.why(id).await.map_err(unavailable)?.to_string())
 }
 
-async fn put_value(State(page): State<Page>, Key(key): Key, value: Bytes) -> Result<(), Failed> {
+async fn put_value(State(page): State<Page>, Key(key): Key, value: Bytes) -> Result<(), HttpError> {
     Ok(page.shown_store()?.put(key, value).await?)
 }
 
-async fn delete_value(State(page): State<Page>, Key(key): Key) -> Result<(), Failed> {
+async fn delete_value(State(page): State<Page>, Key(key): Key) -> Result<(), HttpError> {
     page.shown_store()?.delete(&key).await?;
     Ok(())
 }
@@ -152,36 +152,36 @@ impl<S: Send + Sync> FromRequestParts<S> for Key {
             let key = Path::from_request_parts(parts, state).await;
             return key.map(|Path(key)| Key(key)).map_err(IntoResponse::into_response);
         };
-        let refused = |_| Failed(StatusCode::BAD_REQUEST, "the key is not UTF-8".into()).into_response();
+        let refused = |_| HttpError(StatusCode::BAD_REQUEST, "the key is not UTF-8".into()).into_response();
         String::from_utf8(key).map(Key).map_err(refused)
     }
 }
 
 impl Page {
-    fn shown_store(&self) -> Result<&KvHandle, Failed> {
-        self.store.as_ref().ok_or_else(|| Failed(StatusCode::NOT_FOUND, "this page shows no store".into()))
+    fn shown_store(&self) -> Result<&KvHandle, HttpError> {
+        self.store.as_ref().ok_or_else(|| HttpError(StatusCode::NOT_FOUND, "this page shows no store".into()))
     }
 }
 
 /// An error response: an HTTP status and a message.
-struct Failed(StatusCode, String);
+struct HttpError(StatusCode, String);
 
 /// Returns a 503 response, for calls that fail because the node is stopping.
-fn unavailable(error: impl ToString) -> Failed {
-    Failed(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+fn unavailable(error: impl ToString) -> HttpError {
+    HttpError(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 
-impl From<KvError> for Failed {
-    fn from(error: KvError) -> Failed {
+impl From<KvError> for HttpError {
+    fn from(error: KvError) -> HttpError {
         let status = match &error {
             KvError::Write(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Failed(status, error.to_string())
+        HttpError(status, error.to_string())
     }
 }
 
-impl IntoResponse for Failed {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         (self.0, self.1 + "\n").into_response()
     }

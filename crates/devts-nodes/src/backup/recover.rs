@@ -2,7 +2,7 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use super::survey::{Surveyed, newest};
+use super::survey::{SurveyedNode, newest};
 use crate::store::{Condition, RemoteStore, Survey};
 use devts::NodeId;
 use devts::remote::Names;
@@ -17,12 +17,12 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Recovery {
     kind: String,
-    source: Surveyed,
-    nodes: Vec<Surveyed>,
+    source: SurveyedNode,
+    nodes: Vec<SurveyedNode>,
 }
 
 impl Recovery {
-    fn of(kind: &str, nodes: Vec<Surveyed>) -> Result<Recovery, BackupError> {
+    fn of(kind: &str, nodes: Vec<SurveyedNode>) -> Result<Recovery, BackupError> {
         Ok(Recovery { kind: kind.into(), source: newest(kind, &nodes)?.clone(), nodes })
     }
 

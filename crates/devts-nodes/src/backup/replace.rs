@@ -5,8 +5,8 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use super::survey::Surveyed;
-use crate::store::{AskSurvey, Condition, Replace, Survey, Upload};
+use super::survey::SurveyedNode;
+use crate::store::{Condition, Replace, Survey, SurveyRequest, Upload};
 use bytes::Bytes;
 use devts::{NodeId, RequestError};
 use std::collections::BTreeSet;
@@ -38,15 +38,15 @@ impl Backups {
     pub(super) async fn replace_store(
         &self,
         kind: &str,
-        nodes: &[Surveyed],
+        nodes: &[SurveyedNode],
         file: &Bytes,
         condition: impl Fn(&Survey) -> Condition,
     ) -> Result<(), BackupError> {
         // Only a store without a quorum stands still, so only its log can be required to end at a position.
-        let is_lost = |node: &&Surveyed| matches!(condition(&node.survey), Condition::EndsAt(_));
+        let is_lost = |node: &&SurveyedNode| matches!(condition(&node.survey), Condition::EndsAt(_));
         let (lost, running): (Vec<_>, Vec<_>) = nodes.iter().partition(is_lost);
         let founders =
-            |nodes: Vec<&Surveyed>| nodes.iter().map(|node| node.survey.founders.clone()).collect();
+            |nodes: Vec<&SurveyedNode>| nodes.iter().map(|node| node.survey.founders.clone()).collect();
         let mut replacement = Replacement {
             client: self,
             kind,
@@ -56,8 +56,8 @@ impl Backups {
             new_disks: BTreeSet::new(),
         };
         // A blank node joins the new store by itself.
-        let is_blank = |node: &&Surveyed| node.survey.founders.is_empty() && node.survey.backup.is_none();
-        let mut targets: Vec<&Surveyed> = nodes.iter().filter(|node| !is_blank(node)).collect();
+        let is_blank = |node: &&SurveyedNode| node.survey.founders.is_empty() && node.survey.backup.is_none();
+        let mut targets: Vec<&SurveyedNode> = nodes.iter().filter(|node| !is_blank(node)).collect();
         if targets.is_empty() {
             targets.extend(nodes.first());
         }
@@ -81,14 +81,14 @@ impl Replacement<'_> {
     }
 
     /// Replaces the replica of one node, and waits until the node has reopened its directory.
-    async fn replace(&mut self, node: &Surveyed, condition: Condition) -> Result<(), BackupError> {
+    async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
         let cluster = &self.client.cluster;
         let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
         let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
         self.upload(node.member.id, replace).await.map_err(BackupError::request(self.kind))?;
         let deadline = cluster.now().saturating_add(self.step_timeout());
         while cluster.now() < deadline {
-            let survey = cluster.request(node.member.id, AskSurvey {}).timeout(self.client.timeout).await;
+            let survey = cluster.request(node.member.id, SurveyRequest {}).timeout(self.client.timeout).await;
             if let Some(new) =
                 survey.map_err(BackupError::request(self.kind))?.disk.filter(|new| *new != disk)
             {
@@ -124,7 +124,7 @@ impl Replacement<'_> {
             if nodes.iter().any(|node| node.survey.leads && is_restored(&node.survey)) {
                 return Ok(());
             }
-            nodes.retain(|Surveyed { survey, .. }| {
+            nodes.retain(|SurveyedNode { survey, .. }| {
                 !survey.founders.is_empty() && !is_restored(survey) && !self.lost.contains(&survey.founders)
             });
             self.abandoned.extend(nodes.iter().map(|node| node.survey.founders.clone()));

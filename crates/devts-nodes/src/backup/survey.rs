@@ -2,27 +2,27 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use crate::store::{AskSurvey, Survey};
+use crate::store::{Survey, SurveyRequest};
 use devts::{Member, RequestError};
 use futures_util::future::join_all;
 
 /// A node of a store, and what it has reported.
 #[derive(Clone, Debug)]
-pub(super) struct Surveyed {
+pub(super) struct SurveyedNode {
     pub(super) member: Member,
     pub(super) survey: Survey,
 }
 
 impl Backups {
     /// Surveys every running node of a store.
-    pub(super) async fn survey(&self, kind: &str) -> Result<Vec<Surveyed>, BackupError> {
+    pub(super) async fn survey(&self, kind: &str) -> Result<Vec<SurveyedNode>, BackupError> {
         let mut nodes = Vec::new();
         let members = self.members(kind);
-        let ask = |member: &Member| self.cluster.request(member.id, AskSurvey {}).timeout(self.timeout);
-        let responses = join_all(members.iter().map(ask)).await;
+        let query = |member: &Member| self.cluster.request(member.id, SurveyRequest {}).timeout(self.timeout);
+        let responses = join_all(members.iter().map(query)).await;
         for (member, response) in members.into_iter().zip(responses) {
             match response {
-                Ok(survey) => nodes.push(Surveyed { member, survey }),
+                Ok(survey) => nodes.push(SurveyedNode { member, survey }),
                 // A node that was lost a moment ago is still in the view.
                 Err(RequestError::PeerDown { .. } | RequestError::NotMember { .. }) => {}
                 Err(error) => return Err(BackupError::request(kind)(error)),
@@ -32,7 +32,7 @@ impl Backups {
     }
 
     /// Surveys a store once enough nodes are running for a first start, and all have their disks open.
-    pub(super) async fn survey_for_first_start(&self, kind: &str) -> Result<Vec<Surveyed>, BackupError> {
+    pub(super) async fn survey_for_first_start(&self, kind: &str) -> Result<Vec<SurveyedNode>, BackupError> {
         let deadline = self.cluster.now().saturating_add(self.timeout);
         loop {
             let nodes = self.survey(kind).await?;
@@ -63,9 +63,9 @@ impl Backups {
 }
 
 /// Returns the node with the most recent data. That can be a backup which an interrupted operation has left.
-pub(super) fn newest<'a>(kind: &str, nodes: &'a [Surveyed]) -> Result<&'a Surveyed, BackupError> {
+pub(super) fn newest<'a>(kind: &str, nodes: &'a [SurveyedNode]) -> Result<&'a SurveyedNode, BackupError> {
     // New instances may have started an empty store next to the survivors, so data ranks before the index.
-    let rank = |node: &&Surveyed| match node.survey.backup {
+    let rank = |node: &&SurveyedNode| match node.survey.backup {
         Some(index) => (true, index, true),
         None => (node.survey.has_data, node.survey.applied, false),
     };

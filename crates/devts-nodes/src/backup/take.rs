@@ -18,7 +18,7 @@ const MAX_QUERIED: usize = 3;
 
 /// The best state that any node of a kind is in.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Presence {
+enum KindState {
     /// All nodes have left gracefully, as they do when a service stops using the kind.
     Left,
     Down,
@@ -54,15 +54,15 @@ impl Backups {
         let kinds = self.known_kinds().await;
         let has_store = !self.store_kinds().is_empty();
         let mut archive = Archive::default();
-        for (kind, presence) in kinds {
-            let data = match presence {
+        for (kind, state) in kinds {
+            let data = match state {
                 _ if kind == GUEST || kind == Hub::kind() => continue, // they store nothing
-                Presence::Left if !self.includes(&kind) => continue,
+                KindState::Left if !self.includes(&kind) => continue,
                 _ if kind != KV && !Store::is_kind(&kind) => {
                     Err("if these nodes keep data with `.data(..)`, copy their directories")
                 }
                 _ if !self.includes(&kind) => Err("another kind was selected"),
-                Presence::Left if has_store => Err("all its nodes have stopped"),
+                KindState::Left if has_store => Err("all its nodes have stopped"),
                 _ if kind == KV => {
                     self.read_kv().await?.ok_or("its nodes run a release without backups of the map")
                 }
@@ -86,18 +86,18 @@ impl Backups {
     }
 
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.
-    async fn known_kinds(&self) -> BTreeMap<String, Presence> {
+    async fn known_kinds(&self) -> BTreeMap<String, KindState> {
         let view = self.cluster.view();
         let mut kinds: BTreeMap<_, _> =
-            view.iter().map(|member| (member.kind.clone(), Presence::Running)).collect();
+            view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
         let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
         members.sort_by_key(|member| member.address != self.preferred);
         for member in members.into_iter().take(MAX_QUERIED) {
             let Ok(nodes) = self.cluster.nodes_of(member.id).await else { continue };
             for node in nodes {
-                let presence = if node.state == NodeState::Left { Presence::Left } else { Presence::Down };
-                let known = kinds.entry(node.kind).or_insert(presence);
-                *known = presence.max(*known);
+                let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
+                let known = kinds.entry(node.kind).or_insert(state);
+                *known = state.max(*known);
             }
             break;
         }

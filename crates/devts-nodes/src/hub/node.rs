@@ -3,7 +3,7 @@
 
 use super::presence::events::{Delta, Fetch, Snapshot};
 use super::presence::index::Index;
-use super::presence::local::Local;
+use super::presence::local::LocalEntries;
 use super::presence::replicas::{Host, Replicas};
 use super::rate_limit::buckets::Buckets;
 use super::rate_limit::events::{Check, Verdict};
@@ -67,7 +67,7 @@ pub struct Hub {
     pub(crate) router: Router,
     /// The presence entries of all hubs. `local` writes those of this hub, and `replicas` all others.
     pub(crate) index: Index,
-    pub(crate) local: Local,
+    pub(crate) local: LocalEntries,
     replicas: Replicas,
 }
 
@@ -147,7 +147,7 @@ impl Default for Hub {
             buckets: Buckets::new(DEFAULT_RATE_LIMIT_CAPACITY),
             router: Router::default(),
             index: Index::default(),
-            local: Local::default(),
+            local: LocalEntries::default(),
             replicas: Replicas::default(),
         }
     }

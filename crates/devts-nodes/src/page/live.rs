@@ -5,7 +5,7 @@
 //! hold updates back in its buffer, an open page does not block a graceful shutdown, and any number of tabs
 //! can share the few connections that a browser opens per server.
 
-use super::{Failed, Page, unavailable};
+use super::{HttpError, Page, unavailable};
 use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
 use crate::{Kv, KvHandle, Stamp};
 use axum::body::Bytes;
@@ -41,7 +41,10 @@ const REPLACED: f64 = 600.0;
 const CHANGES: usize = 1000;
 
 /// Responds with everything that has changed since the response that the browser names in `Last-Event-ID`.
-pub(super) async fn live(State(page): State<Page>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
+pub(super) async fn live(
+    State(page): State<Page>,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, HttpError> {
     let mut seen = seen(&headers);
     let [changes, nodes, entries, store_state] = &mut seen;
     let mut events =
@@ -107,7 +110,7 @@ struct Members {
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct MemberChangeJson {
     what: &'static str,
     member: Option<MemberJson>,
     text: String,
@@ -155,7 +158,7 @@ impl Changes {
     }
 }
 
-fn changed(change: &PeerEvent) -> Changed {
+fn changed(change: &PeerEvent) -> MemberChangeJson {
     let (what, member) = match change {
         PeerEvent::Joined(member) => ("joined", member),
         PeerEvent::Updated(member) => ("updated", member),
@@ -163,11 +166,11 @@ fn changed(change: &PeerEvent) -> Changed {
         PeerEvent::Failed(member) => ("failed", member),
         PeerEvent::Rejoined(member) => ("returned", member),
         PeerEvent::Incompatible(notice) => {
-            return Changed { what: "notice", member: None, text: notice.to_string() };
+            return MemberChangeJson { what: "notice", member: None, text: notice.to_string() };
         }
-        other => return Changed { what: "notice", member: None, text: format!("{other:?}") },
+        other => return MemberChangeJson { what: "notice", member: None, text: format!("{other:?}") },
     };
-    Changed { what, member: Some(member.into()), text: String::new() }
+    MemberChangeJson { what, member: Some(member.into()), text: String::new() }
 }
 
 // ---- links and rates ----
@@ -220,7 +223,7 @@ struct Tick {
     nodes: Option<Nodes>,
 }
 
-async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, Failed> {
+async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, HttpError> {
     let stats = cluster.stats().await.map_err(unavailable)?;
     let (members, gone): (Vec<KnownNode>, Vec<KnownNode>) = cluster
         .nodes_of(cluster.id())
@@ -274,22 +277,22 @@ struct LeaseJson {
     /// The last and the next due time of the lease's schedule.
     last_run: Option<u64>,
     next_run: Option<u64>,
-    runs: Option<Outcomes>,
+    runs: Option<OutcomesJson>,
 }
 
 /// The outcomes of a schedule's runs.
 #[derive(Hash, Serialize)]
-struct Outcomes {
+struct OutcomesJson {
     completed: u64,
     failed: u64,
     interrupted: u64,
     skipped: u64,
     /// The unfinished run and the recent runs that did not complete, newest first.
-    notable: Vec<Notable>,
+    notable: Vec<NotableRunJson>,
 }
 
 #[derive(Hash, Serialize)]
-struct Notable {
+struct NotableRunJson {
     due: u64,
     state: String,
     count: u64,
@@ -298,8 +301,8 @@ struct Notable {
     cause: String,
 }
 
-impl Outcomes {
-    fn new(runs: Runs, members: &[NodeId]) -> Outcomes {
+impl OutcomesJson {
+    fn new(runs: Runs, members: &[NodeId]) -> OutcomesJson {
         let Runs { completed, failed, interrupted, skipped, current, recent } = runs;
         let current = current.and_then(|run| {
             let state = match (&run.awaits_retry, run.node) {
@@ -309,7 +312,7 @@ impl Outcomes {
                 // A first attempt is routine, and a row for each would make the table flicker.
                 _ => return None,
             };
-            Some(Notable {
+            Some(NotableRunJson {
                 due: run.due.millis(),
                 state: state.into(),
                 count: 1,
@@ -319,7 +322,7 @@ impl Outcomes {
             })
         });
         let problems = recent.into_iter().rev().filter(|record| record.outcome != RunOutcome::Completed);
-        let problems = problems.map(|record| Notable {
+        let problems = problems.map(|record| NotableRunJson {
             due: record.due.millis(),
             state: record.outcome.to_string(),
             count: record.count,
@@ -327,7 +330,7 @@ impl Outcomes {
             node: record.node.map(|node| node.to_string()),
             cause: record.cause,
         });
-        Outcomes {
+        OutcomesJson {
             completed,
             failed,
             interrupted,
@@ -372,7 +375,7 @@ impl LeaseJson {
         let LeaseInfo { name, node, since, until, last_run, next_run, runs, .. } = lease;
         let node = node.map(|node| node.to_string());
         let [last_run, next_run] = [last_run, next_run].map(|run| run.map(Stamp::millis));
-        let runs = runs.map(|runs| Outcomes::new(runs, members));
+        let runs = runs.map(|runs| OutcomesJson::new(runs, members));
         LeaseJson {
             lease: name,
             node,
@@ -393,7 +396,7 @@ pub(super) type Row = (String, String, bool);
 
 /// Returns the entries to show, or `None` if they have not changed since `seen` or the node is too busy to
 /// respond.
-pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Option<Vec<Row>>, Failed> {
+pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Option<Vec<Row>>, HttpError> {
     let node = store.node();
     let known = *seen;
     let read = node.with(move |kv, _| {

@@ -1,6 +1,6 @@
 //! The section about job queues: their depth, age and failures, and their dead letters.
 
-use super::{Failed, Page, guard, unavailable};
+use super::{HttpError, Page, guard, unavailable};
 use crate::queue::{DeadJob, JobId, QueueStats, QueuesHandle, Selection};
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
@@ -27,8 +27,10 @@ impl Page {
         self
     }
 
-    fn shown_queues(&self) -> Result<&QueuesHandle, Failed> {
-        self.queues.as_ref().ok_or_else(|| Failed(StatusCode::NOT_FOUND, "this page shows no queues".into()))
+    fn shown_queues(&self) -> Result<&QueuesHandle, HttpError> {
+        self.queues
+            .as_ref()
+            .ok_or_else(|| HttpError(StatusCode::NOT_FOUND, "this page shows no queues".into()))
     }
 }
 
@@ -56,11 +58,11 @@ struct DeadRow {
     error: String,
 }
 
-async fn list(State(page): State<Page>) -> Result<Json<Vec<QueueStats>>, Failed> {
+async fn list(State(page): State<Page>) -> Result<Json<Vec<QueueStats>>, HttpError> {
     Ok(Json(page.shown_queues()?.stats().await.map_err(unavailable)?))
 }
 
-async fn dead(State(page): State<Page>, address: Uri) -> Result<Json<Vec<DeadRow>>, Failed> {
+async fn dead(State(page): State<Page>, address: Uri) -> Result<Json<Vec<DeadRow>>, HttpError> {
     let jobs = page.shown_queues()?.dead_jobs(&queue(&address)?, None).await.map_err(unavailable)?;
     let row = |DeadJob { id, died, attempts, error, .. }| DeadRow {
         id: id.to_string(),
@@ -71,7 +73,11 @@ async fn dead(State(page): State<Page>, address: Uri) -> Result<Json<Vec<DeadRow
     Ok(Json(jobs.into_iter().map(row).collect()))
 }
 
-async fn retry(State(page): State<Page>, Path(job): Path<String>, address: Uri) -> Result<Json<u64>, Failed> {
+async fn retry(
+    State(page): State<Page>,
+    Path(job): Path<String>,
+    address: Uri,
+) -> Result<Json<u64>, HttpError> {
     let count = page.shown_queues()?.retry_dead(&queue(&address)?, selection(&job)?).await;
     Ok(Json(count.map_err(unavailable)?))
 }
@@ -80,24 +86,24 @@ async fn remove(
     State(page): State<Page>,
     Path(job): Path<String>,
     address: Uri,
-) -> Result<Json<u64>, Failed> {
+) -> Result<Json<u64>, HttpError> {
     let count = page.shown_queues()?.delete_dead(&queue(&address)?, selection(&job)?).await;
     Ok(Json(count.map_err(unavailable)?))
 }
 
 /// The name is a query parameter, because browsers normalize `.` and `..` in a path.
-fn queue(address: &Uri) -> Result<String, Failed> {
+fn queue(address: &Uri) -> Result<String, HttpError> {
     let name = guard::parameter(address, "queue").and_then(|name| String::from_utf8(name).ok());
     name.ok_or_else(|| {
-        Failed(StatusCode::BAD_REQUEST, "the parameter `queue` is missing or not UTF-8".into())
+        HttpError(StatusCode::BAD_REQUEST, "the parameter `queue` is missing or not UTF-8".into())
     })
 }
 
-fn selection(job: &str) -> Result<Selection, Failed> {
+fn selection(job: &str) -> Result<Selection, HttpError> {
     match job.parse::<JobId>() {
         Ok(id) => Ok(id.into()),
         Err(_) if job == "all" => Ok(Selection::All),
-        Err(_) => Err(Failed(StatusCode::BAD_REQUEST, format!("{job:?} is neither a job id nor `all`"))),
+        Err(_) => Err(HttpError(StatusCode::BAD_REQUEST, format!("{job:?} is neither a job id nor `all`"))),
     }
 }
 

@@ -83,7 +83,7 @@ impl Push {
             Response::Duplicate(id) => Ok(Pushed { id, is_duplicate: true }),
             Response::Full { jobs, dead } => Err(QueueError::Full { queue, jobs, dead }),
             Response::AllFull => Err(QueueError::AllFull),
-            Response::Held(_) | Response::Count(_) => unreachable!("not a response to a push"),
+            Response::Claims(_) | Response::Count(_) => unreachable!("not a response to a push"),
         }
     }
 }

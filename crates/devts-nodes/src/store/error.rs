@@ -1,6 +1,6 @@
 //! `StoreError`: why a call failed, and whether it may have taken effect.
 
-use crate::store::raft::message::Refused;
+use crate::store::raft::message::Refusal;
 use crate::store::storage::map::Versioned;
 use devts::{NodeId, TurnError};
 use std::fmt;
@@ -69,12 +69,12 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns the error for a call that was still being refused at its deadline.
-    pub(crate) fn of(refused: Refused) -> StoreError {
+    pub(crate) fn of(refused: Refusal) -> StoreError {
         match refused {
-            Refused::NotLeader => StoreError::NoMajority,
-            Refused::StorageFull => StoreError::StorageFull,
-            Refused::Full => StoreError::Full,
-            Refused::Busy => StoreError::Busy,
+            Refusal::NotLeader => StoreError::NoMajority,
+            Refusal::StorageFull => StoreError::StorageFull,
+            Refusal::Full => StoreError::Full,
+            Refusal::Busy => StoreError::Busy,
         }
     }
 }

@@ -64,7 +64,7 @@ pub use api::lease::Lease;
 pub use api::lease_builder::LeaseBuilder;
 pub use api::node::Store;
 pub use api::schedule::Schedule;
-pub use cron::times::{Due, ScheduleError};
+pub use cron::schedule::{Due, ScheduleError};
 pub use error::StoreError;
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
@@ -74,7 +74,7 @@ pub use machine::check::Check;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
 pub(crate) use server::restore::replace::{Condition, Replace, Upload};
-pub(crate) use server::restore::survey::{AskSurvey, Survey};
+pub(crate) use server::restore::survey::{Survey, SurveyRequest};
 #[doc(hidden)]
 pub use status::leases_of;
 #[cfg(feature = "page")]

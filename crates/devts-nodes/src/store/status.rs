@@ -76,7 +76,8 @@ pub struct LeaseInfo {
     /// The due time of the last run that completed.
     pub last_run: Option<Stamp>,
     /// The outcomes of the lease's schedule. `None` if it has no schedule.
-    // Filled in from `AskRuns`: a serialized field would change the schema fingerprint of `AskStatus`.
+    // Filled in from `RunsRequest`: a serialized field would change the schema fingerprint of
+    // `StatusRequest`.
     #[serde(skip)]
     pub runs: Option<Runs>,
 }
@@ -84,12 +85,12 @@ pub struct LeaseInfo {
 /// Requests a node's status. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.status", codec = "cbor", reply = Status)]
-pub(crate) struct AskStatus {}
+pub(crate) struct StatusRequest {}
 
 /// Requests the outcomes of all schedules, by lease name.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
-pub(crate) struct AskRuns {}
+pub(crate) struct RunsRequest {}
 
 impl Status {
     /// Returns a sort key by which the most up-to-date node is the greatest. It includes the term, because a
@@ -141,9 +142,9 @@ pub(crate) async fn status_within(
 }
 
 async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result<Status, RequestError> {
-    let mut status = cluster.request(node, AskStatus {}).timeout(timeout).await?;
+    let mut status = cluster.request(node, StatusRequest {}).timeout(timeout).await?;
     if status.leases.iter().any(|lease| lease.next_run.is_some()) {
-        let mut runs = cluster.request(node, AskRuns {}).timeout(timeout).await?;
+        let mut runs = cluster.request(node, RunsRequest {}).timeout(timeout).await?;
         status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
     }
     Ok(status)

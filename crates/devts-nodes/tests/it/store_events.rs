@@ -12,19 +12,19 @@ fn store_event_schemas_match_the_lock_file() {
     assert_events_locked::<Store>("tests/data/store-events.lock");
 }
 
-/// An enum inside an event, standing in for the store's `Entry` or `Only`.
+/// An enum inside an event, standing in for the store's `Entry` or `Precondition`.
 mod today {
     use super::*;
 
     #[derive(Debug, Serialize, Deserialize)]
-    pub(super) enum Only {
+    pub(super) enum Precondition {
         Always,
         Version(u64),
     }
 
     #[derive(Serialize, Deserialize, devts::Event)]
     #[event("sample")]
-    struct Write(Only, String);
+    struct Write(Precondition, String);
 
     pub(super) struct Node;
 
@@ -43,21 +43,21 @@ mod later {
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(remote = "Self")]
-    pub(super) enum Only {
+    pub(super) enum Precondition {
         Always,
         Version(u64),
         Absent { since: u64 },
     }
 
-    impl Serialize for Only {
+    impl Serialize for Precondition {
         fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-            Only::serialize(self, to)
+            Precondition::serialize(self, to)
         }
     }
 
-    impl<'de> Deserialize<'de> for Only {
-        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Only, D::Error> {
-            Only::deserialize(FirstVariants(from, 2))
+    impl<'de> Deserialize<'de> for Precondition {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Precondition, D::Error> {
+            Precondition::deserialize(FirstVariants(from, 2))
         }
     }
 
@@ -88,7 +88,7 @@ mod later {
 
     #[derive(Serialize, Deserialize, devts::Event)]
     #[event("sample")]
-    struct Write(Only, String);
+    struct Write(Precondition, String);
 
     pub(super) struct Node;
 
@@ -99,7 +99,7 @@ mod later {
     }
 }
 
-/// Shows how to add a variant to `Entry` or `Only` (in `src/store/storage`): append it, and hide it as in
+/// Shows how to add a variant to `Entry` or `Precondition` (in `src/store/storage`): append it, and hide it as in
 /// `later`.
 ///
 /// A node that does not know the variant rejects messages that contain it, and stops following the leader. So
@@ -111,10 +111,10 @@ fn hidden_new_variant_keeps_the_schema_fingerprint() {
     assert_events_locked::<today::Node>(&lock);
     assert_events_locked::<later::Node>(&lock);
     std::fs::remove_file(lock).unwrap();
-    let new = later::Only::Absent { since: 7 };
+    let new = later::Precondition::Absent { since: 7 };
     let bytes = postcard::to_allocvec(&new).unwrap();
-    assert_eq!(postcard::from_bytes::<later::Only>(&bytes), Ok(new));
-    assert!(postcard::from_bytes::<today::Only>(&bytes).is_err());
+    assert_eq!(postcard::from_bytes::<later::Precondition>(&bytes), Ok(new));
+    assert!(postcard::from_bytes::<today::Precondition>(&bytes).is_err());
 }
 
 /// The lock file entry that both nodes must match.

@@ -1,5 +1,5 @@
-//! The error code that tells a [`RemoteStore`](crate::store::RemoteStore) whether a failed write may have been
-//! applied.
+//! The error code that tells a [`RemoteStore`](crate::store::RemoteStore) whether a failed write may have
+//! been applied.
 //!
 //! A failed request carries only text, and changing the reply types would change their schema fingerprints.
 //! So the code is a suffix of the text. The codes are part of the wire protocol and never change.

@@ -2,7 +2,7 @@
 //!
 //! In old data, the head also embeds the state itself, and does not say how the state uses its fields.
 
-use crate::store::storage::encoded::Base;
+use crate::store::storage::encoded::BaseState;
 use bytes::Bytes;
 use devts::Codec;
 use serde::de::DeserializeOwned;
@@ -25,7 +25,7 @@ impl<F> Head<F> {
     }
 }
 
-/// The contents of a [`Base`], wherever they were stored.
+/// The contents of a [`BaseState`], wherever they were stored.
 pub(crate) struct BaseContents<F> {
     /// The encoded state.
     pub(crate) state: Bytes,
@@ -36,7 +36,7 @@ pub(crate) struct BaseContents<F> {
 }
 
 /// Decodes the head of a base, and locates its state.
-pub(crate) fn read<F: DeserializeOwned>(base: &Base) -> Result<BaseContents<F>, String> {
+pub(crate) fn read<F: DeserializeOwned>(base: &BaseState) -> Result<BaseContents<F>, String> {
     let Head { state, time, fields } = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
     let state = if state.is_empty() { base.state.clone() } else { state };
     Ok(BaseContents { state, time, fields })

@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 /// The key of a ledger is this prefix, followed by the name of its lease.
 pub(crate) const PREFIX: &str = "\0lease/\0runs/";
 
-/// Starts each ledger. Read as a grant, the bytes 0xff are an overlong varint, which keeps a ledger from being
-/// listed as a lease. The last byte is the number of the format.
+/// Starts each ledger. Read as a grant, the bytes 0xff are an overlong varint, which keeps a ledger from
+/// being listed as a lease. The last byte is the number of the format.
 const HEADER: &[u8] = b"run-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 pub(crate) fn encode(ledger: &impl Serialize) -> Bytes {

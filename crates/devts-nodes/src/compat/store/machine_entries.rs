@@ -6,7 +6,7 @@
 //! | `\0machine/state` | the base state | the index of its last command |
 //! | `\0machine/<index>` | a chunk of commands | the index of its last command, as in the key |
 
-use crate::store::storage::encoded::{Base, Encoded, freed_in_steps};
+use crate::store::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::store::storage::map::{Map, Versioned};
 use std::collections::BTreeMap;
 
@@ -30,9 +30,9 @@ impl From<Map> for BTreeMap<String, Versioned> {
 }
 
 /// Removes the entries of a state machine from a stored map, and assembles them.
-pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> Encoded {
+pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> EncodedMachine {
     let keys: Vec<String> = entries.keys().filter(|key| key.starts_with(HEAD)).cloned().collect();
-    let mut base = Base::default();
+    let mut base = BaseState::default();
     let mut chunks = BTreeMap::new();
     for (key, Versioned { value, version }) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
         match &*key {
@@ -44,12 +44,12 @@ pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> Encoded {
             _ => _ = chunks.insert(version, value),
         }
     }
-    Encoded::from_parts(base, chunks)
+    EncodedMachine::from_parts(base, chunks)
 }
 
 /// Returns the entries that store a state machine.
-pub(crate) fn of(machine: Encoded) -> impl Iterator<Item = (String, Versioned)> {
-    let (Base { head, state, index }, chunks) = machine.into_parts();
+pub(crate) fn of(machine: EncodedMachine) -> impl Iterator<Item = (String, Versioned)> {
+    let (BaseState { head, state, index }, chunks) = machine.into_parts();
     let chunks = chunks.map(|(last, chunk)| (format!("{HEAD}/{last}"), chunk, last));
     let parts = [(HEAD.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(chunks);
     let parts = parts.filter(|(_, value, _)| !value.is_empty());

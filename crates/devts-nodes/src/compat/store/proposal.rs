@@ -1,7 +1,7 @@
 //! The Raft log has only writes, so a command is encoded as a write to a reserved key. The version in the
 //! write's precondition holds the command's term.
 
-use crate::store::storage::map::{Only, Write};
+use crate::store::storage::map::{Precondition, Write};
 use crate::store::storage::proposal::{Command, Proposal};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -15,7 +15,8 @@ impl Serialize for Proposal {
             Proposal::Write(write) => write.serialize(serializer),
             Proposal::Command(Command { term, payload }) => {
                 let value = Some(payload.clone());
-                Write { key: COMMAND_KEY.into(), value, only: Only::Version(*term) }.serialize(serializer)
+                Write { key: COMMAND_KEY.into(), value, precondition: Precondition::Version(*term) }
+                    .serialize(serializer)
             }
         }
     }
@@ -24,8 +25,8 @@ impl Serialize for Proposal {
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
         Ok(match Write::deserialize(deserializer)? {
-            Write { key, value: Some(payload), only } if key == COMMAND_KEY => {
-                let term = if let Only::Version(term) = only { term } else { NO_TERM };
+            Write { key, value: Some(payload), precondition } if key == COMMAND_KEY => {
+                let term = if let Precondition::Version(term) = precondition { term } else { NO_TERM };
                 Proposal::Command(Command { term, payload })
             }
             write => Proposal::Write(write),

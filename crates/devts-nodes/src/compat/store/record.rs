@@ -1,13 +1,13 @@
 //! Format 1 of the journal has no record for the commit index, which is encoded as an append without entries.
 
-use crate::store::storage::record::{DiskId, Entry, Record, Saved};
+use crate::store::storage::record::{DiskId, DurableState, Entry, Record};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 
 /// A record as it is on disk. It borrows the large parts, so that encoding does not copy them.
 #[derive(Serialize, Deserialize)]
 enum Format1<'a> {
-    State(Cow<'a, Saved>),
+    State(Cow<'a, DurableState>),
     Vote { term: u64, vote: Option<DiskId> },
     Append { after: u64, entries: Cow<'a, [Entry]> },
 }

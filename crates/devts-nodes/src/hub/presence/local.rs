@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 12 << 20;
 pub(crate) type Released = Arc<Mutex<Vec<u64>>>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Local {
+pub(crate) struct LocalEntries {
     pub(crate) version: u64,
     pub(crate) bytes: usize,
     pub(crate) released: Released,
@@ -26,7 +26,7 @@ pub(crate) struct Local {
     life: Option<Life>,
 }
 
-impl Local {
+impl LocalEntries {
     pub(crate) fn start(&mut self, life: Life) {
         self.life = Some(life);
     }

@@ -113,23 +113,23 @@ pub(crate) enum Response {
         dead: u64,
     },
     AllFull,
-    Held(Held),
+    Claims(WorkerClaims),
     /// The number of jobs that the command affected.
     Count(u64),
 }
 
 /// The state of a worker after an [`Exchange`].
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct WorkerClaims {
     /// All jobs that the worker holds, in the order of their ids. Earlier claims are included, because their
     /// reply may have been lost.
-    pub(crate) jobs: Vec<Claimed>,
+    pub(crate) jobs: Vec<ClaimedJob>,
     /// When the next job is due in store time, and how long that is from now, if no job is due yet.
     pub(crate) upcoming: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Claimed {
+pub(crate) struct ClaimedJob {
     pub(crate) id: JobId,
     /// The log index of the command that claimed the job.
     pub(crate) claim: u64,

@@ -25,16 +25,16 @@ pub(crate) enum Query {
 
 /// What a worker needs to know to decide whether to send a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outlook {
+pub(crate) struct WorkerView {
     /// The time of the store at which the first waiting job is due.
     pub(crate) first_due: Option<u64>,
     pub(crate) holds_jobs: bool,
 }
 
 impl Queues {
-    pub(crate) fn outlook(&self, queue: &str, worker: u64) -> Outlook {
-        let Some(queue) = self.queues.get(queue) else { return Outlook::default() };
-        Outlook {
+    pub(crate) fn worker_view(&self, queue: &str, worker: u64) -> WorkerView {
+        let Some(queue) = self.queues.get(queue) else { return WorkerView::default() };
+        WorkerView {
             first_due: queue.jobs.first_waiting().map(|(due, _)| due.saturating_sub(queue.offset)),
             holds_jobs: queue.holders.contains_key(&worker),
         }

@@ -13,7 +13,7 @@ mod tests;
 
 use crate::queue::report::JobId;
 use crate::store::{At, Machine};
-use command::{Bounds, Command, Held, NewJob, Operation, Reply, Response};
+use command::{Bounds, Command, NewJob, Operation, Reply, Response, WorkerClaims};
 use devts::toolkit::to_cbor_unchecked;
 use devts::{Cluster, Codec};
 use jobs::{Job, State};
@@ -43,8 +43,10 @@ impl Machine for Queues {
         self.time = time;
         Reply(match operation {
             Operation::Push { queue, job, bounds } => self.push(queue, job, bounds, at),
-            Operation::Exchange { queue, exchange } => Response::Held(
-                self.queues.get_mut(&queue).map_or_else(Held::default, |queue| queue.exchange(exchange, at)),
+            Operation::Exchange { queue, exchange } => Response::Claims(
+                self.queues
+                    .get_mut(&queue)
+                    .map_or_else(WorkerClaims::default, |queue| queue.exchange(exchange, at)),
             ),
             Operation::Expire { queue, expiry } => self.count(&queue, |queue| queue.expire(expiry, at)),
             Operation::RetryDead { queue, jobs } => self.count(&queue, |queue| queue.retry_dead(jobs, time)),

@@ -1,6 +1,6 @@
 //! The state of one queue, and the transitions of its jobs between waiting, running and dead.
 
-use super::command::{Claimed, Clock, Exchange, Expiry, Held, Outcome, Report};
+use super::command::{ClaimedJob, Clock, Exchange, Expiry, Outcome, Report, WorkerClaims};
 use super::jobs::{Job, Jobs, State};
 use crate::queue::report::{JobId, Selection};
 use crate::store::At;
@@ -51,7 +51,7 @@ impl QueueState {
         u64::from(is_unchanged)
     }
 
-    pub(super) fn exchange(&mut self, exchange: Exchange, at: &At) -> Held {
+    pub(super) fn exchange(&mut self, exchange: Exchange, at: &At) -> WorkerClaims {
         let Exchange { worker, node, reports, limit, is_stopping } = exchange;
         let time = millis(at.time());
         let now = self.now(time);
@@ -66,7 +66,7 @@ impl QueueState {
         self.holders.insert(worker, Holder { node, renewed: at.index(), is_stopping });
         // A late report can also have completed the last job of another worker.
         self.holders.retain(|worker, _| self.jobs.held_by(*worker).next().is_some());
-        Held {
+        WorkerClaims {
             jobs: self.jobs.held_by(worker).filter_map(|id| self.claimed(id)).collect(),
             upcoming: self
                 .jobs
@@ -76,11 +76,11 @@ impl QueueState {
         }
     }
 
-    fn claimed(&self, id: JobId) -> Option<Claimed> {
+    fn claimed(&self, id: JobId) -> Option<ClaimedJob> {
         let job = self.jobs.get(id)?;
         let State::Running { claim, .. } = job.state else { return None };
         let payload = job.payload.clone();
-        Some(Claimed { id, claim, payload, failures: job.failures, rejections: job.rejections })
+        Some(ClaimedJob { id, claim, payload, failures: job.failures, rejections: job.rejections })
     }
 
     /// Applies the outcome of an attempt.

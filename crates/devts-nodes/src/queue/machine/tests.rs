@@ -2,7 +2,7 @@
 
 use super::Queues;
 use super::command::{
-    Bounds, Claimed, Clock, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
+    Bounds, ClaimedJob, Clock, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
 };
 use crate::queue::limits;
 use crate::queue::report::{JobId, QueueStats, Selection};
@@ -44,7 +44,7 @@ fn failed(retry: Option<u64>) -> Outcome {
     Outcome::Failed { error: "refused".into(), retry }
 }
 
-fn ids(jobs: &[Claimed]) -> Vec<JobId> {
+fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {
     jobs.iter().map(|job| job.id).collect()
 }
 
@@ -66,14 +66,14 @@ impl Fixture {
         }
     }
 
-    fn claim(&mut self, worker: u64, limit: u64) -> Vec<Claimed> {
+    fn claim(&mut self, worker: u64, limit: u64) -> Vec<ClaimedJob> {
         match self.apply(exchange(worker, limit, Vec::new())) {
-            Response::Held(held) => held.jobs,
+            Response::Claims(held) => held.jobs,
             other => panic!("unexpected response: {other:?}"),
         }
     }
 
-    fn report(&mut self, worker: u64, job: &Claimed, outcome: Outcome) {
+    fn report(&mut self, worker: u64, job: &ClaimedJob, outcome: Outcome) {
         self.apply(exchange(worker, 0, vec![Report { job: job.id, claim: job.claim, outcome }]));
     }
 

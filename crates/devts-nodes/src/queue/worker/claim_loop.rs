@@ -9,9 +9,9 @@ use super::pacing::Pacing;
 use crate::attempt::{COMMIT_TIMEOUT, first};
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{
-    Claimed, Command, Exchange, Held, Operation, Outcome, Report, Response,
+    ClaimedJob, Command, Exchange, Operation, Outcome, Report, Response, WorkerClaims,
 };
-use crate::queue::machine::inspect::Outlook;
+use crate::queue::machine::inspect::WorkerView;
 use crate::queue::machine::state::millis;
 use crate::queue::report::JobId;
 use crate::store::StoreError;
@@ -41,7 +41,7 @@ pub(super) struct ClaimLoop {
     ///
     /// Such a job keeps running: it may be almost done, and its completion still counts.
     running: BTreeMap<JobId, Option<u64>>,
-    endings: FuturesUnordered<BoxFuture<'static, (JobId, Outcome)>>,
+    outcomes: FuturesUnordered<BoxFuture<'static, (JobId, Outcome)>>,
     /// The outcomes that are not known to be committed. Jobs start only when this is empty, so it never has
     /// many more entries than `concurrency`.
     reports: Vec<Report>,
@@ -67,7 +67,7 @@ impl ClaimLoop {
             concurrency,
             handler,
             running: BTreeMap::new(),
-            endings: FuturesUnordered::new(),
+            outcomes: FuturesUnordered::new(),
             reports: Vec::new(),
             pacing: Pacing::default(),
             renewed: Duration::ZERO,
@@ -82,7 +82,7 @@ impl ClaimLoop {
     pub(super) async fn run(mut self) {
         let mut changes = None;
         loop {
-            while let Some(Some((job, outcome))) = self.endings.next().now_or_never() {
+            while let Some(Some((job, outcome))) = self.outcomes.next().now_or_never() {
                 self.ended(job, outcome);
             }
             if self.context.is_draining() && self.running.is_empty() && self.has_finished_stopping() {
@@ -122,7 +122,7 @@ impl ClaimLoop {
     }
 
     /// Sends a command if there is a reason for one, and otherwise waits for something to change.
-    async fn step(&mut self, changes: &mut Option<Feed<Outlook>>) -> Result<(), StoreError> {
+    async fn step(&mut self, changes: &mut Option<Feed<WorkerView>>) -> Result<(), StoreError> {
         if !self.reports.is_empty() || self.is_in_doubt {
             self.wait_for_batch().await;
             return self.exchange().await;
@@ -139,8 +139,8 @@ impl ClaimLoop {
         };
         while let Some(Some(_)) = feed.next().now_or_never() {}
         let was_draining = context.is_draining();
-        let outlook = context.store.read_local(self.projection()).await?;
-        let delay = self.time_until_exchange(outlook).await?;
+        let worker_view = context.store.read_local(self.projection()).await?;
+        let delay = self.time_until_exchange(worker_view).await?;
         if delay.is_some_and(|delay| delay.is_zero()) {
             return self.exchange().await;
         }
@@ -153,24 +153,24 @@ impl ClaimLoop {
         let node = context.node();
         while let Some(delay) = self.pacing.report_delay(node.now()) {
             let timeout = node.sleep(delay).map(|()| None);
-            let Some((job, outcome)) = first(self.endings.next(), timeout).await else { return };
+            let Some((job, outcome)) = first(self.outcomes.next(), timeout).await else { return };
             self.ended(job, outcome);
         }
     }
 
-    fn projection(&self) -> impl Fn(&Queues) -> Outlook + Send + use<> {
+    fn projection(&self) -> impl Fn(&Queues) -> WorkerView + Send + use<> {
         let queue = self.context.queue.clone();
         let worker = self.id;
-        move |queues| queues.outlook(&queue, worker)
+        move |queues| queues.worker_view(&queue, worker)
     }
 
     /// Returns how long it is until claims must be renewed, or until a job can be claimed.
-    async fn time_until_exchange(&mut self, outlook: Outlook) -> Result<Option<Duration>, StoreError> {
+    async fn time_until_exchange(&mut self, worker_view: WorkerView) -> Result<Option<Duration>, StoreError> {
         let now = self.context.node().now();
         // The replica can know of claims that this worker does not, if a command was applied very late.
-        let renewal = outlook.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
+        let renewal = worker_view.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
         let has_capacity = self.running.len() < self.concurrency && !self.context.is_draining();
-        let claim = match (outlook.first_due.filter(|_| has_capacity), self.not_before) {
+        let claim = match (worker_view.first_due.filter(|_| has_capacity), self.not_before) {
             (None, _) => None,
             (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
             (Some(due), _) => {
@@ -184,14 +184,14 @@ impl ClaimLoop {
 
     async fn wait(
         &mut self,
-        changes: &mut Feed<Outlook>,
+        changes: &mut Feed<WorkerView>,
         delay: Option<Duration>,
         was_draining: bool,
     ) -> Result<(), StoreError> {
         let context = &*self.context;
-        let endings = &mut self.endings;
+        let outcomes = &mut self.outcomes;
         let ending = async {
-            match endings.next().await {
+            match outcomes.next().await {
                 Some(ending) => Ok(Some(ending)),
                 None => pending().await,
             }
@@ -254,7 +254,7 @@ impl ClaimLoop {
         };
         let reply = first(context.store.apply(command), abandon).await;
         self.is_in_doubt |= matches!(reply, Err(StoreError::Unknown));
-        let Response::Held(held) = reply?.0 else { unreachable!("not a response to an exchange") };
+        let Response::Claims(held) = reply?.0 else { unreachable!("not a response to an exchange") };
         self.is_in_doubt = false;
         let is_renewal = !self.running.is_empty() && sent >= self.renewed + RENEWAL;
         self.renewed = sent;
@@ -269,7 +269,7 @@ impl ClaimLoop {
 
     /// Makes the running jobs agree with the claims that the store has for this worker. Returns the jobs
     /// that it has started.
-    fn reconcile(&mut self, Held { jobs, upcoming }: Held) -> BTreeSet<JobId> {
+    fn reconcile(&mut self, WorkerClaims { jobs, upcoming }: WorkerClaims) -> BTreeSet<JobId> {
         let now = self.context.node().now();
         self.not_before =
             upcoming.map(|(due, delay)| (due, now + Duration::from_millis(delay).min(MAX_SLEEP)));
@@ -298,7 +298,7 @@ impl ClaimLoop {
     }
 
     /// Runs a job in a task of its own, so that jobs use all threads and do not delay the renewals.
-    fn start(&mut self, job: Claimed) {
+    fn start(&mut self, job: ClaimedJob) {
         let id = job.id;
         let (sender, receiver) = oneshot::channel();
         let future = handler::prepare(&mut self.handler, &job);
@@ -306,7 +306,7 @@ impl ClaimLoop {
         self.running.insert(id, Some(job.claim));
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());
-        self.endings.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
+        self.outcomes.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
         self.context.node().spawn(async move { _ = sender.send(handler::run(&context, &job, future).await) });
     }
 }

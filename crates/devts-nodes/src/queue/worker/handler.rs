@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::policy::undecodable;
 use crate::attempt::{self, AttemptResult, catch_panic};
-use crate::queue::machine::command::{Claimed, Outcome};
+use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::DecodeError;
@@ -27,7 +27,7 @@ pub(crate) type JobFuture = BoxFuture<'static, Result<devts::Result, DecodeError
 pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> JobFuture + Send>;
 
 /// A panic while the handler is cloned is moved into the attempt, so that it does not end the worker.
-pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> JobFuture {
+pub(super) fn prepare(handler: &mut Handler, job: &ClaimedJob) -> JobFuture {
     let attempt = Attempt { id: job.id, number: job.failures.saturating_add(1) };
     match catch_unwind(AssertUnwindSafe(|| handler(job.payload.clone(), attempt))) {
         Ok(future) => future,
@@ -36,7 +36,7 @@ pub(super) fn prepare(handler: &mut Handler, job: &Claimed) -> JobFuture {
 }
 
 /// Runs the attempt to its end, and logs the outcome unless the job has completed.
-pub(super) async fn run(context: &Context, job: &Claimed, future: JobFuture) -> Outcome {
+pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) -> Outcome {
     // User code also runs when the handler is dropped and when its error is formatted. A panic there must not
     // end the task without an outcome either.
     let outcome = catch_panic(outcome_of(context, job, future)).await;
@@ -45,7 +45,7 @@ pub(super) async fn run(context: &Context, job: &Claimed, future: JobFuture) -> 
     outcome
 }
 
-async fn outcome_of(context: &Context, job: &Claimed, future: JobFuture) -> Outcome {
+async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> Outcome {
     match attempt::run(context.node(), context.policy.limits, context.draining(), future).await {
         Ok(AttemptResult::Completed) => Outcome::Completed,
         Ok(AttemptResult::Failed(cause)) => context.policy.failed(job, cause),

@@ -3,7 +3,7 @@
 use crate::attempt::TimeLimits;
 use crate::hash::hash_words;
 use crate::queue::limits::ERROR_BYTES;
-use crate::queue::machine::command::{Claimed, Outcome};
+use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ impl Backoff {
     /// Returns the milliseconds to wait after a failure that had `earlier` failures before it.
     ///
     /// The jitter takes off up to half, so that jobs that failed together do not retry together.
-    fn delay(self, earlier: u32, job: &Claimed) -> u64 {
+    fn delay(self, earlier: u32, job: &ClaimedJob) -> u64 {
         let longest = millis(self.first).saturating_mul(2_u64.saturating_pow(earlier)).min(millis(self.max));
         longest - hash_words(&[job.id.get(), job.claim]) % (longest / 2 + 1)
     }
@@ -45,7 +45,7 @@ impl Default for Policy {
 }
 
 impl Policy {
-    pub(super) fn failed(&self, job: &Claimed, error: String) -> Outcome {
+    pub(super) fn failed(&self, job: &ClaimedJob, error: String) -> Outcome {
         let may_retry = job.failures.saturating_add(1) < self.max_attempts;
         Outcome::Failed {
             error: truncate(error),
@@ -54,7 +54,7 @@ impl Policy {
     }
 }
 
-pub(super) fn undecodable(job: &Claimed, error: &str) -> Outcome {
+pub(super) fn undecodable(job: &ClaimedJob, error: &str) -> Outcome {
     let may_retry = job.rejections.saturating_add(1) < MAX_REJECTIONS;
     Outcome::Undecodable {
         error: truncate(format!("it cannot be decoded: {error}")),
@@ -74,8 +74,8 @@ mod tests {
     use crate::queue::report::JobId;
     use std::collections::BTreeSet;
 
-    fn job(id: u64, earlier: u32) -> Claimed {
-        Claimed {
+    fn job(id: u64, earlier: u32) -> ClaimedJob {
+        ClaimedJob {
             id: JobId(id),
             claim: 7,
             payload: Default::default(),

@@ -3,12 +3,14 @@
 use super::node::Store;
 use crate::store::machine::Machine;
 use crate::store::raft::message::Packet;
-use crate::store::server::context::{AnyValue, Callback, Handle, Link, Outgoing, Periodic, TooLarge, Turn};
+use crate::store::server::context::{
+    AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Outgoing, Periodic, TooLarge,
+};
 use devts::{Context, NodeHandle, NodeId, SendError, TurnError};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
-impl<M: Machine> Turn for Context<Store<M>> {
+impl<M: Machine> ErasedContext for Context<Store<M>> {
     fn from(&self) -> NodeId {
         Context::from(self)
     }
@@ -24,8 +26,8 @@ impl<M: Machine> Turn for Context<Store<M>> {
     fn send(&mut self, to: NodeId, message: Outgoing) {
         match message {
             Outgoing::Hello(hello) => _ = Context::send(self, to, hello),
-            Outgoing::Place(place) => _ = Context::send(self, to, place),
-            Outgoing::Ask(ask) => _ = Context::send(self, to, ask),
+            Outgoing::ProposalPosition(position) => _ = Context::send(self, to, position),
+            Outgoing::ClientRequest(request) => _ = Context::send(self, to, request),
         }
     }
 
@@ -49,7 +51,7 @@ impl<M: Machine> Turn for Context<Store<M>> {
     }
 }
 
-impl<M: Machine> Link for NodeHandle<Store<M>> {
+impl<M: Machine> ErasedHandle for NodeHandle<Store<M>> {
     fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>> {
         Box::pin(self.with(move |store, cx| turn(store.server(), cx)))
     }

@@ -9,7 +9,7 @@ use crate::store::machine::Machine;
 use crate::store::machine::erased::downcast_state;
 use crate::store::machine::format::encode_checked;
 use crate::store::server::context::Handle;
-use crate::store::storage::map::{Only, Versioned, Write};
+use crate::store::storage::map::{Precondition, Versioned, Write};
 use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::{Feed, NodeHandle};
@@ -102,7 +102,7 @@ impl<M: Machine> StoreHandle<M> {
     fn write(&self, key: String, value: Option<Bytes>) -> Put<M> {
         Put {
             client: self.client.clone(),
-            write: Write { key, value, only: Only::Always },
+            write: Write { key, value, precondition: Precondition::Always },
             machine: PhantomData,
         }
     }
@@ -376,7 +376,7 @@ impl<M: Machine> Put<M> {
     /// # Ok(()) }
     /// ```
     pub fn if_version(mut self, version: u64) -> Put<M> {
-        self.write.only = Only::Version(version);
+        self.write.precondition = Precondition::Version(version);
         self
     }
 }

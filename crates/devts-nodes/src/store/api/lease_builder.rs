@@ -2,7 +2,7 @@
 
 use super::lease::Lease;
 use super::schedule::Schedule;
-use crate::store::cron::times::ScheduleError;
+use crate::store::cron::schedule::ScheduleError;
 use crate::store::error::StoreError;
 use crate::store::lease::LeaseClient;
 use crate::store::machine::Machine;

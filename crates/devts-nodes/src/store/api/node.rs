@@ -4,24 +4,29 @@ use crate::store::lease_state::runs::Runs;
 use crate::store::machine::Machine;
 use crate::store::machine::check::Check;
 use crate::store::machine::erased::{Kind, MachineType, STORE, is_store_kind};
-use crate::store::raft::message::{Answer, Ask, AskFurther, AskLeads, Hello, Packet, Place, Propose, Reach};
-use crate::store::remote::backup::{AskBackup, AskStaleBackup};
-use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor};
-use crate::store::remote::machine::AskMachine;
+use crate::store::raft::message::{
+    ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition, Propose,
+    WaitForApplied,
+};
+use crate::store::remote::backup::{BackupRequest, StaleBackupRequest};
+use crate::store::remote::handlers::{
+    self, ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest,
+};
+use crate::store::remote::machine::MachineRequest;
 use crate::store::schedule::abandoned_runs::AbandonedRuns;
 use crate::store::server::Server;
-use crate::store::server::consistency::{AskDigest, COMPARE_INTERVAL};
+use crate::store::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::store::server::context::Cx;
 use crate::store::server::election::CONFIRMED;
-use crate::store::server::machine::commands::{Commands, Taken};
-use crate::store::server::machine::polling::{AskProgram, Knows, Program};
+use crate::store::server::machine::commands::{BatchResponse, CommandBatch};
+use crate::store::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
 use crate::store::server::restore::replace::{Replace, Upload};
-use crate::store::server::restore::survey::{AskSurvey, Survey};
-use crate::store::server::rollback::{Remembered, Report, RolledBack};
-use crate::store::server::shutdown::handover::{Release, Stopping};
-use crate::store::server::shutdown::standby::{Activity, AskActivity};
-use crate::store::server::snapshot::Offer;
-use crate::store::status::{AskRuns, AskStatus, Status};
+use crate::store::server::restore::survey::{Survey, SurveyRequest};
+use crate::store::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
+use crate::store::server::shutdown::handover::{LeavePermission, StopAnnouncement};
+use crate::store::server::shutdown::standby::{Activity, ActivityRequest};
+use crate::store::server::snapshot::SnapshotOffer;
+use crate::store::status::{RunsRequest, Status, StatusRequest};
 use crate::store::storage::backup::Piece;
 use bytes::Bytes;
 use devts::rt::{self, Disk};
@@ -181,109 +186,109 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn offer(&mut self, offer: Offer, cx: &mut Context<Self>) -> Result {
+    fn snapshot_offer(&mut self, offer: SnapshotOffer, cx: &mut Context<Self>) -> Result {
         self.server().receive_snapshot(offer, cx.accept()?, cx);
         Ok(())
     }
 
     #[on]
-    fn ask(&mut self, ask: Ask, cx: &mut Context<Self>) -> Deferred<Answer> {
+    fn client_request(&mut self, request: ClientRequest, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
         let (reply, deferred) = cx.defer();
-        match ask {
-            Ask::Write(write) => _ = handlers::write(self.server(), write, reply, cx),
-            Ask::Read => self.server().begin_read(reply, cx),
+        match request {
+            ClientRequest::Write(write) => _ = handlers::write(self.server(), write, reply, cx),
+            ClientRequest::Read => self.server().begin_read(reply, cx),
         }
         deferred
     }
 
     #[on]
-    fn propose(&mut self, propose: Propose, cx: &mut Context<Self>) -> Deferred<Answer> {
+    fn propose(&mut self, propose: Propose, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
         let (reply, deferred) = cx.defer();
         handlers::propose(self.server(), propose, reply, cx);
         deferred
     }
 
     #[on]
-    fn commands(&mut self, commands: Commands, cx: &mut Context<Self>) -> Taken {
-        let taken = self.server().take_from(cx.from(), commands);
+    fn commands(&mut self, commands: CommandBatch, cx: &mut Context<Self>) -> BatchResponse {
+        let response = self.server().append_batch_from(cx.from(), commands);
         self.server().advance(cx);
-        taken
+        response
     }
 
     #[on]
-    fn place(&mut self, Place { id, at }: Place) {
+    fn proposal_position(&mut self, ProposalPosition { id, at }: ProposalPosition) {
         let applied = self.server().applied();
         self.server().writers().placed(id, at, applied);
     }
 
     #[on]
-    fn peer_stopping(&mut self, _: Stopping, cx: &mut Context<Self>) -> Release {
+    fn peer_stopping(&mut self, _: StopAnnouncement, cx: &mut Context<Self>) -> LeavePermission {
         self.server().on_stopping(cx)
     }
 
     #[on]
-    fn leads(&mut self, _: AskLeads, cx: &mut Context<Self>) -> bool {
+    fn leads(&mut self, _: LeadershipQuery, cx: &mut Context<Self>) -> bool {
         self.server().leads_quorum(cx.now(), CONFIRMED)
     }
 
     #[on]
-    fn further(&mut self, AskFurther { last }: AskFurther, cx: &mut Context<Self>) -> bool {
+    fn has_newer_log(&mut self, NewerLogQuery { last }: NewerLogQuery, cx: &mut Context<Self>) -> bool {
         self.server().should_lead(last, cx.now())
     }
 
     #[on]
-    fn status(&mut self, _: AskStatus, cx: &mut Context<Self>) -> Status {
+    fn status(&mut self, _: StatusRequest, cx: &mut Context<Self>) -> Status {
         self.server().status(cx)
     }
 
     #[on]
-    fn runs(&mut self, _: AskRuns) -> BTreeMap<String, Runs> {
+    fn runs(&mut self, _: RunsRequest) -> BTreeMap<String, Runs> {
         self.server().runs()
     }
 
     #[on]
-    fn activity(&mut self, _: AskActivity, cx: &mut Context<Self>) -> Activity {
+    fn activity(&mut self, _: ActivityRequest, cx: &mut Context<Self>) -> Activity {
         Activity::of(self.server(), cx)
     }
 
     #[on]
-    fn read(&mut self, read: Read, cx: &mut Context<Self>) -> Deferred<Page> {
+    fn read(&mut self, read: ReadRequest, cx: &mut Context<Self>) -> Deferred<Page> {
         let (reply, deferred) = cx.defer();
-        read.answer(reply, cx);
+        read.respond(reply, cx);
         deferred
     }
 
     #[on]
-    fn digest(&mut self, AskDigest { until }: AskDigest) -> Option<(u64, u64)> {
+    fn digest(&mut self, DigestRequest { until }: DigestRequest) -> Option<(u64, u64)> {
         self.server().digest(until)
     }
 
     #[on]
-    fn program(&mut self, ask: AskProgram, cx: &mut Context<Self>) -> Program {
-        ask.answer(self.server(), cx.wall())
+    fn machine_info(&mut self, request: MachineInfoRequest, cx: &mut Context<Self>) -> MachineInfo {
+        request.respond(self.server(), cx.wall())
     }
 
     #[on]
-    fn knows(&mut self, ask: Knows) -> bool {
-        ask.answer(self.server())
+    fn can_decode(&mut self, request: CanDecodeQuery) -> bool {
+        request.respond(self.server())
     }
 
     #[on]
-    fn back_up(&mut self, ask: AskBackup, cx: &mut Context<Self>) -> Deferred<Piece> {
+    fn back_up(&mut self, request: BackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
         let (reply, deferred) = cx.defer();
-        ask.answer(self.server(), reply, cx);
+        request.respond(self.server(), reply, cx);
         deferred
     }
 
     #[on]
-    fn back_up_replica(&mut self, _: AskStaleBackup, cx: &mut Context<Self>) -> Deferred<Piece> {
+    fn back_up_replica(&mut self, _: StaleBackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
         let (reply, deferred) = cx.defer();
-        AskStaleBackup::answer(self.server(), reply, cx);
+        StaleBackupRequest::respond(self.server(), reply, cx);
         deferred
     }
 
     #[on]
-    fn survey(&mut self, _: AskSurvey, cx: &mut Context<Self>) -> Survey {
+    fn survey(&mut self, _: SurveyRequest, cx: &mut Context<Self>) -> Survey {
         self.server().survey(cx)
     }
 
@@ -300,7 +305,7 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn progress(&mut self, report: Report, cx: &mut Context<Self>) -> Option<Remembered> {
+    fn progress(&mut self, report: ProgressReport, cx: &mut Context<Self>) -> Option<ProgressResponse> {
         self.server().on_report(report, cx.now())
     }
 
@@ -310,34 +315,38 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn write_for(&mut self, write: WriteFor, cx: &mut Context<Self>) -> Deferred<Option<u64>> {
+    fn write(&mut self, write: WriteRequest, cx: &mut Context<Self>) -> Deferred<Option<u64>> {
         let (reply, deferred) = cx.defer();
-        write.answer(reply, cx);
+        write.respond(reply, cx);
         deferred
     }
 
     #[on]
-    fn ask_machine(&mut self, ask: AskMachine, cx: &mut Context<Self>) -> Deferred<Bytes> {
+    fn machine_request(&mut self, request: MachineRequest, cx: &mut Context<Self>) -> Deferred<Bytes> {
         let (reply, deferred) = cx.defer();
-        ask.answer(self.server().machine_type(), reply, cx);
+        request.respond(self.server().machine_type(), reply, cx);
         deferred
     }
 
     #[on]
-    fn forget(&mut self, forget: Forget, cx: &mut Context<Self>) -> Deferred<bool> {
+    fn forget_lease(&mut self, forget: ForgetLeaseRequest, cx: &mut Context<Self>) -> Deferred<bool> {
         let (reply, deferred) = cx.defer();
-        forget.answer(reply, cx);
+        forget.respond(reply, cx);
         deferred
     }
 
     #[on]
-    fn follow(&mut self, follow: Follow, cx: &mut Context<Self>) -> Result {
-        follow.answer(self.server(), cx.accept()?, cx);
+    fn watch(&mut self, request: WatchRequest, cx: &mut Context<Self>) -> Result {
+        request.respond(self.server(), cx.accept()?, cx);
         Ok(())
     }
 
     #[on]
-    fn reach(&mut self, Reach(index): Reach, cx: &mut Context<Self>) -> Deferred<()> {
+    fn wait_for_applied(
+        &mut self,
+        WaitForApplied(index): WaitForApplied,
+        cx: &mut Context<Self>,
+    ) -> Deferred<()> {
         let (reply, deferred) = cx.defer();
         self.server().wait_until_applied(index, reply);
         deferred

@@ -2,10 +2,10 @@
 
 use super::lease::Lease;
 use crate::attempt::{MAX_DURATION, TimeLimits};
-use crate::store::cron::times::{Due, ScheduleError, Times};
+use crate::store::cron::schedule::{CronSchedule, Due, ScheduleError};
 use crate::store::lease::LeaseClient;
 use crate::store::lease::renew::HeldLease;
-use crate::store::lease_state::jobs::{Missed, Options};
+use crate::store::lease_state::jobs::{JobOptions, Missed};
 use crate::store::machine::Machine;
 use crate::store::schedule;
 use devts::Task;
@@ -41,8 +41,8 @@ use std::time::Duration;
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
     lease: LeaseClient,
-    times: Times,
-    options: Options,
+    cron: CronSchedule,
+    options: JobOptions,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -52,13 +52,13 @@ impl<M: Machine> Schedule<M> {
         expression: &str,
         zone: &str,
     ) -> Result<Schedule<M>, ScheduleError> {
-        let options = Options {
+        let options = JobOptions {
             missed: Missed::default(),
             limits: TimeLimits::default(),
             retries: 0,
             retry_delay: Duration::from_secs(5),
         };
-        Ok(Schedule { lease, times: Times::new(expression, zone)?, options, machine: PhantomData })
+        Ok(Schedule { lease, cron: CronSchedule::new(expression, zone)?, options, machine: PhantomData })
     }
 
     /// Sets the policy for due times that passed while the job could not run. Default: [`Missed::Newest`].
@@ -131,6 +131,6 @@ impl<M: Machine> Schedule<M> {
             // The call is inside the future, so that user code does not run under the job's lock.
             Box::pin(async move { work(lease, due).await })
         };
-        schedule::spawn(self.lease, self.times, self.options, Box::new(work))
+        schedule::spawn(self.lease, self.cron, self.options, Box::new(work))
     }
 }

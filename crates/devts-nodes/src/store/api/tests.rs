@@ -3,11 +3,11 @@
 use super::handle::StoreHandle;
 use super::node::Store;
 use crate::store::machine::check::Check;
-use crate::store::machine::format::Sent;
+use crate::store::machine::format::CommandEnvelope;
 use crate::store::machine::{At, Machine};
-use crate::store::server::machine::commands::Commands;
+use crate::store::server::machine::commands::CommandBatch;
 use crate::store::storage::proposal::{Command, Proposal};
-use crate::store::storage::record::{Entry, Record, Saved, Voters};
+use crate::store::storage::record::{Configuration, DurableState, Entry, Record};
 use devts::Context;
 use devts::data::{Identity, Journal, Owner};
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, block_on, seeds};
@@ -77,10 +77,10 @@ async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usi
     run.apply(&Fault::Heal)?;
     let (next, _) = leader(run).await;
     let command = to_cbor(&LATE).expect("a number always encodes").into();
-    let late = Sent::Command { id: run.random(), time: Duration::ZERO, command };
+    let late = CommandEnvelope::Command { id: run.random(), time: Duration::ZERO, command };
     let late = to_cbor(&late).expect("numbers and bytes always encode");
     let node = run.node(next).expect("the node is running");
-    node.request(node.id(), Commands { term, values: vec![late.into()] }).await?;
+    node.request(node.id(), CommandBatch { term, values: vec![late.into()] }).await?;
     run.start(at);
     run.sleep(2 * SECOND).await;
     Ok(replies.iter().filter(|reply| reply.is_ok()).count())
@@ -145,13 +145,14 @@ fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>
     let identity = Identity { node: devts::NodeId::new(1).expect("the id is not zero"), disk: DISK };
     let (mut journal, _) = Journal::open(disk, &owner, identity)?;
     let add = |amount: u64| -> devts::Result<Entry> {
-        let sent = Sent::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
+        let sent =
+            CommandEnvelope::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
         Ok(Entry::Proposal(Proposal::Command(Command { term: 1, payload: to_cbor(&sent)?.into() })))
     };
-    let voters = Voters { voters: [DISK].into(), ..Voters::default() };
+    let voters = Configuration { voters: [DISK].into(), ..Configuration::default() };
     let mut records = Vec::new();
     for record in [
-        Record::State(Saved { founders: [DISK].into(), voters, ..Saved::default() }),
+        Record::State(DurableState { founders: [DISK].into(), voters, ..DurableState::default() }),
         Record::Vote { term: 1, vote: Some(DISK) },
         Record::Append { after: 0, entries: vec![Entry::Term(1), add(1)?] },
         Record::Committed { until: 2 },

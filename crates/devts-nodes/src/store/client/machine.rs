@@ -7,7 +7,7 @@ use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
 use crate::store::server::Server;
 use crate::store::server::machine::admission::{Admission, Call};
-use crate::store::server::machine::polling::Knows;
+use crate::store::server::machine::polling::CanDecodeQuery;
 use crate::store::storage::map::Map;
 use bytes::Bytes;
 use devts::Feed;
@@ -57,7 +57,7 @@ impl Client {
             match self.node().with(move |server, cx| server.begin_call(attempt, cx)).await?? {
                 Admission::Accepted { id, receiver, check } => {
                     let reply = receiver.await.unwrap_or(Err(StoreError::Stopped));
-                    check.iter().for_each(|check| check.ended(id, reply.as_ref().err()));
+                    check.iter().for_each(|check| check.call_ended(id, reply.as_ref().err()));
                     return reply;
                 }
                 Admission::Retry(error) if self.node().now() >= last => return Err(error),
@@ -85,8 +85,9 @@ impl Client {
                 self.node().sleep(RETRY).await;
                 continue;
             };
-            let query =
-                |node| self.node().request(node, Knows { command: command.clone() }).timeout(QUERY_TIMEOUT);
+            let query = |node| {
+                self.node().request(node, CanDecodeQuery { command: command.clone() }).timeout(QUERY_TIMEOUT)
+            };
             let responses = join_all(unverified.iter().copied().map(query)).await;
             let mut unresponsive = Vec::new();
             for (node, knows) in unverified.into_iter().zip(responses) {
@@ -119,12 +120,14 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        let known =
-            self.node().with(|server, _| server.machine().verifier().map(|check| check.known())).await?;
+        let highest_seen = self
+            .node()
+            .with(|server, _| server.machine().verifier().map(|check| check.highest_seen()))
+            .await?;
         let read = move |server: &mut Server| {
             let applied = server.applied();
-            if let (Some(check), Some(known)) = (server.machine().verifier(), known) {
-                check.read(known, applied);
+            if let (Some(check), Some(highest_seen)) = (server.machine().verifier(), highest_seen) {
+                check.read(highest_seen, applied);
             }
             server.machine().read(read)
         };

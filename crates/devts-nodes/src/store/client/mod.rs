@@ -7,10 +7,10 @@ mod machine;
 
 use crate::limits::{KEY_MAX, VALUE_MAX};
 use crate::store::error::StoreError;
-use crate::store::raft::message::{Answer, Ask, Propose, Reach, Refused};
+use crate::store::raft::message::{ClientRequest, ClientResponse, Propose, Refusal, WaitForApplied};
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Handle};
-use crate::store::storage::map::{Outcome, Part, Versioned, Write};
+use crate::store::storage::map::{Namespace, Versioned, Write, WriteOutcome};
 use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::{Feed, FeedItem, NodeId, RequestError};
@@ -28,7 +28,7 @@ const APPLY_POLL: Duration = Duration::from_secs(1);
 
 /// The id of a write that is forwarded to the leader, and a feed that yields its outcome from the local Raft
 /// log.
-type Forwarded = (u64, Feed<Answer>);
+type Forwarded = (u64, Feed<ClientResponse>);
 
 type Entries = Vec<(String, Versioned)>;
 
@@ -42,15 +42,20 @@ struct Route {
 }
 
 impl Route {
-    /// Prepares a read, or a write to the given part of the map. Lease writes need no permit, so that user
-    /// traffic cannot starve renewals.
-    fn to(leader: NodeId, written: Option<Part>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refused> {
+    /// Prepares a read, or a write to the given namespace of the map. Lease writes need no permit, so that
+    /// user traffic cannot starve renewals.
+    fn to(
+        leader: NodeId,
+        written: Option<Namespace>,
+        server: &mut Server,
+        cx: &mut Cx,
+    ) -> Result<Route, Refusal> {
         if leader == cx.id() {
             return Ok(Route { leader, forwarded: None, permit: None });
         }
         let permit = match written {
-            Some(Part::Leases) => None,
-            _ => Some(server.permit().ok_or(Refused::Busy)?),
+            Some(Namespace::Leases) => None,
+            _ => Some(server.permit().ok_or(Refusal::Busy)?),
         };
         let id = cx.random();
         let forwarded = written.map(|_| (id, server.writers().sent(id)));
@@ -109,8 +114,8 @@ impl Client {
     /// Requests from the leader the index that a linearizable read must wait for.
     fn read_index(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            match self.ask(Ask::Read, deadline).await? {
-                Answer::Read(index) => Ok(index),
+            match self.call_leader(ClientRequest::Read, deadline).await? {
+                ClientResponse::Read(index) => Ok(index),
                 _ => Err(StoreError::NoMajority),
             }
         })
@@ -153,7 +158,7 @@ impl Client {
                 return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
             }
             // The wake-up can get lost during a disk error, hence the timeout.
-            match self.node.request(self.node.id(), Reach(index)).timeout(APPLY_POLL).await {
+            match self.node.request(self.node.id(), WaitForApplied(index)).timeout(APPLY_POLL).await {
                 Ok(()) => {}
                 Err(RequestError::Stopped) => return Err(StoreError::Stopped),
                 Err(_) => self.node.sleep(RETRY).await,
@@ -163,20 +168,24 @@ impl Client {
 
     /// Commits a write within the given timeout, and returns its version.
     pub(crate) async fn write(&self, write: Write, call_timeout: Duration) -> Result<u64, StoreError> {
-        match self.ask(Ask::Write(write), self.node.now() + call_timeout).await? {
-            Answer::Wrote(Outcome::Done(version)) => Ok(version),
-            Answer::Wrote(Outcome::Changed(now)) => Err(StoreError::Changed { now }),
-            Answer::Read(_) | Answer::Refused(_) => Err(StoreError::Unknown),
+        match self.call_leader(ClientRequest::Write(write), self.node.now() + call_timeout).await? {
+            ClientResponse::Write(WriteOutcome::Applied(version)) => Ok(version),
+            ClientResponse::Write(WriteOutcome::Conflict(now)) => Err(StoreError::Changed { now }),
+            ClientResponse::Read(_) | ClientResponse::Refused(_) => Err(StoreError::Unknown),
         }
     }
 
     /// Sends a request to the leader. Retries until the deadline, but only while the request is certain to
     /// have had no effect.
-    pub(crate) async fn ask(&self, ask: Ask, deadline: Duration) -> Result<Answer, StoreError> {
+    pub(crate) async fn call_leader(
+        &self,
+        request: ClientRequest,
+        deadline: Duration,
+    ) -> Result<ClientResponse, StoreError> {
         let mut refused = StoreError::NoMajority;
-        let written = match &ask {
-            Ask::Write(write) => Some(Part::of(&write.key)),
-            Ask::Read => None,
+        let written = match &request {
+            ClientRequest::Write(write) => Some(Namespace::of(&write.key)),
+            ClientRequest::Read => None,
         };
         loop {
             let find = move |server: &mut Server, cx: &mut Cx| {
@@ -188,14 +197,14 @@ impl Client {
                 return Err(refused); // a request with a zero timeout would hide the real cause
             }
             if let Some(route) = found {
-                let answer = match route {
-                    Ok(route) => self.send_to_leader(route, &ask, remaining).await?,
-                    Err(refused) => Answer::Refused(refused),
+                let response = match route {
+                    Ok(route) => self.send_to_leader(route, &request, remaining).await?,
+                    Err(refused) => ClientResponse::Refused(refused),
                 };
-                match answer {
-                    Answer::Refused(Refused::Full) => return Err(StoreError::Full),
-                    Answer::Refused(why) => refused = StoreError::of(why),
-                    answer => return Ok(answer),
+                match response {
+                    ClientResponse::Refused(Refusal::Full) => return Err(StoreError::Full),
+                    ClientResponse::Refused(why) => refused = StoreError::of(why),
+                    response => return Ok(response),
                 }
             }
             self.node.sleep(RETRY).await;
@@ -213,19 +222,19 @@ impl Client {
         write: &Write,
         (id, mut outcome): Forwarded,
         remaining: Duration,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<ClientResponse, RequestError> {
         let deadline = self.node.now() + remaining;
-        let answer = self.node.request(leader, Propose { write: write.clone(), id }).timeout(remaining);
+        let response = self.node.request(leader, Propose { write: write.clone(), id }).timeout(remaining);
         let mut outcome = pin!(outcome.next());
-        let error = match select(outcome.as_mut(), answer).await {
-            Either::Left((Some(FeedItem::Item(answer)), _)) => return Ok(answer),
-            Either::Left((_, answer)) => return answer.await,
+        let error = match select(outcome.as_mut(), response).await {
+            Either::Left((Some(FeedItem::Item(response)), _)) => return Ok(response),
+            Either::Left((_, response)) => return response.await,
             Either::Right((Err(error), _)) if error.may_have_run() => error,
-            Either::Right((answer, _)) => return answer,
+            Either::Right((response, _)) => return response,
         };
         _ = self.node.with(move |server, _| server.writers().lost(id)).await;
         match select(outcome, pin!(self.node.sleep(deadline.saturating_sub(self.node.now())))).await {
-            Either::Left((Some(FeedItem::Item(answer)), _)) => Ok(answer),
+            Either::Left((Some(FeedItem::Item(response)), _)) => Ok(response),
             _ => Err(error),
         }
     }
@@ -233,21 +242,25 @@ impl Client {
     async fn send_to_leader(
         &self,
         route: Route,
-        ask: &Ask,
+        request: &ClientRequest,
         remaining: Duration,
-    ) -> Result<Answer, StoreError> {
+    ) -> Result<ClientResponse, StoreError> {
         let Route { leader, forwarded, permit: _permit } = route;
-        let answer = match (ask, forwarded) {
-            (Ask::Write(write), Some(forwarded)) => self.propose(leader, write, forwarded, remaining).await,
-            _ => self.node.request(leader, ask.clone()).timeout(remaining).await,
+        let response = match (request, forwarded) {
+            (ClientRequest::Write(write), Some(forwarded)) => {
+                self.propose(leader, write, forwarded, remaining).await
+            }
+            _ => self.node.request(leader, request.clone()).timeout(remaining).await,
         };
-        match answer {
-            Ok(answer) => Ok(answer),
+        match response {
+            Ok(response) => Ok(response),
             Err(RequestError::Stopped) => Err(StoreError::Stopped),
-            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Ok(Answer::Refused(Refused::Busy)),
+            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => {
+                Ok(ClientResponse::Refused(Refusal::Busy))
+            }
             // A read is always safe to retry.
-            Err(error) if !error.may_have_run() || matches!(ask, Ask::Read) => {
-                Ok(Answer::Refused(Refused::NotLeader))
+            Err(error) if !error.may_have_run() || matches!(request, ClientRequest::Read) => {
+                Ok(ClientResponse::Refused(Refusal::NotLeader))
             }
             Err(_) => Err(StoreError::Unknown),
         }
@@ -260,7 +273,7 @@ fn entries(server: &Server, prefix: &str) -> Entries {
         .map_at(0)
         .into_iter()
         .flat_map(|map| map.scan(prefix))
-        .filter(|(key, _)| Part::of(key) == Part::Users);
+        .filter(|(key, _)| Namespace::of(key) == Namespace::Users);
     entries.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

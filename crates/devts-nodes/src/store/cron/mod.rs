@@ -1,4 +1,4 @@
 //! Cron expressions and their due times.
 
 mod dialect;
-pub(crate) mod times;
+pub(crate) mod schedule;

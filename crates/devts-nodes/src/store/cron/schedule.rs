@@ -66,15 +66,15 @@ impl std::error::Error for ScheduleError {}
 
 /// A parsed schedule. All times are in seconds since the Unix epoch.
 #[derive(Clone, Debug)]
-pub(crate) struct Times {
+pub(crate) struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
     /// The expression and the zone. Nodes compare it to detect that they have different schedules.
     pub(crate) description: String,
 }
 
-impl Times {
-    pub(crate) fn new(expression: &str, zone: &str) -> Result<Times, ScheduleError> {
+impl CronSchedule {
+    pub(crate) fn new(expression: &str, zone: &str) -> Result<CronSchedule, ScheduleError> {
         let refused = |cause: &str| ScheduleError::Expression {
             expression: expression.into(),
             cause: cause.trim_end_matches('.').into(),
@@ -89,7 +89,7 @@ impl Times {
         })?;
         dialect::check(&normalized).map_err(|cause| refused(&cause))?;
         let description = format!("{normalized} {zone}");
-        let times = Times { cron, zone: find_zone(jiff::tz::db(), zone)?, description };
+        let times = CronSchedule { cron, zone: find_zone(jiff::tz::db(), zone)?, description };
         times.after(0).map(|_| times).ok_or_else(|| refused("no date matches"))
     }
 
@@ -127,7 +127,7 @@ fn find_zone(system: &TimeZoneDatabase, name: &str) -> Result<TimeZone, Schedule
 
 #[cfg(test)]
 mod tests {
-    use super::{ScheduleError, Times, find_zone};
+    use super::{CronSchedule, ScheduleError, find_zone};
     use jiff::tz::TimeZoneDatabase;
 
     /// Noon UTC on the days before Berlin changes its clocks: 02:00 becomes 03:00 in spring, and 03:00
@@ -137,7 +137,7 @@ mod tests {
 
     /// Returns the due times in the 24 hours after `from`.
     fn day(expression: &str, zone: &str, from: u64) -> Vec<String> {
-        let times = Times::new(expression, zone).unwrap();
+        let times = CronSchedule::new(expression, zone).unwrap();
         let mut all = Vec::new();
         let mut at = from;
         while let Some(due) = times.after(at).filter(|due| due.secs() <= from + 24 * 3600) {
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn invalid_schedule_is_rejected_with_its_cause() {
-        let text = |expression, zone| Times::new(expression, zone).unwrap_err().to_string();
+        let text = |expression, zone| CronSchedule::new(expression, zone).unwrap_err().to_string();
         for (expression, cause) in [
             ("0 25 * * *", "25"),
             ("0 3 * *", "fields"),
@@ -185,7 +185,7 @@ mod tests {
             assert!(text.contains(&format!("{expression:?}")) && text.contains(cause), "{text}");
         }
         assert!(text("0 3 * * *", "Europe/Berln").contains("no time zone \"Europe/Berln\""));
-        assert_eq!(Times::new("@daily", "").unwrap_err(), ScheduleError::Zone(String::new()));
+        assert_eq!(CronSchedule::new("@daily", "").unwrap_err(), ScheduleError::Zone(String::new()));
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
 
     /// Returns the first three due times of 2026, which starts on a Thursday.
     fn first_three(expression: &str) -> Vec<String> {
-        let times = Times::new(expression, "UTC").unwrap();
+        let times = CronSchedule::new(expression, "UTC").unwrap();
         let all = std::iter::successors(times.after(1_767_225_600), |due| times.after(due.secs()));
         all.take(3).map(|due| due.to_string()[5..16].to_owned()).collect()
     }
@@ -246,7 +246,7 @@ mod tests {
             ("0 9 */2 * 1-5", "both"),
             ("0 9 1 * */2", "both"),
         ] {
-            let text = Times::new(expression, "UTC").unwrap_err().to_string();
+            let text = CronSchedule::new(expression, "UTC").unwrap_err().to_string();
             assert!(text.contains(cause), "{text}");
         }
     }

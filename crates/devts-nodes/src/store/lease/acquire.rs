@@ -1,15 +1,15 @@
 //! Acquiring a lease: a node waits until the lease is free or has expired, claims it with a compare-and-swap,
 //! and runs the work.
 
-use super::renew::{Claim, Ended, HeldLease};
+use super::renew::{Claim, HeldLease, WorkOutcome};
 use super::{LeaseClient, RETRY_DELAY};
 use crate::store::client::TIMEOUT;
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::{Grant, Plan};
-use crate::store::lease_state::ownership::{Moment, Ownership};
+use crate::store::lease_state::ownership::{ClockReading, Ownership};
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
-use crate::store::storage::map::{Only, Versioned};
+use crate::store::storage::map::{Precondition, Versioned};
 use crate::store::waiters::watchers::Change;
 use devts::toolkit::log_line;
 use devts::{Feed, FeedItem, Result, Task};
@@ -30,15 +30,15 @@ const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
 
 /// The stored grant, as a candidate for the lease last saw it.
-struct Seen {
+struct ObservedGrant {
     found: Option<Versioned>,
     /// When this node first saw this version of the grant. The holder sent that version earlier, and counts
     /// its lease from then. So measuring the expiry from here errs on the safe side, and needs no
     /// synchronized clocks.
-    at: Moment,
+    at: ClockReading,
 }
 
-impl Seen {
+impl ObservedGrant {
     fn version(&self) -> u64 {
         self.found.as_ref().map_or(0, |found| found.version)
     }
@@ -46,12 +46,12 @@ impl Seen {
 
 /// The failed writes of a candidate for the lease.
 #[derive(Default)]
-struct Failures {
+struct WriteFailures {
     /// The number of consecutive failures.
     count: u32,
     /// When the first write with an unknown outcome was sent. We may learn much later that it succeeded. The
     /// lease must then count from this time, because other nodes may have been counting since.
-    unknown_at: Option<Moment>,
+    unknown_at: Option<ClockReading>,
 }
 
 impl LeaseClient {
@@ -84,15 +84,15 @@ impl LeaseClient {
                 Ok(claim) => {
                     log_line(node, Level::Info, module_path!(), format_args!("acquired the lease {name:?}"));
                     match claim.run(&mut work).await {
-                        Ended::Returned(Ok(())) | Ended::Stopped => return,
-                        Ended::Returned(Err(error)) => {
+                        WorkOutcome::Returned(Ok(())) | WorkOutcome::Stopped => return,
+                        WorkOutcome::Returned(Err(error)) => {
                             self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
                         }
-                        Ended::GivenUp => {
+                        WorkOutcome::GivenUp => {
                             let text = format!("gave up the lease {name:?}");
                             log_line(node, Level::Info, module_path!(), text);
                         }
-                        Ended::Lost => {
+                        WorkOutcome::Lost => {
                             self.warn("lost", format_args!("lost the lease {name:?}"));
                             continue;
                         }
@@ -139,30 +139,30 @@ impl LeaseClient {
         // The claim exists before the first write, so that dropping this future releases a grant that is in
         // flight.
         let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
-        let mut seen = self.seen_now(found);
-        let mut failures = Failures::default();
+        let mut observed = self.observe(found);
+        let mut failures = WriteFailures::default();
         loop {
-            let grant = seen.found.as_ref().map(Grant::read).transpose()?;
+            let grant = observed.found.as_ref().map(Grant::read).transpose()?;
             let free_at = match &grant {
                 // The grant is ours, so one of our writes with an unknown outcome was applied.
                 Some(grant) if grant.holder == ownership.holder => {
-                    let since = failures.unknown_at.unwrap_or(seen.at);
-                    claim.running = Some(ownership.hold(grant.clone(), seen.version(), since));
+                    let since = failures.unknown_at.unwrap_or(observed.at);
+                    claim.running = Some(ownership.hold(grant.clone(), observed.version(), since));
                     return Ok(claim);
                 }
-                Some(grant) if !grant.is_free() => seen.at.now + grant.expiry(),
-                _ => seen.at.now,
+                Some(grant) if !grant.is_free() => observed.at.monotonic + grant.expiry(),
+                _ => observed.at.monotonic,
             };
-            let now = Moment::of(node);
-            if now.now < free_at {
-                self.wait_for_change(&mut changes, &mut seen, free_at - now.now).await?;
+            let now = ClockReading::of(node);
+            if now.monotonic < free_at {
+                self.wait_for_change(&mut changes, &mut observed, free_at - now.monotonic).await?;
                 continue;
             }
             // The lease is free or has expired. The compare-and-swap fails if the holder has renewed it or
             // another node has claimed it, so a stale local replica cannot produce two holders.
             let grant = self.grant(ownership.holder, grant.unwrap_or_default());
-            ownership.attempt(grant.clone());
-            let write = grant.write(self.key.clone(), Only::Version(seen.version()));
+            ownership.record_pending_grant(grant.clone());
+            let write = grant.write(self.key.clone(), Precondition::Version(observed.version()));
             match self.store.write(write, self.duration.min(TIMEOUT)).await {
                 Ok(version) => {
                     // The lease counts from before the write was sent, not from the response.
@@ -170,7 +170,7 @@ impl LeaseClient {
                     return Ok(claim);
                 }
                 Err(StoreError::Changed { now: found }) => {
-                    seen = self.seen_now(found);
+                    observed = self.observe(found);
                     ownership.clear_grant();
                     failures.count = 0;
                 }
@@ -183,35 +183,35 @@ impl LeaseClient {
         }
     }
 
-    fn seen_now(&self, found: Option<Versioned>) -> Seen {
-        Seen { found, at: Moment::of(self.store.node()) }
+    fn observe(&self, found: Option<Versioned>) -> ObservedGrant {
+        ObservedGrant { found, at: ClockReading::of(self.store.node()) }
     }
 
-    /// Waits up to `timeout` for the next item of the change feed, and updates `seen` if the grant has
+    /// Waits up to `timeout` for the next item of the change feed, and updates `observed` if the grant has
     /// changed.
     async fn wait_for_change(
         &self,
         changes: &mut Feed<Change>,
-        seen: &mut Seen,
+        observed: &mut ObservedGrant,
         timeout: Duration,
     ) -> std::result::Result<(), StoreError> {
         let change = pin!(changes.next());
         let timeout = pin!(self.store.node().sleep(timeout));
         let Either::Left((change, _)) = select(change, timeout).await else { return Ok(()) };
-        let latest = self.seen_now(match change {
+        let latest = self.observe(match change {
             None => return Err(StoreError::Stopped),
             Some(FeedItem::Item(change)) if change.key == self.key => change.value,
             Some(FeedItem::Item(_)) => return Ok(()),
             Some(FeedItem::Lagged(_)) => self.read_again().await?,
         });
-        if latest.version() != seen.version() {
-            *seen = latest;
+        if latest.version() != observed.version() {
+            *observed = latest;
         }
         Ok(())
     }
 
     /// Records a write that has failed and will be retried. Warns at the second failure in a row.
-    fn record_failure(&self, failures: &mut Failures, error: &StoreError, sent_at: Moment) {
+    fn record_failure(&self, failures: &mut WriteFailures, error: &StoreError, sent_at: ClockReading) {
         if *error == StoreError::Unknown {
             failures.unknown_at.get_or_insert(sent_at);
         }

@@ -6,7 +6,7 @@ use crate::store::error::StoreError;
 use crate::store::lease_state::grant::Grant;
 use crate::store::lease_state::ledger;
 use crate::store::server::Server;
-use crate::store::storage::map::{Only, Write};
+use crate::store::storage::map::{Precondition, Write};
 use crate::store::waiters::watchers::Change;
 use devts::FeedItem;
 use futures_util::future::{BoxFuture, select};
@@ -60,7 +60,7 @@ impl LeaseClient {
                 let changed = async { while is_other(changes.next().await) {} };
                 select(pin!(changed), pin!(store.node().sleep(grant.expiry()))).await;
             }
-            let write = Write { key: self.key.clone(), value: None, only: Only::Version(found.version) };
+            let write = Write::delete(self.key.clone(), found.version);
             match store.write(write, TIMEOUT).await {
                 Ok(_) | Err(StoreError::Changed { now: None }) => return Ok(true),
                 Err(StoreError::Changed { now: Some(now) }) if !Grant::read(&now)?.is_free() => {
@@ -82,7 +82,8 @@ impl LeaseClient {
             // next renewal conflicts, finds its own id in the new grant, and adopts it.
             let fence = grant.fencing_token(now.version);
             let new = Grant { fence, once: None, ..grant };
-            match self.store.write(new.write(self.key.clone(), Only::Version(now.version)), TIMEOUT).await {
+            let write = new.write(self.key.clone(), Precondition::Version(now.version));
+            match self.store.write(write, TIMEOUT).await {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Changed { now }) => found = now,
                 Err(error) => return Err(error),

@@ -3,8 +3,8 @@
 use super::{LeaseClient, RETRY_DELAY};
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::Plan;
-use crate::store::lease_state::ownership::{Moment, Ownership, Running};
-use crate::store::storage::map::{Only, Write};
+use crate::store::lease_state::ownership::{ClockReading, LeaseGuard, Ownership};
+use crate::store::storage::map::{Precondition, Write};
 use devts::{Cluster, Error, Result};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select};
@@ -27,7 +27,7 @@ pub(crate) struct HeldLease {
 pub(crate) struct Claim {
     pub(crate) lease: HeldLease,
     /// Marks the work as running. `None` until the lease is acquired.
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<LeaseGuard>,
 }
 
 impl Drop for Claim {
@@ -39,7 +39,7 @@ impl Drop for Claim {
 }
 
 /// Why the work of a lease has ended.
-pub(crate) enum Ended {
+pub(crate) enum WorkOutcome {
     Returned(Result),
     GivenUp,
     Lost,
@@ -75,12 +75,12 @@ impl HeldLease {
     }
 
     /// Prevents the lease from being released until the returned guard is dropped.
-    pub(crate) fn retain(&self) -> std::result::Result<Running, StoreError> {
+    pub(crate) fn retain(&self) -> std::result::Result<LeaseGuard, StoreError> {
         self.ownership.try_retain().ok_or(StoreError::LeaseLost)
     }
 
     /// Returns the reason why the work is being dropped before it has completed.
-    pub(crate) fn why_dropped(&self) -> &'static str {
+    pub(crate) fn drop_reason(&self) -> &'static str {
         if self.ownership.is_given_up() {
             "it gave up the lease"
         } else if self.node().now() >= self.expires_at() {
@@ -125,12 +125,12 @@ impl HeldLease {
 
     /// Returns the monotonic time at which the lease expires unless it is renewed.
     fn expires_at(&self) -> Duration {
-        self.ownership.renewed().now + self.client.duration
+        self.ownership.renewed().monotonic + self.client.duration
     }
 
     /// Returns an upper bound for the time since the last successful renewal was sent.
     fn age(&self) -> Duration {
-        Moment::of(self.client.store.node()).since(self.ownership.renewed())
+        ClockReading::of(self.client.store.node()).since(self.ownership.renewed())
     }
 
     /// Returns whether the lease is valid even if the host was suspended.
@@ -148,7 +148,7 @@ impl HeldLease {
 
     async fn commit_number(&self, number: u64) -> std::result::Result<bool, StoreError> {
         while self.is_unexpired() {
-            if let Some(is_first) = self.ownership.number(number, self.client.store.node().now()) {
+            if let Some(is_first) = self.ownership.once_result(number, self.client.store.node().now()) {
                 return Ok(is_first);
             }
             match self.renew(Some(number)).await {
@@ -212,12 +212,12 @@ impl HeldLease {
         let ownership = &self.ownership;
         // Read the clocks before sending. Other nodes start their expiry timers only when they see the write,
         // so our lease always runs out first.
-        let sent = Moment::of(store.node());
+        let sent = ClockReading::of(store.node());
         let (grant, version) = ownership.renewal(sent, number);
-        let write = grant.write(self.client.key.clone(), Only::Version(version));
+        let write = grant.write(self.client.key.clone(), Precondition::Version(version));
         match store.write(write, self.client.write_timeout()).await {
             Ok(version) => {
-                ownership.learn(version, grant);
+                ownership.adopt_grant(version, grant);
                 ownership.extend(sent);
                 Ok(())
             }
@@ -283,7 +283,7 @@ impl HeldLease {
         while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < deadline) {
             // Make the release conditional on the version. Otherwise it could overwrite a concurrent
             // `renumber` with the old number.
-            let release = Write { only: Only::Version(version), ..release };
+            let release = Write { precondition: Precondition::Version(version), ..release };
             match self.client.store.write(release, self.client.write_timeout()).await {
                 Err(StoreError::Changed { now: Some(now) }) if self.ownership.adopt_if_ours(&now) => {}
                 Ok(_) | Err(StoreError::Changed { .. }) => break,
@@ -297,7 +297,10 @@ impl HeldLease {
 
 impl Claim {
     /// Polls the work for as long as the lease is valid, then drops the work and releases the lease.
-    pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(HeldLease) -> W) -> Ended {
+    pub(crate) async fn run<W: Future<Output = Result>>(
+        self,
+        work: impl FnOnce(HeldLease) -> W,
+    ) -> WorkOutcome {
         let lease = self.lease.clone();
         let node = lease.client.store.node();
         let work = async { work(lease.clone()).await };
@@ -311,16 +314,16 @@ impl Claim {
                 lease.ownership.waker.register(cx.waker());
                 // Other nodes of the process may stop before this one, and the work must not see them fail.
                 if lease.ownership.is_stopping() || node.is_stopping() {
-                    return Poll::Ready(Ended::Stopped);
+                    return Poll::Ready(WorkOutcome::Stopped);
                 }
                 if lease.ownership.is_given_up() {
-                    return Poll::Ready(Ended::GivenUp);
+                    return Poll::Ready(WorkOutcome::GivenUp);
                 }
                 if !lease.is_unexpired()
                     || expired.as_mut().poll(cx).is_ready()
                     || keep_renewing.as_mut().poll(cx).is_ready()
                 {
-                    return Poll::Ready(Ended::Lost);
+                    return Poll::Ready(WorkOutcome::Lost);
                 }
                 // The host may have been suspended. Do not poll the work until the renewal that is now in
                 // flight has succeeded.
@@ -329,13 +332,13 @@ impl Claim {
                 }
                 let panicked = |_| Err(Error::msg("it panicked"));
                 work.as_mut().poll(cx).map(|ended| match lease.ownership.is_given_up() {
-                    true => Ended::GivenUp,
-                    false => Ended::Returned(ended.unwrap_or_else(panicked)),
+                    true => WorkOutcome::GivenUp,
+                    false => WorkOutcome::Returned(ended.unwrap_or_else(panicked)),
                 })
             })
             .await
         };
-        if matches!(ended, Ended::Stopped) {
+        if matches!(ended, WorkOutcome::Stopped) {
             // Keep the claim for the `stopping` hook. A release from here could be cut short by the stop.
             poll_fn(|cx| {
                 lease.ownership.waker.register(cx.waker());
@@ -346,6 +349,6 @@ impl Claim {
         // Release the lease only now that the work has been dropped.
         drop(self);
         // Work often fails because its node is stopping. Report that as a stop, not as a failure.
-        if node.with(|_, _| ()).await.is_ok() { ended } else { Ended::Stopped }
+        if node.with(|_, _| ()).await.is_ok() { ended } else { WorkOutcome::Stopped }
     }
 }

@@ -1,7 +1,7 @@
 //! `Grant`: the value that represents a lease in the replicated map.
 
 use crate::store::error::StoreError;
-use crate::store::storage::map::{Only, Versioned, Write};
+use crate::store::storage::map::{Precondition, Versioned, Write};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -69,16 +69,16 @@ impl Grant {
     /// Returns the write that releases the lease. It applies only while the grant still has our holder id.
     /// The key is deleted unless it has to preserve a `once` number or a schedule's plan.
     pub(crate) fn release(&self, key: String) -> Write {
-        let only = Only::Begins(self.holder.to_vec().into());
+        let precondition = Precondition::StartsWith(self.holder.to_vec().into());
         match (self.once, self.plan.next) {
-            (None, 0) => Write { key, value: None, only },
-            _ => Grant { holder: [0; 8], ..self.clone() }.write(key, only),
+            (None, 0) => Write { key, value: None, precondition },
+            _ => Grant { holder: [0; 8], ..self.clone() }.write(key, precondition),
         }
     }
 
     /// Returns the write that stores this grant under the given condition.
-    pub(crate) fn write(&self, key: String, only: Only) -> Write {
-        Write { key, value: Some(self.bytes()), only }
+    pub(crate) fn write(&self, key: String, precondition: Precondition) -> Write {
+        Write { key, value: Some(self.bytes()), precondition }
     }
 
     fn bytes(&self) -> Bytes {

@@ -5,7 +5,7 @@
 
 use super::ownership::Ownership;
 use crate::attempt::TimeLimits;
-use crate::store::cron::times::{Due, Times};
+use crate::store::cron::schedule::{CronSchedule, Due};
 use devts::Result;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -36,7 +36,7 @@ pub enum Missed {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
+pub(crate) struct JobOptions {
     pub(crate) missed: Missed,
     pub(crate) limits: TimeLimits,
     pub(crate) retries: u32,
@@ -47,20 +47,24 @@ pub(crate) struct Options {
 pub(crate) type JobWork = Box<dyn Fn(Arc<Ownership>, Due) -> BoxFuture<'static, Result> + Send>;
 
 /// A spawned schedule.
-pub(crate) struct Job {
-    pub(crate) times: Times,
-    pub(crate) options: Options,
+pub(crate) struct ScheduledJob {
+    pub(crate) cron: CronSchedule,
+    pub(crate) options: JobOptions,
     /// The mutex is only here to make the user's closure `Sync`.
     work: Mutex<JobWork>,
     cancelled: Shared<oneshot::Receiver<()>>,
 }
 
-impl Job {
+impl ScheduledJob {
     /// Creates a job, which is cancelled when the returned sender is dropped.
-    pub(crate) fn new(times: Times, options: Options, work: JobWork) -> (Arc<Job>, oneshot::Sender<()>) {
+    pub(crate) fn new(
+        cron: CronSchedule,
+        options: JobOptions,
+        work: JobWork,
+    ) -> (Arc<ScheduledJob>, oneshot::Sender<()>) {
         let (alive, cancelled) = oneshot::channel();
-
-        (Arc::new(Job { times, options, work: Mutex::new(work), cancelled: cancelled.shared() }), alive)
+        let job = ScheduledJob { cron, options, work: Mutex::new(work), cancelled: cancelled.shared() };
+        (Arc::new(job), alive)
     }
 
     pub(crate) fn start(&self, ownership: Arc<Ownership>, due: Due) -> BoxFuture<'static, Result> {
@@ -74,11 +78,11 @@ impl Job {
     /// Returns the first due time after `cursor` that this job's [`Missed`] policy does not skip.
     /// `idle_since` is when the job last became able to run.
     pub(crate) fn next_run(&self, cursor: u64, idle_since: u64, now: u64) -> Option<u64> {
-        let after = |secs| self.times.after(secs).map(|due| due.secs());
+        let after = |secs| self.cron.after(secs).map(|due| due.secs());
         match self.options.missed {
             Missed::All => after(cursor),
             Missed::Newest => match after(cursor)? {
-                next if next < now => Some(self.times.until(now).map_or(next, |due| due.secs().max(next))),
+                next if next < now => Some(self.cron.until(now).map_or(next, |due| due.secs().max(next))),
                 next => Some(next),
             },
             Missed::Skip => match after(cursor.max(idle_since))? {
@@ -90,15 +94,15 @@ impl Job {
 }
 
 /// The jobs of one lease on this node, in the order in which they were registered.
-pub(crate) struct Group {
-    jobs: Mutex<Vec<Weak<Job>>>,
-    /// See [`Jobs::attempts`].
+pub(crate) struct JobGroup {
+    jobs: Mutex<Vec<Weak<ScheduledJob>>>,
+    /// See [`ScheduledJobs::attempts`].
     pub(crate) attempts: Weak<()>,
 }
 
-impl Group {
+impl JobGroup {
     /// Returns the jobs that have not been cancelled.
-    pub(crate) fn jobs(&self) -> Vec<Arc<Job>> {
+    pub(crate) fn jobs(&self) -> Vec<Arc<ScheduledJob>> {
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         jobs.retain(|job| job.strong_count() > 0);
         let alive = jobs.iter().filter_map(Weak::upgrade);
@@ -108,18 +112,18 @@ impl Group {
 
 /// The state that a store's node keeps for schedules.
 #[derive(Default)]
-pub(crate) struct Jobs {
-    groups: BTreeMap<String, Weak<Group>>,
+pub(crate) struct ScheduledJobs {
+    groups: BTreeMap<String, Weak<JobGroup>>,
     /// Each attempt on this node holds a strong reference until its outcome is recorded.
     attempts: Arc<()>,
 }
 
-impl Jobs {
-    pub(crate) fn register(&mut self, name: String, job: &Arc<Job>) -> Arc<Group> {
+impl ScheduledJobs {
+    pub(crate) fn register(&mut self, name: String, job: &Arc<ScheduledJob>) -> Arc<JobGroup> {
         self.groups.retain(|_, group| group.strong_count() > 0);
         let known = self.groups.get(&name).and_then(Weak::upgrade);
         let group = known.unwrap_or_else(|| {
-            Arc::new(Group { jobs: Mutex::default(), attempts: Arc::downgrade(&self.attempts) })
+            Arc::new(JobGroup { jobs: Mutex::default(), attempts: Arc::downgrade(&self.attempts) })
         });
         group.jobs.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(job));
         self.groups.insert(name, Arc::downgrade(&group));
@@ -132,7 +136,7 @@ impl Jobs {
     }
 }
 
-impl fmt::Debug for Jobs {
+impl fmt::Debug for ScheduledJobs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
     }

@@ -6,7 +6,7 @@
 use super::runs::{CurrentRun, RunOutcome, Runs};
 use crate::compat::store::ledger::{self as format, PREFIX};
 use crate::store::error::StoreError;
-use crate::store::storage::map::{LEASES, Map, Only, Versioned, Write};
+use crate::store::storage::map::{LEASES, Map, Versioned, Write};
 use bytes::Bytes;
 use devts::Cluster;
 use devts::toolkit::log_line;
@@ -49,7 +49,7 @@ pub(crate) fn all(map: &Map) -> impl Iterator<Item = (&str, Ledger)> {
 pub(crate) fn delete(map: &Map, name: &str) -> Option<Write> {
     let key = key(name);
     let version = map.get(&key)?.version;
-    Some(Write { key, value: None, only: Only::Version(version) })
+    Some(Write::delete(key, version))
 }
 
 impl Ledger {

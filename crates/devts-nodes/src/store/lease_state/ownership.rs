@@ -15,21 +15,21 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// A reading of the monotonic clock and the wall clock. One of them may stop while the host is suspended.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Moment {
-    pub(crate) now: Duration,
+pub(crate) struct ClockReading {
+    pub(crate) monotonic: Duration,
     pub(crate) wall: Duration,
 }
 
-impl Moment {
-    pub(crate) fn of(node: &Cluster) -> Moment {
-        Moment { now: node.now(), wall: node.wall() }
+impl ClockReading {
+    pub(crate) fn of(node: &Cluster) -> ClockReading {
+        ClockReading { monotonic: node.now(), wall: node.wall() }
     }
 
     /// Returns an upper bound for the time since `earlier`. Any divergence of the two clocks is counted as
     /// time spent suspended.
-    pub(crate) fn since(self, earlier: Moment) -> Duration {
-        let difference = (self.wall + earlier.now).abs_diff(earlier.wall + self.now);
-        self.now.saturating_sub(earlier.now) + difference
+    pub(crate) fn since(self, earlier: ClockReading) -> Duration {
+        let difference = (self.wall + earlier.monotonic).abs_diff(earlier.wall + self.monotonic);
+        self.monotonic.saturating_sub(earlier.monotonic) + difference
     }
 }
 
@@ -59,13 +59,13 @@ struct State {
     /// The last known version of the lease's key.
     version: u64,
     /// When the last successful renewal was sent. The lease duration counts from this moment.
-    renewed: Moment,
+    renewed: ClockReading,
     /// The last `once` number for which a caller has received `true`. After a cancelled call, the grant has a
     /// greater one.
     acknowledged_once: Option<(u64, u64)>,
     /// Set while `once` is being called only with numbers below the last committed one.
     skipped: Option<Skipped>,
-    /// The number of [`Running`] guards. Once it has dropped to 0 it never rises again, because the lease may
+    /// The number of [`LeaseGuard`]s. Once it has dropped to 0 it never rises again, because the lease may
     /// have been released.
     running: u32,
 }
@@ -81,9 +81,9 @@ struct Skipped {
 /// A guard that prevents the release of a lease. The work, each closure of
 /// [`Lease::unblock`](crate::store::Lease::unblock) and each attempt of a schedule holds one.
 #[derive(Debug)]
-pub(crate) struct Running(Arc<Ownership>);
+pub(crate) struct LeaseGuard(Arc<Ownership>);
 
-impl Drop for Running {
+impl Drop for LeaseGuard {
     fn drop(&mut self) {
         self.0.lock().running -= 1;
         self.0.waker.wake();
@@ -111,7 +111,7 @@ impl Ownership {
 
     /// Records a grant before it is written, so that it is released even if the outcome of the write is never
     /// known.
-    pub(crate) fn attempt(&self, grant: Grant) {
+    pub(crate) fn record_pending_grant(&self, grant: Grant) {
         let mut state = self.lock();
         state.acknowledged_once = grant.once;
         state.plan = grant.plan;
@@ -130,24 +130,29 @@ impl Ownership {
 
     /// Records that the lease was acquired with this version, by a write that was sent at `renewed`. Returns
     /// the guard for the work.
-    pub(crate) fn hold(self: &Arc<Ownership>, grant: Grant, version: u64, renewed: Moment) -> Running {
-        self.attempt(Grant { fence: version, ..grant });
+    pub(crate) fn hold(
+        self: &Arc<Ownership>,
+        grant: Grant,
+        version: u64,
+        renewed: ClockReading,
+    ) -> LeaseGuard {
+        self.record_pending_grant(Grant { fence: version, ..grant });
         let mut state = self.lock();
         state.version = version;
         state.renewed = renewed;
         state.running = 1;
-        Running(self.clone())
+        LeaseGuard(self.clone())
     }
 
     /// Returns another guard, or `None` if the lease may already have been released. The check and the
     /// increment share one lock, so they cannot race with the release.
-    pub(crate) fn try_retain(self: &Arc<Ownership>) -> Option<Running> {
+    pub(crate) fn try_retain(self: &Arc<Ownership>) -> Option<LeaseGuard> {
         let mut state = self.lock();
         if state.running == 0 {
             return None;
         }
         state.running += 1;
-        Some(Running(self.clone()))
+        Some(LeaseGuard(self.clone()))
     }
 
     /// Signals that the node is stopping. [`has_ended`](Ownership::has_ended) becomes true once the work has
@@ -197,13 +202,13 @@ impl Ownership {
         self.lock().grant.once.map(|(number, _)| number)
     }
 
-    pub(crate) fn renewed(&self) -> Moment {
+    pub(crate) fn renewed(&self) -> ClockReading {
         self.lock().renewed
     }
 
     /// Returns the grant for the next renewal, optionally with a new `once` number, and the version that it
     /// must replace.
-    pub(crate) fn renewal(&self, sent: Moment, number: Option<u64>) -> (Grant, u64) {
+    pub(crate) fn renewal(&self, sent: ClockReading, number: Option<u64>) -> (Grant, u64) {
         let state = self.lock();
         let before = &state.grant;
         let new = number.filter(|number| before.once.is_none_or(|(last, _)| last < *number));
@@ -231,12 +236,12 @@ impl Ownership {
     /// Adopts a stored grant if it belongs to this holder, and returns whether it does.
     pub(crate) fn adopt_if_ours(&self, found: &Versioned) -> bool {
         let grant = Grant::read(found).ok().filter(|grant| grant.holder == self.holder);
-        grant.map(|grant| self.learn(found.version, grant)).is_some()
+        grant.map(|grant| self.adopt_grant(found.version, grant)).is_some()
     }
 
     /// Adopts a grant of this holder, unless a later version is already known. Concurrent renewals can
     /// complete out of order.
-    pub(crate) fn learn(&self, version: u64, grant: Grant) {
+    pub(crate) fn adopt_grant(&self, version: u64, grant: Grant) {
         let mut state = self.lock();
         if version > state.version {
             if grant.once.is_none() {
@@ -248,9 +253,9 @@ impl Ownership {
     }
 
     /// Extends the lease after a successful renewal that was sent at `sent`. It is never shortened.
-    pub(crate) fn extend(&self, sent: Moment) {
+    pub(crate) fn extend(&self, sent: ClockReading) {
         let mut state = self.lock();
-        if sent.now > state.renewed.now {
+        if sent.monotonic > state.renewed.monotonic {
             state.renewed = sent;
         }
     }
@@ -260,7 +265,7 @@ impl Ownership {
     ///
     /// The result is `true` exactly once per committed number. It goes to the first caller that gets here,
     /// which need not be the one that wrote the number, since that one may have been cancelled.
-    pub(crate) fn number(&self, number: u64, now: Duration) -> Option<bool> {
+    pub(crate) fn once_result(&self, number: u64, now: Duration) -> Option<bool> {
         let mut state = self.lock();
         let done = state.grant.once.filter(|(last, _)| *last >= number && state.running > 0)?;
         let is_first = done.0 == number && state.acknowledged_once != Some(done);

@@ -130,17 +130,17 @@ impl<R> Callers<R> {
         Some((Batch { term, ids, unanswered }, values))
     }
 
-    /// Handles the response to a batch: the first `taken` commands were appended, and the rest is queued
+    /// Handles the response to a batch: the first `appended` commands were appended, and the rest is queued
     /// again. `last` is the receiver's last log index, if it is the leader of the batch's term.
-    pub(crate) fn answered(
+    pub(crate) fn on_batch_response(
         &mut self,
         mut batch: Batch,
-        taken: usize,
+        appended: usize,
         refused: Option<StoreError>,
         last: Option<u64>,
     ) {
         let term = batch.term;
-        for id in batch.ids.split_off(taken.min(batch.ids.len())).into_iter().rev() {
+        for id in batch.ids.split_off(appended.min(batch.ids.len())).into_iter().rev() {
             if let Some(caller) = self.sent(id, term) {
                 caller.last_possible = None;
                 caller.may_be_skipped = false;
@@ -150,7 +150,7 @@ impl<R> Callers<R> {
         let mut open = [batch.unanswered, batch.ids].concat();
         open.retain(|id| self.sent(*id, term).is_some());
         match last {
-            Some(index) => open.iter().for_each(|id| self.place(*id, Position { term, index })),
+            Some(index) => open.iter().for_each(|id| self.set_last_possible(*id, Position { term, index })),
             None if term >= self.unanswered.0 => self.unanswered = (term, open),
             None => {}
         }
@@ -161,7 +161,7 @@ impl<R> Callers<R> {
 
     /// Handles a batch whose response was lost. Any of its commands may have been appended.
     pub(crate) fn lost(&mut self, batch: Batch) {
-        self.answered(batch, usize::MAX, None, None);
+        self.on_batch_response(batch, usize::MAX, None, None);
     }
 
     /// Returns the caller of a command that was sent in this term and has no tighter bound on its position
@@ -170,7 +170,7 @@ impl<R> Callers<R> {
         self.callers.get_mut(&id).filter(|caller| caller.last_possible == Some(end_of(term)))
     }
 
-    fn place(&mut self, id: u64, last_possible: Position) {
+    fn set_last_possible(&mut self, id: u64, last_possible: Position) {
         self.callers.entry(id).and_modify(|caller| caller.last_possible = Some(last_possible));
     }
 
@@ -202,7 +202,7 @@ impl<R> Callers<R> {
     ///
     /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
     /// waiting, because a command can still arrive after the snapshot.
-    pub(super) fn skipped_entries(&mut self) {
+    pub(super) fn on_snapshot_restored(&mut self) {
         for caller in self.callers.values_mut() {
             caller.may_be_skipped = caller.last_possible.is_some();
         }
@@ -233,7 +233,7 @@ mod tests {
         callers.lost(batch);
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "");
-        callers.answered(batch, 0, None, Some(8));
+        callers.on_batch_response(batch, 0, None, Some(8));
         callers.end(1, Ok(()));
         assert!(sent_at(&mut callers, 1, 7).is_none());
         assert_eq!(sent_at(&mut callers, 1, 8).unwrap().1, "b");
@@ -246,8 +246,8 @@ mod tests {
         let (early, _) = sent_at(&mut callers, 1, 5).unwrap();
         let (late, values) = sent_at(&mut callers, 2, 6).unwrap();
         assert_eq!(values, "a");
-        callers.answered(early, 0, Some(StoreError::Busy), Some(5));
-        callers.answered(late, 1, None, Some(7));
+        callers.on_batch_response(early, 0, Some(StoreError::Busy), Some(5));
+        callers.on_batch_response(late, 1, None, Some(7));
         assert!(sent_at(&mut callers, 2, 6).is_none());
     }
 
@@ -257,8 +257,8 @@ mod tests {
         let mut accepted = callers.add(1, "a".into(), DEADLINE);
         let _refused = callers.add(2, "b".into(), DEADLINE);
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
-        callers.skipped_entries();
-        callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
+        callers.on_snapshot_restored();
+        callers.on_batch_response(batch, 1, Some(StoreError::Busy), Some(6));
         assert_eq!(sent_at(&mut callers, 1, 6).unwrap().1, "b");
         assert_eq!(accepted.try_recv(), Ok(Some(Err(StoreError::Unknown))));
     }
@@ -268,7 +268,7 @@ mod tests {
         let mut callers = Callers::default();
         let mut receivers = [callers.add(1, "a".into(), DEADLINE), callers.add(2, "b".into(), DEADLINE)];
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
-        callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
+        callers.on_batch_response(batch, 1, Some(StoreError::Busy), Some(6));
         callers.tick(Position { term: 1, index: 5 }, DEADLINE);
         let errors = receivers.each_mut().map(|receiver| receiver.try_recv().unwrap().unwrap().unwrap_err());
         assert_eq!((errors, callers.bytes), ([StoreError::Unknown, StoreError::Busy], 0));

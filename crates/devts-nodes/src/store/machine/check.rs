@@ -47,13 +47,13 @@ struct Record<M> {
     /// A hash of the state and the reply after each command, by its index.
     results: BTreeMap<u64, u64>,
     /// For each command id, the highest index that any caller had seen when the call started.
-    began: BTreeMap<u64, u64>,
+    seen_at_start: BTreeMap<u64, u64>,
     /// The log index of each applied command, by id.
     applied_at: BTreeMap<u64, u64>,
     /// Calls that failed and were definitely not applied.
     definitely_failed: BTreeSet<u64>,
     /// The highest index that any caller has seen.
-    known: u64,
+    highest_seen: u64,
     violation: Option<String>,
 }
 
@@ -91,15 +91,15 @@ pub(crate) trait Verifier: Send + Sync {
     /// The node has detected a violation itself.
     fn fail(&self, text: &str);
     /// The highest log index that any caller has seen.
-    fn known(&self) -> u64;
+    fn highest_seen(&self) -> u64;
     /// A caller submits the command with this id.
-    fn begins(&self, id: u64);
+    fn call_started(&self, id: u64);
     /// The node has applied a command.
     fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply);
     /// A caller has received its reply, or this error.
-    fn ended(&self, id: u64, error: Option<&StoreError>);
-    /// A read that started when `known` was the highest index seen has observed the state at `index`.
-    fn read(&self, known: u64, index: u64);
+    fn call_ended(&self, id: u64, error: Option<&StoreError>);
+    /// A read that started when `highest_seen` was the highest index seen has observed the state at `index`.
+    fn read(&self, highest_seen: u64, index: u64);
 }
 
 impl<M: Machine> Verifier for Check<M> {
@@ -107,14 +107,14 @@ impl<M: Machine> Verifier for Check<M> {
         self.lock().verify(false, || text.into());
     }
 
-    fn known(&self) -> u64 {
-        self.lock().known
+    fn highest_seen(&self) -> u64 {
+        self.lock().highest_seen
     }
 
-    fn begins(&self, id: u64) {
+    fn call_started(&self, id: u64) {
         let mut record = self.lock();
-        let known = record.known;
-        record.began.insert(id, known);
+        let highest_seen = record.highest_seen;
+        record.seen_at_start.insert(id, highest_seen);
     }
 
     fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply) {
@@ -126,13 +126,13 @@ impl<M: Machine> Verifier for Check<M> {
             let reply = record.model.apply(command, &mut at.clone());
             let expected = self::result(&record.model, &reply);
             record.results.insert(index, expected);
-            let began = record.began.get(&id).copied();
+            let seen_at_start = record.seen_at_start.get(&id).copied();
             let earlier = record.applied_at.insert(id, index);
             record
                 .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
-            record.verify(began < Some(index), || {
+            record.verify(seen_at_start < Some(index), || {
                 format!(
-                    "command {index} is ordered before index {began:?}, which completed before it started"
+                    "command {index} is ordered before index {seen_at_start:?}, which completed before it started"
                 )
             });
             let has_failed = record.definitely_failed.contains(&id);
@@ -144,11 +144,11 @@ impl<M: Machine> Verifier for Check<M> {
         record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
     }
 
-    fn ended(&self, id: u64, error: Option<&StoreError>) {
+    fn call_ended(&self, id: u64, error: Option<&StoreError>) {
         let mut record = self.lock();
         let index = record.applied_at.get(&id).copied();
         match error {
-            None => record.known = record.known.max(index.unwrap_or_default()),
+            None => record.highest_seen = record.highest_seen.max(index.unwrap_or_default()),
             Some(StoreError::Unknown | StoreError::Stopped) => {}
             Some(error) => {
                 record.definitely_failed.insert(id);
@@ -159,11 +159,11 @@ impl<M: Machine> Verifier for Check<M> {
         }
     }
 
-    fn read(&self, known: u64, index: u64) {
+    fn read(&self, highest_seen: u64, index: u64) {
         let mut record = self.lock();
-        record.known = record.known.max(index);
-        record.verify(known <= index, || {
-            format!("stale read: it saw index {index} after {known} had completed")
+        record.highest_seen = record.highest_seen.max(index);
+        record.verify(highest_seen <= index, || {
+            format!("stale read: it saw index {index} after {highest_seen} had completed")
         });
     }
 }

@@ -3,9 +3,9 @@
 //! A compaction also measures the size of the state, and produces the digest that nodes compare.
 
 use super::digest::Sample;
-use super::replay::Loaded;
+use super::replay::DecodedMachine;
 use crate::store::error::StoreError;
-use crate::store::storage::encoded::Encoded;
+use crate::store::storage::encoded::EncodedMachine;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -55,17 +55,17 @@ pub(crate) struct Compaction {
     samples: VecDeque<(u64, Sample)>,
 }
 
-fn period(encoded: &Encoded) -> Duration {
+fn period(encoded: &EncodedMachine) -> Duration {
     PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
 }
 
 /// Estimates the encoded size of the running state.
-fn running_len(encoded: &Encoded) -> usize {
+fn running_len(encoded: &EncodedMachine) -> usize {
     encoded.state_len() + encoded.commands_len()
 }
 
 /// Returns whether the running state is small enough for a turn to encode it occasionally.
-pub(super) fn can_encode_in_turn(encoded: &Encoded) -> bool {
+pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
     running_len(encoded) <= EXCEPTIONAL_LEN
 }
 
@@ -85,8 +85,8 @@ impl Compaction {
     /// Returns the compaction that is due, if any.
     pub(crate) fn next(
         &mut self,
-        running: &Loaded,
-        encoded: &Encoded,
+        running: &DecodedMachine,
+        encoded: &EncodedMachine,
         now: Duration,
     ) -> Option<NextCompaction> {
         self.plan_if_idle(running, encoded, now);
@@ -129,8 +129,8 @@ impl Compaction {
     pub(crate) fn applied(
         &mut self,
         before: Duration,
-        running: &Loaded,
-        encoded: &Encoded,
+        running: &DecodedMachine,
+        encoded: &EncodedMachine,
         has_diverged: bool,
         now: impl Fn() -> Duration,
     ) {
@@ -144,7 +144,7 @@ impl Compaction {
 
     /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last
     /// commands would stay unnoticed for as long as the store only serves reads.
-    fn plan_if_idle(&mut self, running: &Loaded, encoded: &Encoded, now: Duration) {
+    fn plan_if_idle(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, now: Duration) {
         let last = encoded.last();
         if self.idle.0 != last {
             self.idle = (last, Some(now + period(encoded)));
@@ -157,14 +157,14 @@ impl Compaction {
         }
     }
 
-    fn plan(&mut self, running: &Loaded, encoded: &Encoded, max_len: usize) {
+    fn plan(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, max_len: usize) {
         let served = (running_len(encoded) <= max_len).then(|| running.state.encode().ok()).flatten();
         self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
 
     /// Returns the error for new commands, if the state currently accepts only commands that free up space.
-    pub(crate) fn refusal(&self, encoded: &Encoded) -> Option<StoreError> {
+    pub(crate) fn refusal(&self, encoded: &EncodedMachine) -> Option<StoreError> {
         if self.has_failed {
             return Some(StoreError::Invalid { text: "the state cannot be stored: see the node's log" });
         }
@@ -176,13 +176,13 @@ impl Compaction {
     }
 
     /// Returns whether the last compaction covered all commands.
-    pub(crate) fn is_current(&self, encoded: &Encoded) -> bool {
+    pub(crate) fn is_current(&self, encoded: &EncodedMachine) -> bool {
         encoded.last() <= self.last_index.max(encoded.base().index)
     }
 
     /// Returns whether to compact: either the commands are large relative to the state, or commands are being
     /// refused and a new measurement may change that.
-    fn is_due(&self, encoded: &Encoded, now: Duration) -> bool {
+    fn is_due(&self, encoded: &EncodedMachine, now: Duration) -> bool {
         let len = encoded.state_len();
         let is_large = encoded.commands_len()
             >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(MIN_COMMAND_BYTES);

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// New fields need `#[serde(default)]`, and older releases ignore them. A new variant makes older releases
 /// stop.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Sent {
+pub(crate) enum CommandEnvelope {
     Command {
         /// A random id that identifies the call.
         id: u64,
@@ -63,7 +63,7 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Field, Sent, decode, encode, encode_checked};
+    use super::{CommandEnvelope, Field, decode, encode, encode_checked};
     use crate::store::At;
     use crate::store::machine::fields::FieldUsage;
     use devts::Codec;
@@ -99,10 +99,10 @@ mod tests {
     #[test]
     fn command_and_state_encodings_are_stable() {
         let time = Duration::new(300, 5);
-        let sent = Sent::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
+        let sent = CommandEnvelope::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
         assert_eq!(to_cbor(&sent).unwrap(), COMMAND);
-        assert_eq!(Codec::Cbor.decode::<Sent>(COMMAND).unwrap(), sent);
-        assert_eq!(Codec::Cbor.decode::<Sent>(LATER_COMMAND).unwrap(), sent);
+        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(COMMAND).unwrap(), sent);
+        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(LATER_COMMAND).unwrap(), sent);
         let head = Head { state: encode(&Stock { tea: 2 }).unwrap(), time, fields: None };
         assert_eq!(to_cbor(&head).unwrap(), STATE);
         assert_eq!(Codec::Cbor.decode::<Head>(STATE).unwrap(), head);

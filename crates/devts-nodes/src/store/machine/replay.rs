@@ -6,9 +6,9 @@ use super::digest::Digest;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{Sent, encode, guard};
+use super::format::{CommandEnvelope, encode, guard};
 use crate::compat::store::head::{self, BaseContents, Head};
-use crate::store::storage::encoded::{Base, Encoded, freed_in_steps};
+use crate::store::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use bytes::Bytes;
 use devts::Codec;
 use std::cell::RefCell;
@@ -16,21 +16,21 @@ use std::fmt;
 use std::time::Duration;
 
 /// A decoded state machine.
-pub(crate) struct Loaded {
+pub(crate) struct DecodedMachine {
     machine_type: MachineType,
     pub(crate) state: Box<dyn AnyMachine>,
     /// The time of the last command.
     pub(crate) time: Duration,
 }
 
-impl fmt::Debug for Loaded {
+impl fmt::Debug for DecodedMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Loaded").field("time", &self.time).finish_non_exhaustive()
     }
 }
 
 /// A command that was applied.
-pub(crate) struct Done {
+pub(crate) struct AppliedCommand {
     /// The id of its call.
     pub(crate) id: u64,
     pub(crate) command: Bytes,
@@ -38,20 +38,23 @@ pub(crate) struct Done {
     pub(crate) reply: Box<dyn AnyReply>,
 }
 
-impl Loaded {
+impl DecodedMachine {
     /// Returns the default state, before any command.
-    pub(crate) fn initial(machine_type: MachineType) -> Loaded {
-        Loaded { machine_type, state: (machine_type.default)(), time: Duration::ZERO }
+    pub(crate) fn initial(machine_type: MachineType) -> DecodedMachine {
+        DecodedMachine { machine_type, state: (machine_type.default)(), time: Duration::ZERO }
     }
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
     /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state,
     /// or its base is missing fields of the state, the base is replaced, and the caller must persist it.
-    pub(crate) fn of(machine_type: MachineType, encoded: &mut Encoded) -> Result<Loaded, String> {
+    pub(crate) fn of(
+        machine_type: MachineType,
+        encoded: &mut EncodedMachine,
+    ) -> Result<DecodedMachine, String> {
         if machine_type.is_none() {
-            return match *encoded == Encoded::default() {
-                true => Ok(Loaded::initial(machine_type)),
+            return match *encoded == EncodedMachine::default() {
+                true => Ok(DecodedMachine::initial(machine_type)),
                 false => {
                     Err("the data belongs to a `Store` with a state machine: add `.machine::<..>()`".into())
                 }
@@ -65,7 +68,7 @@ impl Loaded {
                 )?;
             encoded.replace_base(base);
         }
-        let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
+        let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
         if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
             encoded.replace_base(base);
         }
@@ -77,7 +80,7 @@ impl Loaded {
     /// its default.
     ///
     /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
-    fn base_with_new_fields(&self, base: &Base, in_use: FieldSet) -> Option<Base> {
+    fn base_with_new_fields(&self, base: &BaseState, in_use: FieldSet) -> Option<BaseState> {
         let written = self.state.encode().ok()?;
         // The common case is an unchanged type, which must not cost further passes over a large state.
         if written.len() == base.state.len() {
@@ -93,7 +96,7 @@ impl Loaded {
     }
 
     /// Applies the commands after the base, up to this index.
-    fn replay(&mut self, encoded: &Encoded, until: u64) -> Result<(), String> {
+    fn replay(&mut self, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
         for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
             self.apply(index, value)?;
         }
@@ -101,8 +104,8 @@ impl Loaded {
     }
 
     /// Decodes the state in a base. Also returns the fields that it is known to use.
-    fn read(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
-        Loaded::decode(machine_type, base).map_err(|why| {
+    fn read(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
+        DecodedMachine::decode(machine_type, base).map_err(|why| {
             format!(
                 "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
                 machine_type.name
@@ -110,7 +113,7 @@ impl Loaded {
         })
     }
 
-    fn decode(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
+    fn decode(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
         let BaseContents { state: bytes, time, fields } = head::read(base)?;
         let (state, in_use) = match &fields {
             Some(FieldUsage { defaults, in_use }) => {
@@ -119,18 +122,18 @@ impl Loaded {
             }
             None => decode_with_fields(machine_type, &bytes, false)?,
         };
-        Ok((Loaded { machine_type, state, time }, in_use))
+        Ok((DecodedMachine { machine_type, state, time }, in_use))
     }
 
     /// Applies the command in the log entry at `index`.
-    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done, String> {
+    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<AppliedCommand, String> {
         let applied = guard(|| {
-            let Sent::Command { id, time, command } =
+            let CommandEnvelope::Command { id, time, command } =
                 Codec::Cbor.decode(value).map_err(|_| "it was written by a newer release of devts")?;
             self.time = self.time.max(time);
             let at = At { index, time: self.time, random: id };
             let reply = self.state.apply_encoded(&command, &mut at.clone())?;
-            Ok(Done { id, command, at, reply })
+            Ok(AppliedCommand { id, command, at, reply })
         });
         applied.map_err(|why| {
             format!(
@@ -144,7 +147,7 @@ impl Loaded {
 
 /// The result of [`compact`].
 pub(crate) struct Compacted {
-    pub(crate) base: Base,
+    pub(crate) base: BaseState,
     pub(crate) digest: Digest,
     /// The digest of the replayed state, if the base was made of the served state instead.
     pub(crate) replayed: Option<Digest>,
@@ -154,13 +157,13 @@ pub(crate) struct Compacted {
 /// running state at that index, and takes precedence over the replay.
 pub(super) fn compact(
     machine_type: MachineType,
-    encoded: &Encoded,
+    encoded: &EncodedMachine,
     index: u64,
     served: Option<Bytes>,
 ) -> Result<Compacted, String> {
-    let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
+    let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
     loaded.replay(encoded, index)?;
-    let Loaded { state, time, .. } = loaded;
+    let DecodedMachine { state, time, .. } = loaded;
     let written = into_bytes(state)?;
     let replayed = served.is_some().then(|| Digest::of(&written));
     let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
@@ -186,7 +189,7 @@ pub(super) fn to_base(
     time: Duration,
     index: u64,
     in_use: FieldSet,
-) -> Result<(Base, Digest), String> {
+) -> Result<(BaseState, Digest), String> {
     let digest = Digest::of(&written);
     let (copy, present) = decode_with_fields(machine_type, &written, false)?;
     drop(written);
@@ -196,7 +199,7 @@ pub(super) fn to_base(
     }
     let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
     let head = encode(&Head::new(time, fields))?;
-    Ok((Base { head, state, index }, digest))
+    Ok((BaseState { head, state, index }, digest))
 }
 
 /// Decodes a state, and collects the fields that occur in it.
@@ -221,7 +224,9 @@ fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{At, Base, Encoded, Loaded, MachineType, Sent, compact, encode};
+    use super::{
+        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, compact, encode,
+    };
     use crate::store::Machine;
     use crate::store::machine::erased::downcast_state;
     use serde::{Deserialize, Serialize};
@@ -254,12 +259,13 @@ mod tests {
     }
 
     /// Builds a stored state with `tea: 2` at 300 s, embedded in its head, followed by these commands.
-    fn stored(commands: &[u64]) -> Encoded {
+    fn stored(commands: &[u64]) -> EncodedMachine {
         let head = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x00";
-        let mut encoded = Encoded::default();
-        encoded.replace_base(Base { head: head[..].into(), ..Base::default() });
+        let mut encoded = EncodedMachine::default();
+        encoded.replace_base(BaseState { head: head[..].into(), ..BaseState::default() });
         for (index, boxes) in (1..).zip(commands) {
-            let sent = Sent::Command { id: index, time: Duration::ZERO, command: encode(boxes).unwrap() };
+            let sent =
+                CommandEnvelope::Command { id: index, time: Duration::ZERO, command: encode(boxes).unwrap() };
             encoded.push(index, &encode(&sent).unwrap());
         }
         encoded
@@ -268,14 +274,17 @@ mod tests {
     #[test]
     fn compaction_preserves_the_state() {
         let stock = MachineType::of::<Stock>();
-        let tea = |loaded: &Loaded| downcast_state::<Stock>(&*loaded.state).tea;
+        let tea = |loaded: &DecodedMachine| downcast_state::<Stock>(&*loaded.state).tea;
         let mut encoded = stored(&[10, 100, 1000]);
         for index in 1..=3 {
-            let loaded = Loaded::of(stock, &mut encoded).unwrap();
+            let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
             assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
             encoded.replace_base(compact(stock, &encoded, index, None).unwrap().base);
         }
-        assert_eq!((tea(&Loaded::of(stock, &mut encoded).unwrap()), encoded.commands_len()), (1112, 0));
+        assert_eq!(
+            (tea(&DecodedMachine::of(stock, &mut encoded).unwrap()), encoded.commands_len()),
+            (1112, 0)
+        );
     }
 
     #[test]

@@ -6,13 +6,13 @@ use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
 use super::digest::Sample;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::format::{catch, guard};
-use super::replay::{Compacted, Done, Loaded, compact, not_reproduced};
+use super::replay::{AppliedCommand, Compacted, DecodedMachine, compact, not_reproduced};
 use super::served::ServedState;
 use crate::hash::hash_bytes;
 use crate::store::error::StoreError;
 use crate::store::raft::replica::{Applied, Effect};
 use crate::store::storage::discard::discard;
-use crate::store::storage::encoded::{Base, Encoded};
+use crate::store::storage::encoded::{BaseState, EncodedMachine};
 use crate::store::storage::record::Position;
 use devts::Cluster;
 use devts::toolkit::warn_throttled;
@@ -26,7 +26,7 @@ pub(crate) type Observer = Box<dyn FnMut(&dyn AnyMachine) -> bool + Send>;
 /// The state that serves reads, with its pending commands, observers and compactions.
 pub(crate) struct RunningMachine {
     machine_type: MachineType,
-    running: Loaded,
+    running: DecodedMachine,
     /// Whether this node has seen two different states after the same command.
     has_diverged: bool,
     /// How often the state has been replaced. A compaction of an earlier state is discarded.
@@ -61,7 +61,7 @@ impl RunningMachine {
     pub(crate) fn new(machine_type: MachineType) -> RunningMachine {
         RunningMachine {
             machine_type,
-            running: Loaded::initial(machine_type),
+            running: DecodedMachine::initial(machine_type),
             has_diverged: false,
             restores: 0,
             compaction: Compaction::new(machine_type.max_bytes),
@@ -115,7 +115,7 @@ impl RunningMachine {
 
     /// Encodes the running state for a backup, unless that would block the node for long without any sign
     /// that it is needed.
-    pub(crate) fn served_state(&self, encoded: &Encoded) -> Option<ServedState> {
+    pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
         let is_needed = self.has_diverged || (!self.machine_type.is_none() && can_encode_in_turn(encoded));
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
@@ -144,12 +144,13 @@ impl RunningMachine {
     pub(crate) fn applied(
         &mut self,
         applied: &Applied,
-        encoded: &Encoded,
+        encoded: &EncodedMachine,
         node: &Cluster,
     ) -> Result<(), String> {
         let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
-        let Done { id, command, at, reply } = self.running.apply(applied.position.index, payload)?;
+        let AppliedCommand { id, command, at, reply } =
+            self.running.apply(applied.position.index, payload)?;
         if let Some(check) = &self.check {
             check.applied(id, &at, &command, self.state(), &*reply);
         }
@@ -159,8 +160,8 @@ impl RunningMachine {
     }
 
     /// Replaces the running state, from a snapshot or from the disk.
-    pub(crate) fn restore(&mut self, loaded: Loaded, node: &Cluster) {
-        self.callers.skipped_entries();
+    pub(crate) fn restore(&mut self, loaded: DecodedMachine, node: &Cluster) {
+        self.callers.on_snapshot_restored();
         self.restores += 1;
         self.compaction = Compaction::new(self.machine_type.max_bytes);
         discard(node, std::mem::replace(&mut self.running, loaded));
@@ -189,7 +190,7 @@ impl RunningMachine {
     /// Starts a compaction if one is due and none is running. The caller runs the closure on another thread.
     pub(crate) fn start_compaction(
         &mut self,
-        encoded: &Encoded,
+        encoded: &EncodedMachine,
         now: Duration,
     ) -> Option<(RunningCompaction, impl FnOnce() -> Result<Compacted, String> + Send + use<>)> {
         if self.is_compacting {
@@ -210,7 +211,7 @@ impl RunningMachine {
         running: RunningCompaction,
         result: Result<Compacted, String>,
         node: &Cluster,
-    ) -> Option<Base> {
+    ) -> Option<BaseState> {
         self.is_compacting = false;
         if self.restores != running.restores {
             discard(node, result);

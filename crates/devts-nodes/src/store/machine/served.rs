@@ -7,7 +7,7 @@ use super::erased::MachineType;
 use super::fields::FieldSet;
 use super::replay::{Compacted, compact, not_reproduced, to_base};
 use crate::store::error::StoreError;
-use crate::store::storage::encoded::Encoded;
+use crate::store::storage::encoded::EncodedMachine;
 use bytes::Bytes;
 use devts::Cluster;
 use devts::toolkit::{unblock_disk, warn_throttled};
@@ -26,7 +26,11 @@ pub(crate) struct ServedState {
 impl ServedState {
     /// Replaces the content of `encoded` with this state, unless a replay reproduces it. Both must have been
     /// taken in the same turn.
-    pub(crate) async fn correct(self, encoded: &mut Encoded, node: &Cluster) -> Result<(), StoreError> {
+    pub(crate) async fn correct(
+        self,
+        encoded: &mut EncodedMachine,
+        node: &Cluster,
+    ) -> Result<(), StoreError> {
         let ServedState { machine_type, state, time, has_diverged } = self;
         let index = encoded.last();
         if has_diverged {

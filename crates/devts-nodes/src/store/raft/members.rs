@@ -1,7 +1,7 @@
 //! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
 
 use super::message::Hello;
-use crate::store::storage::record::{DiskId, Voters};
+use crate::store::storage::record::{Configuration, DiskId};
 use devts::remote::{Name, Names};
 use devts::toolkit::log_line;
 use devts::{Cluster, Member, NodeId};
@@ -20,7 +20,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Members {
     known: BTreeMap<NodeId, Hello>,
     /// The last node that was seen with each disk.
-    last: BTreeMap<DiskId, Member>,
+    last_member: BTreeMap<DiskId, Member>,
     /// The peers that have the same command schema as this node.
     verified: BTreeSet<NodeId>,
     /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
@@ -32,7 +32,7 @@ pub(crate) struct Members {
     /// The blank disks at the last review, and since when they have been the same.
     last_blank: (BTreeSet<DiskId>, Duration),
     /// When the next review of the membership is due.
-    next: Duration,
+    next_review: Duration,
     /// When quorum was lost, or when we last logged that.
     no_quorum_since: Option<Duration>,
     /// Whether the loss of quorum has been logged as a warning. Reminders are logged at info level.
@@ -102,7 +102,7 @@ impl Members {
     /// Records a peer's introduction. `member` is the peer's entry in the view.
     pub(crate) fn record(&mut self, node: NodeId, member: Option<&Member>, hello: Hello) {
         if let Some(member) = member {
-            self.last.insert(hello.disk, member.clone());
+            self.last_member.insert(hello.disk, member.clone());
         }
         self.left.remove(&hello.disk);
         self.has_newcomer |= self.known.get(&node).is_none_or(|before| before.founders != hello.founders);
@@ -110,7 +110,7 @@ impl Members {
         self.known.retain(|_, other| other.disk != hello.disk);
         let blank = hello.blank.clone();
         if self.known.insert(node, hello).is_none_or(|before| before.blank != blank) {
-            self.next = Duration::ZERO; // bootstrap waits until all nodes know each other
+            self.next_review = Duration::ZERO; // bootstrap waits until all nodes know each other
         }
     }
 
@@ -121,9 +121,9 @@ impl Members {
 
     /// Returns whether the periodic review of the membership is due. If so, schedules the next one.
     pub(crate) fn start_review(&mut self, now: Duration) -> bool {
-        let is_due = now >= self.next;
+        let is_due = now >= self.next_review;
         if is_due {
-            self.next = now + REVIEW_INTERVAL;
+            self.next_review = now + REVIEW_INTERVAL;
         }
         is_due
     }
@@ -133,11 +133,12 @@ impl Members {
     }
 
     /// Forgets the disks that are no longer part of the Raft configuration.
-    pub(crate) fn retain_disks(&mut self, config: &Voters) {
-        let Voters { voters, next, others } = config;
-        let is_of_store = |disk: &DiskId| [voters, next, others].iter().any(|disks| disks.contains(disk));
+    pub(crate) fn retain_disks(&mut self, config: &Configuration) {
+        let Configuration { voters, new_voters, learners } = config;
+        let is_of_store =
+            |disk: &DiskId| [voters, new_voters, learners].iter().any(|disks| disks.contains(disk));
         // A new disk is known before it is part of the configuration.
-        self.last.retain(|disk, member| is_of_store(disk) || self.known.contains_key(&member.id));
+        self.last_member.retain(|disk, member| is_of_store(disk) || self.known.contains_key(&member.id));
         self.left.retain(is_of_store);
     }
 
@@ -164,7 +165,7 @@ impl Members {
     /// detected.
     pub(crate) fn compare_stores(&mut self, applied: u64, founders: &BTreeSet<DiskId>) -> Option<NodeId> {
         let is_ahead = |hello: &Hello| {
-            hello.founders != *founders && (Some(applied), founders) < (hello.decides, &hello.founders)
+            hello.founders != *founders && (Some(applied), founders) < (hello.serving_index, &hello.founders)
         };
         let other = self.known.iter().find(|(_, hello)| is_ahead(hello)).map(|(node, _)| *node);
         let was_behind = std::mem::replace(&mut self.is_behind, other.is_some());
@@ -188,7 +189,7 @@ impl Members {
 
     /// Returns a description of a disk for log lines.
     pub(crate) fn name(&self, disk: DiskId) -> String {
-        match self.last.get(&disk) {
+        match self.last_member.get(&disk) {
             Some(node) => format!("node {} at {}", short(node.id), node.address),
             None => format!("the node with the disk {disk:016x}"),
         }
@@ -205,8 +206,8 @@ impl Members {
     }
 
     /// Records that a node has left gracefully.
-    pub(crate) fn leaves(&mut self, node: NodeId) {
-        self.left.extend(self.last.iter().filter(|(_, last)| last.id == node).map(|(disk, _)| *disk));
+    pub(crate) fn mark_left(&mut self, node: NodeId) {
+        self.left.extend(self.last_member.iter().filter(|(_, last)| last.id == node).map(|(disk, _)| *disk));
     }
 
     /// Forgets a member that has gone or restarted. A new process has to send its own `Hello`.
@@ -214,7 +215,7 @@ impl Members {
         self.known.remove(&node);
         self.verified.remove(&node);
         self.left.extend(self.stopping.remove(&node).map(|(disk, _)| disk));
-        self.next = Duration::ZERO;
+        self.next_review = Duration::ZERO;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The events that the nodes of a store send each other.
 
-use crate::store::storage::map::{Map, Outcome, Write};
-use crate::store::storage::record::{DiskId, Entry, Position, Voters};
+use crate::store::storage::map::{Map, Write, WriteOutcome};
+use crate::store::storage::record::{Configuration, DiskId, Entry, Position};
 use devts::Event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,10 +17,11 @@ pub(crate) struct Hello {
     /// The blank disks that the sender sees, and could bootstrap a store with.
     pub(crate) blank: BTreeSet<DiskId>,
     /// The sender's applied index, if it sees a quorum of its store.
-    pub(crate) decides: Option<u64>,
+    #[serde(rename = "decides")]
+    pub(crate) serving_index: Option<u64>,
     /// Whether the receiver should respond with its own `Hello`.
     #[serde(rename = "ask")]
-    pub(crate) wants_answer: bool,
+    pub(crate) wants_response: bool,
 }
 
 /// A message of the Raft protocol.
@@ -37,36 +38,40 @@ pub(crate) struct Packet {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// Raft's RequestVote. `last` is the candidate's last log position.
-    Vote { last: Position },
-    /// The response to `Vote`.
-    Voted { granted: bool },
-    /// Raft's AppendEntries. The follower echoes `round` in its response.
-    Append { after: Position, entries: Vec<Entry>, commit: u64, round: u64 },
-    /// The response to `Append`. `last` is the follower's last log position, and `round` the highest that it
-    /// has received in this term.
-    Appended { last: Position, round: u64 },
-    /// Raft's InstallSnapshot: the map as of position `at`, for a follower that needs entries which the
-    /// leader has discarded.
-    Snapshot { at: Position, voters: Voters, map: Map },
+    /// Asks for a vote. `last` is the candidate's last log position.
+    #[serde(rename = "Vote")]
+    RequestVote { last: Position },
+    /// The response to `RequestVote`.
+    #[serde(rename = "Voted")]
+    RequestVoteResponse { granted: bool },
+    /// Replicates entries, or is a heartbeat. The follower echoes `round` in its response.
+    #[serde(rename = "Append")]
+    AppendEntries { after: Position, entries: Vec<Entry>, commit: u64, round: u64 },
+    /// The response to `AppendEntries`. `last` is the follower's last log position, and `round` the highest
+    /// that it has received in this term.
+    #[serde(rename = "Appended")]
+    AppendEntriesResponse { last: Position, round: u64 },
+    /// The map as of position `at`, for a follower that needs entries which the leader has discarded.
+    #[serde(rename = "Snapshot")]
+    InstallSnapshot { at: Position, voters: Configuration, map: Map },
 }
 
 /// A client request to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.ask", reply = Answer)]
-pub(crate) enum Ask {
+#[event("raft-store.ask", reply = ClientResponse)]
+pub(crate) enum ClientRequest {
     Write(Write),
     /// Requests a read index. A replica that has applied that index has every write that was acknowledged
     /// before the request.
     Read,
 }
 
-/// Like [`Ask::Write`], but the leader also sends the write's [`Place`] immediately.
+/// Like [`ClientRequest::Write`], but the leader also sends the write's [`ProposalPosition`] immediately.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.propose", reply = Answer)]
+#[event("raft-store.propose", reply = ClientResponse)]
 pub(crate) struct Propose {
     pub(crate) write: Write,
-    /// A random id that matches the `Place` to this write.
+    /// A random id that matches the `ProposalPosition` to this write.
     pub(crate) id: u64,
 }
 
@@ -74,21 +79,22 @@ pub(crate) struct Propose {
 /// outcome by applying that position.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.place")]
-pub(crate) struct Place {
+pub(crate) struct ProposalPosition {
     pub(crate) id: u64,
     pub(crate) at: Position,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Answer {
-    Wrote(Outcome),
+pub(crate) enum ClientResponse {
+    #[serde(rename = "Wrote")]
+    Write(WriteOutcome),
     Read(u64),
     /// The request was refused and had no effect.
-    Refused(Refused),
+    Refused(Refusal),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Refused {
+pub(crate) enum Refusal {
     /// This node is not the leader, or is a new leader that has not applied an entry of its own term yet.
     NotLeader,
     /// The leader's disk is full.
@@ -103,16 +109,16 @@ pub(crate) enum Refused {
 /// election.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.leads", reply = bool)]
-pub(crate) struct AskLeads;
+pub(crate) struct LeadershipQuery;
 
 /// Queries whether a voter has a log that is more recent than `last`, and is able to lead.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.further", reply = bool)]
-pub(crate) struct AskFurther {
+pub(crate) struct NewerLogQuery {
     pub(crate) last: Position,
 }
 
 /// A request to the local node, which responds once it has applied the entry at this index.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.reach", reply = ())]
-pub(crate) struct Reach(pub(crate) u64);
+pub(crate) struct WaitForApplied(pub(crate) u64);

@@ -11,8 +11,8 @@ use super::message::Packet;
 use super::replica::{Effect, Output, Replica};
 use crate::hash::hash_bytes;
 use crate::store::from_seeds::from_seeds;
-use crate::store::storage::map::{Only, Write};
-use crate::store::storage::record::{DiskId, Position, Voters, encode, read};
+use crate::store::storage::map::{Precondition, Write};
+use crate::store::storage::record::{Configuration, DiskId, Position, encode, read};
 use devts::data::Found;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -211,22 +211,27 @@ impl World {
             18..34 => {
                 let key = ["a", "b"][random as usize % 2].into();
                 let value = Some(random.to_string().into());
-                let only = if random.is_multiple_of(3) { Only::Version(acknowledged) } else { Only::Always };
-                machine.writers.extend(replica.propose(Write { key, value, only }.into()));
+                let precondition = if random.is_multiple_of(3) {
+                    Precondition::Version(acknowledged)
+                } else {
+                    Precondition::Always
+                };
+                machine.writers.extend(replica.propose(Write { key, value, precondition }.into()));
             }
             34..46 => {
                 let (round, index) = replica.begin_round();
                 machine.readers.push(Reader { term: replica.term(), round, index, acknowledged });
             }
-            46.. if replica.is_steady() => {
-                let Voters { voters, .. } = replica.voters();
+            46.. if replica.is_config_stable() => {
+                let Configuration { voters, .. } = replica.voters();
                 let leaves = voters.iter().nth(random as usize % voters.len()).copied();
                 let joins = 1 + random / 8 % MACHINES;
-                let next: BTreeSet<_> =
+                let new_voters: BTreeSet<_> =
                     voters.iter().copied().filter(|id| Some(*id) != leaves).chain([joins]).collect();
-                let others = (1..=MACHINES).filter(|id| !voters.contains(id) && !next.contains(id)).collect();
-                if next.len() > 1 {
-                    replica.change(&Voters { voters, next, others });
+                let learners =
+                    (1..=MACHINES).filter(|id| !voters.contains(id) && !new_voters.contains(id)).collect();
+                if new_voters.len() > 1 {
+                    replica.propose_config(&Configuration { voters, new_voters, learners });
                 }
             }
             _ => {}

@@ -20,7 +20,7 @@ use crate::store::storage::journal::Records;
 use crate::store::storage::map::Map;
 use crate::store::storage::progress::Progress;
 use crate::store::storage::proposal::Proposal;
-use crate::store::storage::record::{DiskId, Position, Saved, Stored, Voters};
+use crate::store::storage::record::{Configuration, DiskId, DurableState, Position, RecoveredState};
 pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
@@ -28,7 +28,8 @@ use noraft::{Log, LogIndex, Message, Node, Term};
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The maximum payload size of one `Append`. A message always carries at least one entry, however large.
+/// The maximum payload size of one `AppendEntries`. A message always carries at least one entry, however
+/// large.
 const MAX_APPEND: usize = 1 << 20;
 /// The maximum size of the records that wait for the disk. Beyond it, a follower drops incoming entries.
 const MAX_UNWRITTEN: usize = 8 << 20;
@@ -113,13 +114,13 @@ impl Replica {
     /// Creates the replica for a blank disk, with an empty map.
     #[cfg(test)]
     pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
-        Replica::begin(me, founders, Saved::default())
+        Replica::bootstrap(me, founders, DurableState::default())
     }
 
     /// Creates the replica for a blank disk, with an initial map. Its first output persists that state.
-    pub(crate) fn begin(me: DiskId, founders: BTreeSet<DiskId>, initial: Saved) -> Replica {
-        let voters = Voters { voters: founders.clone(), ..Voters::default() };
-        let saved = Saved { founders, voters, ..initial };
+    pub(crate) fn bootstrap(me: DiskId, founders: BTreeSet<DiskId>, initial: DurableState) -> Replica {
+        let voters = Configuration { voters: founders.clone(), ..Configuration::default() };
+        let saved = DurableState { founders, voters, ..initial };
         let mut replica = Replica::restart(me, saved.clone().into(), 0);
         replica.output.records.state = Some(saved);
         replica
@@ -127,8 +128,8 @@ impl Replica {
 
     /// Restores a replica from its journal. `since_checkpoint` is the size of the records after the last
     /// checkpoint.
-    pub(crate) fn restart(me: DiskId, stored: Stored, since_checkpoint: usize) -> Replica {
-        let Stored { saved, committed } = stored;
+    pub(crate) fn restart(me: DiskId, stored: RecoveredState, since_checkpoint: usize) -> Replica {
+        let RecoveredState { saved, committed } = stored;
         let entries = to_entries(saved.start, &saved.entries);
         let log = Log::new(to_config(&saved.voters), entries.clone());
         let vote = saved.vote.map(noraft::NodeId::new);
@@ -240,10 +241,10 @@ impl Replica {
     pub(crate) fn is_droppable(&self, packet: &Packet) -> bool {
         let leader = self.leader() == Some(packet.from);
         let is_known = packet.term < self.term() || packet.term == self.term() && leader;
-        is_known && matches!(packet.body, Body::Append { .. })
+        is_known && matches!(packet.body, Body::AppendEntries { .. })
     }
 
-    pub(crate) fn voters(&self) -> Voters {
+    pub(crate) fn voters(&self) -> Configuration {
         from_config(self.raft.config())
     }
 
@@ -285,7 +286,7 @@ impl Replica {
     }
 
     /// Broadcasts the commit index now, instead of with the next heartbeat.
-    pub(crate) fn announce(&mut self) {
+    pub(crate) fn broadcast_commit(&mut self) {
         self.raft.heartbeat();
     }
 
@@ -342,9 +343,13 @@ impl Replica {
         let from = noraft::NodeId::new(packet.from);
         let term = Term::new(packet.term);
         let message = match packet.body {
-            Body::Vote { last } => Message::RequestVoteCall { from, term, last_position: to_core(last) },
-            Body::Voted { granted } => Message::RequestVoteReply { from, term, vote_granted: granted },
-            Body::Append { after, entries, commit, round } => {
+            Body::RequestVote { last } => {
+                Message::RequestVoteCall { from, term, last_position: to_core(last) }
+            }
+            Body::RequestVoteResponse { granted } => {
+                Message::RequestVoteReply { from, term, vote_granted: granted }
+            }
+            Body::AppendEntries { after, entries, commit, round } => {
                 let list = to_entries(after, &entries);
                 // A deposed leader can legitimately have entries that were overwritten since. A current
                 // leader must have every committed entry.
@@ -359,12 +364,12 @@ impl Replica {
                 self.leader_round = self.leader_round.max(Round { term: packet.term, number: round });
                 Message::AppendEntriesCall { from, term, commit_index: LogIndex::new(commit), entries: list }
             }
-            Body::Appended { last, round } => {
+            Body::AppendEntriesResponse { last, round } => {
                 let round = Round { term: packet.term, number: round };
                 self.on_append_response(packet.from, round, last);
                 Message::AppendEntriesReply { from, term, last_position: to_core(last) }
             }
-            Body::Snapshot { at, voters, map } => {
+            Body::InstallSnapshot { at, voters, map } => {
                 self.check_committed(&to_entries(at, &[]), packet.from)?;
                 // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's
                 // term first, using a message that has no other effect.
@@ -390,7 +395,7 @@ impl Replica {
 
     /// Installs a snapshot unless this replica has already applied that far, and returns the replaced map. A
     /// snapshot from a deposed leader is safe too, since it contains only committed entries.
-    fn install(&mut self, at: Position, voters: &Voters, map: Map) -> Option<Map> {
+    fn install(&mut self, at: Position, voters: &Configuration, map: Map) -> Option<Map> {
         if at.index <= self.applied || !self.raft.handle_snapshot_installed(to_core(at), to_config(voters)) {
             return None;
         }
@@ -406,7 +411,7 @@ impl Replica {
     }
 
     /// Proposes a configuration change. Returns `false` if it cannot start now.
-    pub(crate) fn change(&mut self, voters: &Voters) -> bool {
+    pub(crate) fn propose_config(&mut self, voters: &Configuration) -> bool {
         self.drain();
         let begun = !self.raft.propose_config(to_config(voters)).is_invalid();
         self.drain();
@@ -414,7 +419,7 @@ impl Replica {
     }
 
     /// Returns whether the last configuration change is committed and joint consensus has ended.
-    pub(crate) fn is_steady(&self) -> bool {
+    pub(crate) fn is_config_stable(&self) -> bool {
         let log = self.raft.log();
         let committed = log.get_position_and_config(self.raft.commit_index());
         !self.raft.config().is_joint_consensus()
@@ -450,7 +455,7 @@ impl Replica {
         let records = &self.output.records;
         if records.streamed_state().is_some() {
             self.since_checkpoint = 0;
-        } else if let Some(Saved { map, .. }) = &records.state {
+        } else if let Some(DurableState { map, .. }) = &records.state {
             self.since_checkpoint += map.bytes() + map.machine.state_len();
         }
         self.since_checkpoint += records.encoded.len();

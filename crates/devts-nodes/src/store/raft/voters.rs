@@ -2,7 +2,7 @@
 
 use super::members::{Members, short};
 use super::replica::Replica;
-use crate::store::storage::record::{DiskId, Voters};
+use crate::store::storage::record::{Configuration, DiskId};
 use devts::Cluster;
 use devts::toolkit::log_line;
 use log::Level;
@@ -23,7 +23,7 @@ const ESTABLISHED: Duration = Duration::from_secs(10);
 
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Votes {
+pub(crate) struct Reconfiguration {
     /// When each absent disk was first seen to be absent.
     absent_since: BTreeMap<DiskId, Duration>,
     /// When each present disk was first seen to be present.
@@ -42,7 +42,7 @@ pub(crate) struct Votes {
 
 /// A vote that has to move because nodes are stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shortage {
+pub(crate) struct VoteHandover {
     /// The voter to demote next.
     pub(crate) voter: DiskId,
     /// Whether a spare stays that can take the vote. Otherwise the store shrinks towards `expect` voters.
@@ -58,7 +58,7 @@ struct Step {
     promote: Option<DiskId>,
 }
 
-impl Votes {
+impl Reconfiguration {
     /// Proposes the next configuration change, if one is needed: adds new disks as learners, and moves one
     /// vote at a time.
     pub(crate) fn rebalance(
@@ -66,14 +66,14 @@ impl Votes {
         replica: &mut Replica,
         members: &Members,
         present: &BTreeSet<DiskId>,
-        shortage: Option<Shortage>,
+        handover: Option<VoteHandover>,
         node: &Cluster,
     ) {
-        let Voters { voters, others, .. } = replica.voters();
+        let Configuration { voters, learners, .. } = replica.voters();
         let committed = self.committed.replace(replica.committed());
-        self.track_presence(voters.union(&others), present, node.now());
+        self.track_presence(voters.union(&learners), present, node.now());
         let before = self.voters.get_or_insert_with(|| voters.clone());
-        if !replica.is_ready() || !replica.is_steady() {
+        if !replica.is_ready() || !replica.is_config_stable() {
             return;
         }
         let before = std::mem::replace(before, voters.clone());
@@ -84,28 +84,29 @@ impl Votes {
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
         let mut spares: Vec<DiskId> =
-            others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
-        let mut step = self.next_step(replica, members, spares.clone(), shortage, node);
+            learners.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
+        let mut step = self.next_step(replica, members, spares.clone(), handover, node);
         if step.promote.is_none() {
             self.probe = None;
         } else {
             spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
-            step = self.next_step(replica, members, spares, shortage, node);
+            step = self.next_step(replica, members, spares, handover, node);
             if self.probe.is_none() || step.promote.is_some() {
                 self.probe = Some(replica.begin_round().0);
             }
         }
 
-        let mut change = Voters { voters: voters.clone(), next: BTreeSet::new(), others: others.clone() };
-        change.others.retain(|disk| !self.is_absent_for(*disk, LOST, node.now()));
-        change.others.extend(present.difference(&voters));
+        let mut change =
+            Configuration { voters: voters.clone(), new_voters: BTreeSet::new(), learners: learners.clone() };
+        change.learners.retain(|disk| !self.is_absent_for(*disk, LOST, node.now()));
+        change.learners.extend(present.difference(&voters));
         if step.demote.or(step.promote).is_some() {
             let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
-            change.next = kept.chain(step.promote).collect();
-            change.others.retain(|disk| Some(*disk) != step.promote);
+            change.new_voters = kept.chain(step.promote).collect();
+            change.learners.retain(|disk| Some(*disk) != step.promote);
         }
-        if change.others != others || !change.next.is_empty() {
-            replica.change(&change);
+        if change.learners != learners || !change.new_voters.is_empty() {
+            replica.propose_config(&change);
         }
     }
 
@@ -135,10 +136,10 @@ impl Votes {
         replica: &Replica,
         members: &Members,
         mut spares: Vec<DiskId>,
-        shortage: Option<Shortage>,
+        handover: Option<VoteHandover>,
         node: &Cluster,
     ) -> Step {
-        let Voters { voters, others, .. } = replica.voters();
+        let Configuration { voters, learners, .. } = replica.voters();
         // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
         // added last are removed first.
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
@@ -148,8 +149,8 @@ impl Votes {
         let absent_for =
             |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
 
-        if let Some(shortage) = shortage.filter(|shortage| spare.is_some() || !shortage.has_spare) {
-            return Step { demote: Some(shortage.voter), promote: spare };
+        if let Some(handover) = handover.filter(|handover| spare.is_some() || !handover.has_spare) {
+            return Step { demote: Some(handover.voter), promote: spare };
         }
         // With more voters than expected, one that is gone needs no replacement.
         let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(absent_for(LOST));
@@ -158,7 +159,7 @@ impl Votes {
         }
         // Two voters are both needed. Without a third node, the single one that is expected is more
         // available.
-        if voters.len() == 2 && node.expected() == 1 && others.is_empty() {
+        if voters.len() == 2 && node.expected() == 1 && learners.is_empty() {
             return Step { demote: last, promote: None };
         }
         let Some(spare) = spare else { return Step::default() };

@@ -15,21 +15,22 @@ use std::time::Duration;
 /// Requests one piece of a backup. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.backup", codec = "cbor", reply = Piece)]
-pub(crate) struct AskBackup {
+pub(crate) struct BackupRequest {
     /// The timeout in milliseconds.
-    pub(crate) time: u64,
+    #[serde(rename = "time")]
+    pub(crate) timeout_millis: u64,
     /// The id of the backup and the offset to continue at. `None` starts a new backup.
     pub(crate) from: Option<(u64, usize)>,
 }
 
-/// Starts a backup of the receiver's own replica, which needs no quorum. [`AskBackup`] requests the further
-/// pieces.
+/// Starts a backup of the receiver's own replica, which needs no quorum. [`BackupRequest`] requests the
+/// further pieces.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.stale-backup", codec = "cbor", reply = Piece)]
-pub(crate) struct AskStaleBackup {}
+pub(crate) struct StaleBackupRequest {}
 
-impl AskStaleBackup {
-    pub(crate) fn answer(server: &Server, reply: Reply<Piece>, cx: &Cx) {
+impl StaleBackupRequest {
+    pub(crate) fn respond(server: &Server, reply: Reply<Piece>, cx: &Cx) {
         cx.then(server.stale_backup(cx), |server, cx, file| match file {
             Some(file) => reply.send(first_piece(server, file.into(), cx)),
             None => reply.fail(Error::msg("this node has no replica")),
@@ -37,10 +38,10 @@ impl AskStaleBackup {
     }
 }
 
-impl AskBackup {
-    pub(crate) fn answer(self, server: &mut Server, reply: Reply<Piece>, cx: &mut Cx) {
+impl BackupRequest {
+    pub(crate) fn respond(self, server: &mut Server, reply: Reply<Piece>, cx: &mut Cx) {
         let Some((id, offset)) = self.from else {
-            let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+            let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
             cx.then(make(store), |server, cx, made| match made {
                 Ok(file) => reply.send(first_piece(server, file, cx)),
                 Err(error) => reply.fail(error),

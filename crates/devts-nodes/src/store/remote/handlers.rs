@@ -5,10 +5,10 @@ use crate::kv::remote::{self, Followed, PAGE};
 use crate::store::client::{Client, TIMEOUT};
 use crate::store::error::StoreError;
 use crate::store::lease::LeaseClient;
-use crate::store::raft::message::{Answer, Place, Propose};
+use crate::store::raft::message::{ClientResponse, ProposalPosition, Propose};
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Outgoing};
-use crate::store::storage::map::{Only, Versioned, Write};
+use crate::store::storage::map::{Precondition, Versioned, Write};
 use crate::store::storage::record::Position;
 use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
@@ -22,14 +22,15 @@ use std::time::Duration;
 /// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.read", codec = "cbor", reply = Page)]
-pub(crate) struct Read {
+pub(crate) struct ReadRequest {
     /// The key, or the key prefix if `is_prefix` is set.
     pub(super) key: String,
     pub(super) is_prefix: bool,
     /// The last key of the previous page.
     pub(super) after: Option<String>,
     /// The timeout in milliseconds.
-    pub(super) time: u64,
+    #[serde(rename = "time")]
+    pub(super) timeout_millis: u64,
 }
 
 /// One page of entries, sorted by key.
@@ -42,38 +43,39 @@ pub(crate) struct Page {
 /// Sets or deletes a key. The response is the new version, or `None` if `if_version` did not match.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.write", codec = "cbor", reply = Option<u64>)]
-pub(crate) struct WriteFor {
+pub(crate) struct WriteRequest {
     pub(super) key: String,
     pub(super) value: Option<Bytes>,
     pub(super) if_version: Option<u64>,
     /// The timeout in milliseconds.
-    pub(super) time: u64,
+    #[serde(rename = "time")]
+    pub(super) timeout_millis: u64,
 }
 
 /// Deletes the stored state of a lease. The response is `false` if a node holds the lease.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.forget", codec = "cbor", reply = bool)]
-pub(crate) struct Forget {
+pub(crate) struct ForgetLeaseRequest {
     pub(super) name: String,
     // The two defaults are part of the schema fingerprint, although every sender sets these fields.
     /// The timeout in milliseconds.
-    #[serde(default)]
-    pub(super) time: u64,
+    #[serde(default, rename = "time")]
+    pub(super) timeout_millis: u64,
     /// Whether to reset only the `once` number, even if the lease is held.
-    #[serde(default)]
-    pub(super) numbers: bool,
+    #[serde(default, rename = "numbers")]
+    pub(super) only_renumber: bool,
 }
 
 /// Opens a channel that streams all later changes of keys with this prefix.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.follow", codec = "cbor")]
-pub(crate) struct Follow {
+pub(crate) struct WatchRequest {
     pub(super) prefix: String,
 }
 
-impl Read {
-    pub(crate) fn answer(self, reply: Reply<Page>, cx: &mut Cx) {
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+impl ReadRequest {
+    pub(crate) fn respond(self, reply: Reply<Page>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
         cx.spawn(async move {
             match self.page(&store).await {
                 Ok(page) => reply.send(page),
@@ -107,11 +109,11 @@ impl Read {
     }
 }
 
-impl WriteFor {
-    pub(crate) fn answer(self, reply: Reply<Option<u64>>, cx: &mut Cx) {
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
-        let only = self.if_version.map_or(Only::Always, Only::Version);
-        let put = store.put(Write { key: self.key, value: self.value, only });
+impl WriteRequest {
+    pub(crate) fn respond(self, reply: Reply<Option<u64>>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
+        let precondition = self.if_version.map_or(Precondition::Always, Precondition::Version);
+        let put = store.put(Write { key: self.key, value: self.value, precondition });
         cx.spawn(async move {
             match put.await {
                 Ok(version) => reply.send(Some(version)),
@@ -122,13 +124,13 @@ impl WriteFor {
     }
 }
 
-impl Forget {
-    pub(crate) fn answer(self, reply: Reply<bool>, cx: &mut Cx) {
+impl ForgetLeaseRequest {
+    pub(crate) fn respond(self, reply: Reply<bool>, cx: &mut Cx) {
         let lease = LeaseClient::new(Client::new(cx.handle()), &self.name);
-        let end = cx.sleep(Duration::from_millis(self.time));
+        let end = cx.sleep(Duration::from_millis(self.timeout_millis));
         cx.spawn(async move {
             let forget = async {
-                match self.numbers {
+                match self.only_renumber {
                     true => lease.renumber().await.map(|()| true),
                     false => lease.forget().await,
                 }
@@ -145,8 +147,8 @@ impl Forget {
     }
 }
 
-impl Follow {
-    pub(crate) fn answer(self, server: &mut Server, channel: Channel<Followed, ()>, cx: &Cx) {
+impl WatchRequest {
+    pub(crate) fn respond(self, server: &mut Server, channel: Channel<Followed, ()>, cx: &Cx) {
         let changes = server.watch(self.prefix);
         let to_change =
             |Change { key, value }| crate::kv::map::Change { key, value: value.map(|value| value.value) };
@@ -159,7 +161,7 @@ impl Follow {
 pub(crate) fn write(
     server: &mut Server,
     write: Write,
-    reply: Reply<Answer>,
+    reply: Reply<ClientResponse>,
     cx: &mut Cx,
 ) -> Option<Position> {
     if reply.is_awaited() || server.refusal(Some(&write.clone().into())).is_none() {
@@ -167,7 +169,7 @@ pub(crate) fn write(
     }
     // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,
     // so this node does that on its behalf.
-    if matches!(write.only, Only::Begins(_)) {
+    if matches!(write.precondition, Precondition::StartsWith(_)) {
         let client = Client::new(cx.handle());
         cx.spawn(async move { _ = client.write(write, TIMEOUT).await });
     }
@@ -175,8 +177,8 @@ pub(crate) fn write(
 }
 
 /// Like [`write()`], and also reports the position of the write to the sender.
-pub(crate) fn propose(server: &mut Server, propose: Propose, reply: Reply<Answer>, cx: &mut Cx) {
+pub(crate) fn propose(server: &mut Server, propose: Propose, reply: Reply<ClientResponse>, cx: &mut Cx) {
     if let Some(at) = write(server, propose.write, reply, cx) {
-        cx.send(cx.from(), Outgoing::Place(Place { id: propose.id, at }));
+        cx.send(cx.from(), Outgoing::ProposalPosition(ProposalPosition { id: propose.id, at }));
     }
 }

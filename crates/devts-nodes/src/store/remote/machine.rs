@@ -14,27 +14,28 @@ use std::time::Duration;
 /// A command or a query for the state machine. The response is in the machine's own encoding.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.machine", codec = "cbor", reply = Bytes)]
-pub(crate) struct AskMachine {
+pub(crate) struct MachineRequest {
     /// The name of the machine. Another machine might decode the payload by accident.
     name: String,
     is_command: bool,
     payload: Bytes,
     /// The timeout in milliseconds.
-    time: u64,
+    #[serde(rename = "time")]
+    timeout_millis: u64,
 }
 
-impl AskMachine {
-    pub(crate) fn answer(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+impl MachineRequest {
+    pub(crate) fn respond(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
         cx.spawn(async move {
-            match self.respond(machine_type, &store).await {
+            match self.execute(machine_type, &store).await {
                 Ok(response) => reply.send(response.into()),
                 Err(error) => reply.fail(error_code::encode(&error)),
             }
         });
     }
 
-    async fn respond(self, machine_type: MachineType, store: &Client) -> Result<Vec<u8>, StoreError> {
+    async fn execute(self, machine_type: MachineType, store: &Client) -> Result<Vec<u8>, StoreError> {
         if machine_type.is_none() || self.name != machine_type.name {
             return Err(StoreError::Invalid { text: "the store does not run this state machine" });
         }
@@ -63,7 +64,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
-        self.ask_machine(machine, true, command).await
+        self.request_machine(machine, true, command).await
     }
 
     /// Returns the response of [`Machine::query`](crate::store::Machine::query) of the state machine with
@@ -75,11 +76,17 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
-        self.ask_machine(machine, false, query).await
+        self.request_machine(machine, false, query).await
     }
 
-    async fn ask_machine(&self, name: &str, is_command: bool, payload: Bytes) -> Result<Bytes, RequestError> {
-        let ask = AskMachine { name: name.into(), is_command, payload, time: self.millis() };
-        self.cluster.request(self.node, ask).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+    async fn request_machine(
+        &self,
+        name: &str,
+        is_command: bool,
+        payload: Bytes,
+    ) -> Result<Bytes, RequestError> {
+        let request =
+            MachineRequest { name: name.into(), is_command, payload, timeout_millis: self.timeout_millis() };
+        self.cluster.request(self.node, request).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 }

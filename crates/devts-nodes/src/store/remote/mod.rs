@@ -7,13 +7,13 @@ pub(crate) mod machine;
 
 use crate::compat::store::error_code;
 use crate::kv::remote::{RETRY, RemoteChanges};
-use crate::store::status::AskStatus;
+use crate::store::status::StatusRequest;
 use crate::store::storage::backup::Piece;
 use crate::store::storage::map::Versioned;
-use backup::{AskBackup, AskStaleBackup};
+use backup::{BackupRequest, StaleBackupRequest};
 use bytes::Bytes;
 use devts::{ChannelError, Cluster, NodeId, RequestError};
-use handlers::{Follow, Forget, Page, Read, WriteFor};
+use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
 use std::time::Duration;
 
 /// The default timeout that the store's node applies to a request.
@@ -58,20 +58,20 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 pub struct RemoteStore {
     cluster: Cluster,
     node: NodeId,
-    time: Duration,
+    timeout: Duration,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteStore {
     /// Creates a client that sends its requests to `node`, which can be any node of the store.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
-        RemoteStore { cluster: cluster.clone(), node, time: DEFAULT_TIMEOUT }
+        RemoteStore { cluster: cluster.clone(), node, timeout: DEFAULT_TIMEOUT }
     }
 
     /// Sets the timeout of a request. Default: 10 s.
     #[must_use]
-    pub fn within(mut self, time: Duration) -> RemoteStore {
-        self.time = time;
+    pub fn within(mut self, timeout: Duration) -> RemoteStore {
+        self.timeout = timeout;
         self
     }
 
@@ -104,8 +104,9 @@ impl RemoteStore {
         value: Option<Bytes>,
         if_version: Option<u64>,
     ) -> Result<Option<u64>, RequestError> {
-        let write = WriteFor { key: key.into(), value, if_version, time: self.millis() };
-        self.cluster.request(self.node, write).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+        let write =
+            WriteRequest { key: key.into(), value, if_version, timeout_millis: self.timeout_millis() };
+        self.cluster.request(self.node, write).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
@@ -141,9 +142,9 @@ impl RemoteStore {
         self.forget(name.into(), true).await
     }
 
-    async fn forget(&self, name: String, numbers: bool) -> Result<bool, RequestError> {
-        let forget = Forget { name, time: self.millis(), numbers };
-        self.cluster.request(self.node, forget).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+    async fn forget(&self, name: String, only_renumber: bool) -> Result<bool, RequestError> {
+        let forget = ForgetLeaseRequest { name, timeout_millis: self.timeout_millis(), only_renumber };
+        self.cluster.request(self.node, forget).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Returns a backup of the map, the leases and the state machine.
@@ -157,8 +158,8 @@ impl RemoteStore {
 
     /// Returns a backup of the node's own replica, with all entries of its Raft log. This needs no quorum.
     pub(crate) async fn stale_backup(&self) -> Result<Bytes, RequestError> {
-        let timeout = self.time.saturating_add(ROUND_TRIP_MARGIN);
-        self.download(self.cluster.request(self.node, AskStaleBackup {}).timeout(timeout).await?).await
+        let timeout = self.timeout.saturating_add(ROUND_TRIP_MARGIN);
+        self.download(self.cluster.request(self.node, StaleBackupRequest {}).timeout(timeout).await?).await
     }
 
     async fn download(&self, mut piece: Piece) -> Result<Bytes, RequestError> {
@@ -173,8 +174,8 @@ impl RemoteStore {
     }
 
     async fn piece(&self, from: Option<(u64, usize)>) -> Result<Piece, RequestError> {
-        let ask = AskBackup { time: self.millis(), from };
-        self.cluster.request(self.node, ask).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+        let request = BackupRequest { timeout_millis: self.timeout_millis(), from };
+        self.cluster.request(self.node, request).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Streams all later changes of keys that start with `prefix`, like
@@ -184,11 +185,12 @@ impl RemoteStore {
     /// `PeerGone`, the node has stopped or failed: watch another node.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
-        let changes = RemoteChanges(self.cluster.open(self.node, Follow { prefix: prefix.into() }).await?);
+        let changes =
+            RemoteChanges(self.cluster.open(self.node, WatchRequest { prefix: prefix.into() }).await?);
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
-            self.cluster.request(self.node, AskStatus {}).await
+            self.cluster.request(self.node, StatusRequest {}).await
         {
             self.cluster.sleep(RETRY).await;
         }
@@ -196,11 +198,11 @@ impl RemoteStore {
     }
 
     async fn read(&self, key: &str, is_prefix: bool, after: Option<String>) -> Result<Page, RequestError> {
-        let read = Read { key: key.into(), is_prefix, after, time: self.millis() };
-        self.cluster.request(self.node, read).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
+        let read = ReadRequest { key: key.into(), is_prefix, after, timeout_millis: self.timeout_millis() };
+        self.cluster.request(self.node, read).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
-    fn millis(&self) -> u64 {
-        self.time.as_millis() as u64
+    fn timeout_millis(&self) -> u64 {
+        self.timeout.as_millis() as u64
     }
 }

@@ -10,7 +10,7 @@ use crate::store::lease_state::ledger::{self, ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::RunOutcome;
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
-use crate::store::storage::map::{Only, Write};
+use crate::store::storage::map::Write;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ pub(crate) struct AbandonedRuns {
 }
 
 impl AbandonedRuns {
-    /// Closes the runs that have been abandoned. Every node calls this periodically, but only the leader acts.
+    /// Closes the runs that have been abandoned. Every node calls this periodically, but only the leader
+    /// acts.
     pub(crate) fn close(&mut self, server: &Server, cx: &Cx) {
         let previous = std::mem::take(&mut self.watched);
         // While there is no quorum the holder cannot renew, so only time spent as a working leader counts.
@@ -52,8 +53,7 @@ impl AbandonedRuns {
             } else {
                 // The lease has been deleted without its ledger, for example by an interrupted `forget`.
                 let store = Client::new(cx.handle());
-                let write =
-                    Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };
+                let write = Write::delete(ledger::key(name), ledger.version);
                 cx.spawn(async move { _ = store.write(write, TIMEOUT).await });
             }
         }

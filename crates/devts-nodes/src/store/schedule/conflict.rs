@@ -2,7 +2,7 @@
 
 use crate::store::lease::LeaseClient;
 use crate::store::lease_state::grant::Grant;
-use crate::store::lease_state::jobs::Job;
+use crate::store::lease_state::jobs::ScheduledJob;
 use crate::store::lease_state::ledger::{self, Ledger};
 use crate::store::server::Server;
 use crate::store::storage::map::Map;
@@ -14,15 +14,15 @@ const POLL: Duration = Duration::from_secs(60);
 /// Warns at each due time at which the holder of the lease does not have this schedule. Never returns.
 ///
 /// Such a difference cannot be an error, because it is normal while a deployment changes an expression.
-pub(super) async fn watch_owner(lease: &LeaseClient, job: &Job) {
+pub(super) async fn watch_owner(lease: &LeaseClient, job: &ScheduledJob) {
     let node = lease.store.node();
-    while let Some(due) = job.times.after(node.wall().as_secs()) {
+    while let Some(due) = job.cron.after(node.wall().as_secs()) {
         node.sleep(due.wall().saturating_sub(node.wall()).min(POLL)).await;
         if node.wall() < due.wall() {
             continue;
         }
         let name = lease.name();
-        let schedule = &job.times.description;
+        let schedule = &job.cron.description;
         let find = {
             let name = name.to_owned();
             let schedule = schedule.clone();

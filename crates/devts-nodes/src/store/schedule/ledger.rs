@@ -3,7 +3,7 @@
 use crate::store::error::StoreError;
 use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::ledger::{Ledger, key};
-use crate::store::storage::map::{Only, Write};
+use crate::store::storage::map::{Precondition, Write};
 
 impl Ledger {
     /// Loads the ledger with a linearizable read. It is empty if the schedule has never run.
@@ -20,8 +20,11 @@ impl Ledger {
         let node = lease.store.node();
         let deadline = node.now() + lease.duration();
         let value = self.encode();
-        let write =
-            Write { key: key(lease.name()), value: Some(value.clone()), only: Only::Version(self.version) };
+        let write = Write {
+            key: key(lease.name()),
+            value: Some(value.clone()),
+            precondition: Precondition::Version(self.version),
+        };
         self.version = loop {
             match lease.store.write(write.clone(), lease.write_timeout()).await {
                 Ok(version) => break version,

@@ -10,14 +10,14 @@ mod recorded_attempt;
 mod scheduler;
 
 use crate::attempt::first;
-use crate::store::cron::times::Times;
+use crate::store::cron::schedule::CronSchedule;
 use crate::store::lease::{LeaseClient, RETRY_DELAY};
-use crate::store::lease_state::jobs::{Job, JobWork, Options};
+use crate::store::lease_state::jobs::{JobOptions, JobWork, ScheduledJob};
 use devts::Task;
 
 /// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
-pub(crate) fn spawn(lease: LeaseClient, times: Times, options: Options, work: JobWork) -> Task {
-    let (job, alive) = Job::new(times, options, work);
+pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions, work: JobWork) -> Task {
+    let (job, alive) = ScheduledJob::new(cron, options, work);
     let node = lease.store.node().clone();
     let task = async move {
         let _alive = alive;

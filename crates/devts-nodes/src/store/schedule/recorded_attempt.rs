@@ -3,9 +3,9 @@
 use crate::attempt::{self, AttemptResult, first};
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
-use crate::store::lease_state::jobs::{Group, Job};
+use crate::store::lease_state::jobs::{JobGroup, ScheduledJob};
 use crate::store::lease_state::ledger::{Ledger, log_attempt};
-use crate::store::lease_state::ownership::Running;
+use crate::store::lease_state::ownership::LeaseGuard;
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
 use devts::StopGuard;
 use futures_channel::oneshot;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// What an attempt holds until its outcome is recorded.
 struct Permit {
     _delays_stop: StopGuard,
-    _keeps_lease: Running,
+    _keeps_lease: LeaseGuard,
     _counts_as_running: Option<Arc<()>>,
 }
 
@@ -40,8 +40,8 @@ impl RecordedAttempt {
     /// Fails with `Stopped` if the node is draining.
     pub(crate) async fn start(
         lease: &HeldLease,
-        group: &Group,
-        job: &Job,
+        group: &JobGroup,
+        job: &ScheduledJob,
         mut ledger: Ledger,
         run: CurrentRun,
     ) -> Result<RecordedAttempt, StoreError> {
@@ -58,16 +58,16 @@ impl RecordedAttempt {
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
-    pub(crate) async fn run(mut self, job: &Job) -> Result<(RunOutcome, Ledger), StoreError> {
+    pub(crate) async fn run(mut self, job: &ScheduledJob) -> Result<(RunOutcome, Ledger), StoreError> {
         let (outcome, cause) = self.run_job(job).await?;
         let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
         Ok((outcome, ledger))
     }
 
     /// Runs the job within its time limits, unless its task is cancelled. Returns the outcome and its cause.
-    async fn run_job(&self, job: &Job) -> Result<(RunOutcome, String), StoreError> {
+    async fn run_job(&self, job: &ScheduledJob) -> Result<(RunOutcome, String), StoreError> {
         let node = self.lease.node();
-        let due = job.times.due(secs(self.run.due)).expect("the time was derived from a valid date");
+        let due = job.cron.due(secs(self.run.due)).expect("the time was derived from a valid date");
         let work = async {
             // The number of `once` is the high-water mark that keeps a due time from starting twice, even if
             // a clock is set back.
@@ -127,6 +127,6 @@ impl RecordedAttempt {
 
 impl Drop for RecordedAttempt {
     fn drop(&mut self) {
-        drop(self.end(RunOutcome::Interrupted, self.lease.why_dropped()));
+        drop(self.end(RunOutcome::Interrupted, self.lease.drop_reason()));
     }
 }

@@ -5,7 +5,7 @@ use crate::compat::store::unrecorded_run::UnrecordedRun;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::grant::Plan;
-use crate::store::lease_state::jobs::{Group, Job};
+use crate::store::lease_state::jobs::{JobGroup, ScheduledJob};
 use crate::store::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const MISSED: &str = "no node could start it in time, or an earlier run was stil
 const OVERLAP: &str = "another schedule of the same lease was due in the same second";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
-pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
+pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
     let now = lease.node().wall().as_secs();
     let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
     match scheduler.run().await {
@@ -43,7 +43,7 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
 /// The state of the schedule loop. All times are in seconds since the Unix epoch.
 struct Scheduler {
     lease: HeldLease,
-    group: Arc<Group>,
+    group: Arc<JobGroup>,
     ledger: Ledger,
     /// The times up to this one have been considered. It follows the wall clock when that is set back.
     cursor: u64,
@@ -134,7 +134,7 @@ impl Scheduler {
     /// Adds a run to the ledger, if it belongs to one of the schedules.
     async fn adopt(&mut self, run: UnrecordedRun) -> Result<(), StoreError> {
         let UnrecordedRun { due, outcome, cause, may_retry } = run;
-        let Some(job) = self.group.jobs().into_iter().find(|job| job.times.contains(due)) else {
+        let Some(job) = self.group.jobs().into_iter().find(|job| job.cron.contains(due)) else {
             return Ok(());
         };
         self.abandon_retries().await?;
@@ -147,14 +147,14 @@ impl Scheduler {
 
     /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's
     /// number.
-    async fn next_retry(&mut self) -> Result<Option<(Arc<Job>, u64, u32)>, StoreError> {
+    async fn next_retry(&mut self) -> Result<Option<(Arc<ScheduledJob>, u64, u32)>, StoreError> {
         let Some(run) = &self.ledger.runs.current else { return Ok(None) };
         let due = secs(run.due);
         let attempts = run.attempt;
         let jobs = self.group.jobs();
         // A deployment may have changed the schedules since the last attempt. A job that is not due at this
         // time may be a different job, and must not take over the retry.
-        let job = jobs.iter().find(|job| job.times.contains(due));
+        let job = jobs.iter().find(|job| job.cron.contains(due));
         let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
             self.abandon_retries().await?;
             return Ok(None);
@@ -165,7 +165,7 @@ impl Scheduler {
     }
 
     /// Waits for the next due time that is to run, and records those that are skipped before it.
-    async fn next_due(&mut self) -> Result<(Arc<Job>, u64, u32), StoreError> {
+    async fn next_due(&mut self) -> Result<(Arc<ScheduledJob>, u64, u32), StoreError> {
         loop {
             let jobs = self.group.jobs();
             if self.ledger.schedules != descriptions(&jobs) {
@@ -220,9 +220,9 @@ impl Scheduler {
     }
 
     /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
-    async fn skip_until(&mut self, jobs: &[Arc<Job>], end: u64) -> Result<(), StoreError> {
+    async fn skip_until(&mut self, jobs: &[Arc<ScheduledJob>], end: u64) -> Result<(), StoreError> {
         let after = |secs| {
-            let next = jobs.iter().filter_map(|job| job.times.after(secs)).map(|due| due.secs()).min();
+            let next = jobs.iter().filter_map(|job| job.cron.after(secs)).map(|due| due.secs()).min();
             next.filter(|next| *next <= end)
         };
         let start = self.cursor.max(self.ledger.settled);
@@ -237,10 +237,8 @@ impl Scheduler {
                 self.lease.node().sleep(Duration::from_millis(1)).await;
             }
         }
-        let last = jobs
-            .iter()
-            .filter_map(|job| job.times.until(end))
-            .fold(counted, |last, due| last.max(due.secs()));
+        let last =
+            jobs.iter().filter_map(|job| job.cron.until(end)).fold(counted, |last, due| last.max(due.secs()));
         self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
     }
 
@@ -260,8 +258,8 @@ impl Scheduler {
     }
 
     /// Records all but one of the jobs with this due time as skipped. The record is saved with the attempt.
-    fn skip_overlap(&mut self, jobs: &[Arc<Job>], due: u64) {
-        let count = jobs.iter().filter(|job| job.times.contains(due)).count() as u64;
+    fn skip_overlap(&mut self, jobs: &[Arc<ScheduledJob>], due: u64) {
+        let count = jobs.iter().filter(|job| job.cron.contains(due)).count() as u64;
         if count > 1 {
             self.ledger.runs.add(RunRecord::skipped(due, due, count - 1, OVERLAP));
             let name = self.lease.client().name();
@@ -275,6 +273,6 @@ impl Scheduler {
     }
 }
 
-fn descriptions(jobs: &[Arc<Job>]) -> Vec<String> {
-    jobs.iter().map(|job| job.times.description.clone()).collect()
+fn descriptions(jobs: &[Arc<ScheduledJob>]) -> Vec<String> {
+    jobs.iter().map(|job| job.cron.description.clone()).collect()
 }

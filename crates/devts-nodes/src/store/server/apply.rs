@@ -53,12 +53,12 @@ impl Server {
             if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
                 return self.halt(why, cx);
             }
-            self.writers.answer(&applied);
+            self.writers.respond(&applied);
             self.watchers.applied(&applied);
             bytes += applied.len.max(MIN_ENTRY_BYTES);
         }
         if replica.map().machine.last() > last_command {
-            replica.announce(); // callers on followers get their reply only once their node applies the command
+            replica.broadcast_commit(); // callers on followers get their reply only once their node applies the command
         }
         self.machine.notify_observers_at(replica.applied(), cx);
         self.readers.applied(replica.applied());

@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests the most recent `(index, digest)` of the map at or before `until`.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.digest", reply = Option<(u64, u64)>)]
-pub(crate) struct AskDigest {
+pub(crate) struct DigestRequest {
     pub(crate) until: u64,
 }
 
@@ -40,7 +40,7 @@ impl Server {
         let others: Vec<NodeId> = others.collect();
         let responses = async move {
             let query = async |to| {
-                Some((to, node.request(to, AskDigest { until }).timeout(REQUEST_TIMEOUT).await.ok()??))
+                Some((to, node.request(to, DigestRequest { until }).timeout(REQUEST_TIMEOUT).await.ok()??))
             };
             join_all(others.into_iter().map(query)).await
         };

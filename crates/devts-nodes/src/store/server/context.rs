@@ -5,7 +5,7 @@
 //! results. Both dereference to the [`Cluster`].
 
 use super::Server;
-use crate::store::raft::message::{Ask, Hello, Packet, Place};
+use crate::store::raft::message::{ClientRequest, Hello, Packet, ProposalPosition};
 use devts::{Cluster, NodeId, TurnError};
 use futures_util::future::BoxFuture;
 use std::any::Any;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The context of a turn.
-pub(crate) type Cx = dyn Turn;
+pub(crate) type Cx = dyn ErasedContext;
 /// A turn that runs once.
 pub(crate) type Callback<R> = Box<dyn FnOnce(&mut Server, &mut Cx) -> R + Send>;
 /// A turn that runs at an interval.
@@ -26,8 +26,8 @@ pub(crate) type AnyValue = Box<dyn Any + Send>;
 /// A best-effort message to a peer.
 pub(crate) enum Outgoing {
     Hello(Hello),
-    Place(Place),
-    Ask(Ask),
+    ProposalPosition(ProposalPosition),
+    ClientRequest(ClientRequest),
 }
 
 /// A packet exceeds the size limit of a message. Raft recovers from all other send errors by itself.
@@ -37,7 +37,7 @@ pub(crate) struct TooLarge {
 }
 
 /// The object-safe counterparts of the methods of [`devts::Context`].
-pub(crate) trait Turn: Deref<Target = Cluster> + Send {
+pub(crate) trait ErasedContext: Deref<Target = Cluster> + Send {
     fn from(&self) -> NodeId;
     fn random(&mut self) -> u64;
     fn handle(&self) -> Handle;
@@ -74,17 +74,17 @@ impl Cx {
 }
 
 /// The object-safe counterpart of [`devts::NodeHandle::with`].
-pub(crate) trait Link: Deref<Target = Cluster> + Send + Sync {
+pub(crate) trait ErasedHandle: Deref<Target = Cluster> + Send + Sync {
     fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>>;
 }
 
 /// A handle to the node, for use from tasks.
 #[derive(Clone)]
-pub(crate) struct Handle(Arc<dyn Link>);
+pub(crate) struct Handle(Arc<dyn ErasedHandle>);
 
 impl Handle {
-    pub(crate) fn new(link: impl Link + 'static) -> Handle {
-        Handle(Arc::new(link))
+    pub(crate) fn new(handle: impl ErasedHandle + 'static) -> Handle {
+        Handle(Arc::new(handle))
     }
 
     /// Runs a closure as a turn, and returns its result.

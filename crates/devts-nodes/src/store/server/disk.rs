@@ -4,13 +4,13 @@
 use super::Server;
 use super::context::Cx;
 use super::open::{Contents, Opened, open};
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::members::Members;
 use crate::store::raft::replica::{Output, Replica};
-use crate::store::raft::voters::Votes;
+use crate::store::raft::voters::Reconfiguration;
 use crate::store::storage::backup;
 use crate::store::storage::discard::discard;
-use crate::store::storage::journal::{Begun, JournalState, Records, write};
+use crate::store::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::store::waiters::writers::Writers;
 use devts::data::{DataError, Identity};
 use devts::rt::is_full;
@@ -39,7 +39,7 @@ impl Server {
                 ));
             }
             let opened = self.open_disk(cx).await;
-            self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
+            self.on_opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
             self.check_for_unused_backups(cx).await?;
             self.restart_timer(cx);
             if cx.expected() == 1 {
@@ -84,12 +84,12 @@ impl Server {
     }
 
     /// Resumes from the contents of a journal that has just been opened.
-    fn opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
+    fn on_opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&opened, cx);
         let Opened { journal, contents, peers, backup_index, has_received } = opened;
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
-            self.votes = Votes::default();
+            self.reconfiguration = Reconfiguration::default();
             self.watchers.reset();
             self.machine.reset_observed_index();
         }
@@ -104,7 +104,7 @@ impl Server {
             Contents::Backup { saved, loaded, .. } => self.backup = Some((*saved, loaded)),
             Contents::Replica(replica, loaded) => {
                 self.has_joined_store = true;
-                self.begin(*replica, loaded, cx);
+                self.install_replica(*replica, loaded, cx);
             }
         }
         self.rollback.reopen(self.replica.as_ref(), peers);
@@ -141,7 +141,7 @@ impl Server {
     }
 
     /// Installs a replica, and the state machine that was decoded from its map.
-    pub(crate) fn begin(&mut self, replica: Replica, loaded: Loaded, cx: &Cx) {
+    pub(crate) fn install_replica(&mut self, replica: Replica, loaded: DecodedMachine, cx: &Cx) {
         self.machine.restore(loaded, cx);
         self.watchers.resume(replica.map(), replica.applied());
         self.replica = Some(replica);
@@ -149,7 +149,7 @@ impl Server {
 
     /// Recovers from a disk error as from a crash. The in-memory state may be ahead of the disk, so it is
     /// dropped and the journal is reopened.
-    fn failed(&mut self, error: &io::Error, cx: &mut Cx) {
+    fn on_disk_error(&mut self, error: &io::Error, cx: &mut Cx) {
         let text = format!("the store's disk failed, reopening it: {error}");
         log_line(cx, Level::Error, module_path!(), text);
         self.close(cx);
@@ -176,7 +176,7 @@ impl Server {
             open.await
         };
         cx.then(opened, |server, cx, opened| match opened {
-            Ok(opened) => _ = server.opened(opened, cx).map_err(|why| server.halt(why, cx)),
+            Ok(opened) => _ = server.on_opened(opened, cx).map_err(|why| server.halt(why, cx)),
             Err(error) => {
                 let text = format!("cannot reopen the store's disk, retrying: {error}");
                 warn_throttled(cx, module_path!(), "open", text);
@@ -222,18 +222,18 @@ impl Server {
             self.latency.begin(cx.now());
             let records = output.take_records();
             let written = unblock_disk(cx, move || write(&journal, records, state));
-            cx.then(written, |server, cx, written| server.written(written, output, cx));
+            cx.then(written, |server, cx, written| server.on_written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
             self.restart_timer(cx);
         }
         self.begin_compaction(cx);
-        self.readers.answer(self.replica.as_ref(), cx.now());
+        self.readers.respond(self.replica.as_ref(), cx.now());
     }
 
     /// Writes a checkpoint concurrently with further appends, so that it does not hold up the leader's
     /// heartbeats on a slow disk.
-    fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Cx) {
+    fn write_checkpoint(&mut self, (checkpoint, state): StartedCheckpoint, cx: &mut Cx) {
         self.writes_checkpoint = true;
         cx.then(unblock_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
             server.writes_checkpoint = false;
@@ -246,7 +246,7 @@ impl Server {
     }
 
     /// Handles the result of a journal write. `output` is only acted on once its records are durable.
-    fn written(&mut self, written: io::Result<Option<Begun>>, output: Output, cx: &mut Cx) {
+    fn on_written(&mut self, written: io::Result<Option<StartedCheckpoint>>, output: Output, cx: &mut Cx) {
         // The journal may have been closed during the write, and even reopened.
         let is_pending = self.journal.is_writing() || self.journal.is_full();
         let Some(journal) = self.journal.get().cloned().filter(|_| is_pending) else { return };
@@ -281,9 +281,9 @@ impl Server {
                     delay.await;
                     retry.await
                 };
-                cx.then(written, |server, cx, written| server.written(written, output, cx));
+                cx.then(written, |server, cx, written| server.on_written(written, output, cx));
             }
-            Err(error) => self.failed(&error, cx),
+            Err(error) => self.on_disk_error(&error, cx),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::store::raft::message::{AskFurther, AskLeads};
+use crate::store::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::store::raft::replica::Replica;
 use crate::store::raft::timer::{ELECTION, HEARTBEAT};
 use crate::store::storage::record::{DiskId, Position};
@@ -90,13 +90,14 @@ impl Server {
         let voters: Vec<NodeId> =
             replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
         let queries = async move {
-            let further = voters.iter().map(|to| node.request(*to, AskFurther { last }).timeout(CONFIRMED));
+            let has_newer_log =
+                voters.iter().map(|to| node.request(*to, NewerLogQuery { last }).timeout(CONFIRMED));
             let leads = async {
                 let Some(leader) = leader else { return false };
-                node.request(leader, AskLeads).timeout(CONFIRMED).await == Ok(true)
+                node.request(leader, LeadershipQuery).timeout(CONFIRMED).await == Ok(true)
             };
-            let (leads, further) = join(leads, join_all(further)).await;
-            (leads, further.contains(&Ok(true)))
+            let (leads, has_newer_log) = join(leads, join_all(has_newer_log)).await;
+            (leads, has_newer_log.contains(&Ok(true)))
         };
         cx.then(queries, move |server, cx, (leads, is_behind)| {
             // If the deadline has moved during the queries, a heartbeat arrived or the leader left.
@@ -129,7 +130,7 @@ impl Server {
     /// reconnected yet.
     pub(super) fn lead_if_only_voter(&mut self) {
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
-        let has_learners = !replica.voters().others.is_empty();
+        let has_learners = !replica.voters().learners.is_empty();
         if !replica.is_leader() && !has_learners && replica.is_quorum(|disk| disk == self.me) {
             replica.on_timeout();
         }

@@ -2,7 +2,7 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::message::Packet;
 use crate::store::raft::replica::Replica;
 use crate::store::storage::discard::discard;
@@ -33,7 +33,7 @@ impl Server {
 
     /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken
     /// only if the snapshot is installed.
-    pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<Loaded>, cx: &mut Cx) {
+    pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<DecodedMachine>, cx: &mut Cx) {
         if self.replica.as_ref().is_none_or(|replica| replica.store_id() != packet.store_id) {
             return;
         }

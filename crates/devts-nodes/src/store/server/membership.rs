@@ -2,12 +2,12 @@
 
 use super::Server;
 use super::context::{Cx, Outgoing};
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::members::short;
 use crate::store::raft::message::Hello;
 use crate::store::raft::replica::Replica;
-use crate::store::raft::voters::Votes;
-use crate::store::storage::record::{DiskId, Saved};
+use crate::store::raft::voters::Reconfiguration;
+use crate::store::storage::record::{DiskId, DurableState};
 use devts::toolkit::log_line;
 use devts::{Member, NodeId, PeerEvent};
 use log::Level;
@@ -22,7 +22,7 @@ impl Server {
         match event {
             PeerEvent::Joined(member) => self.members.forget(member.id),
             PeerEvent::Left(member) => {
-                self.members.leaves(member.id);
+                self.members.mark_left(member.id);
                 self.on_member_gone(member.id, cx);
             }
             PeerEvent::Failed(member) => self.on_member_gone(member.id, cx),
@@ -30,20 +30,20 @@ impl Server {
         }
     }
 
-    fn hello(&self, wants_answer: bool) -> Hello {
+    fn hello(&self, wants_response: bool) -> Hello {
         let founders = self.replica.as_ref().filter(|_| self.has_joined_store).map(Replica::founders);
         let blank = if self.replica.is_some() { BTreeSet::new() } else { self.members.blank(self.me) };
         Hello {
             disk: self.me,
             founders: founders.cloned().unwrap_or_default(),
             blank,
-            decides: self.decides(),
-            wants_answer,
+            serving_index: self.serving_index(),
+            wants_response,
         }
     }
 
     /// Returns the applied index, if this node belongs to a store that can serve requests.
-    fn decides(&self) -> Option<u64> {
+    fn serving_index(&self) -> Option<u64> {
         (self.has_joined_store && self.is_serving()).then(|| self.applied())
     }
 
@@ -65,7 +65,7 @@ impl Server {
         }
         if hello.disk == self.me {
             cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
-            if hello.wants_answer {
+            if hello.wants_response {
                 // This may be a delayed message from the previous process with this directory. Only a
                 // response proves that a second copy is running.
                 return;
@@ -79,17 +79,17 @@ impl Server {
         }
         // Join only a store that has a quorum. One without may never recover, and this disk would be bound to
         // it for good.
-        if self.replica.is_none() && hello.decides.is_some() {
-            self.start_replica(hello.founders.clone(), Saved::default(), None, cx);
+        if self.replica.is_none() && hello.serving_index.is_some() {
+            self.start_replica(hello.founders.clone(), DurableState::default(), None, cx);
             if self.backup.take().is_some() {
                 let text = "joining an existing store, and ignoring the file `backup`. To restore it, start all \
                             nodes with empty directories, and put the file into this node's directory";
                 log_line(cx, Level::Warn, module_path!(), text);
             }
         }
-        let wants_answer = hello.wants_answer;
+        let wants_response = hello.wants_response;
         self.members.record(cx.from(), cx.view().member(cx.from()), hello);
-        if wants_answer {
+        if wants_response {
             cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
         }
         if self.should_start_first_election() {
@@ -101,12 +101,12 @@ impl Server {
     fn start_replica(
         &mut self,
         founders: BTreeSet<DiskId>,
-        mut saved: Saved,
-        loaded: Option<Loaded>,
+        mut saved: DurableState,
+        loaded: Option<DecodedMachine>,
         cx: &mut Cx,
     ) {
-        match loaded.map_or_else(|| Loaded::of(self.machine_type, &mut saved.map.machine), Ok) {
-            Ok(loaded) => self.begin(Replica::begin(self.me, founders, saved), loaded, cx),
+        match loaded.map_or_else(|| DecodedMachine::of(self.machine_type, &mut saved.map.machine), Ok) {
+            Ok(loaded) => self.install_replica(Replica::bootstrap(self.me, founders, saved), loaded, cx),
             Err(why) => self.halt(why, cx),
         }
         // The founder calls the first election itself, as soon as a majority has joined.
@@ -181,7 +181,7 @@ impl Server {
         let is_missing = |disk: &&DiskId| **disk != self.me && self.members.node(**disk).is_none();
         let missing: Vec<String> = voters
             .voters
-            .union(&voters.next)
+            .union(&voters.new_voters)
             .filter(is_missing)
             .map(|disk| self.members.name(*disk))
             .collect();
@@ -197,10 +197,10 @@ impl Server {
 
     fn change_voters(&mut self, cx: &Cx) {
         let present = self.present();
-        let shortage = self.shortage(cx).filter(|shortage| shortage.is_settled);
+        let handover = self.handover(cx).filter(|handover| handover.is_settled);
         match self.replica.as_mut().filter(|replica| replica.is_leader()) {
-            Some(replica) => self.votes.rebalance(replica, &self.members, &present, shortage, cx),
-            None => self.votes = Votes::default(),
+            Some(replica) => self.reconfiguration.rebalance(replica, &self.members, &present, handover, cx),
+            None => self.reconfiguration = Reconfiguration::default(),
         }
     }
 
@@ -227,15 +227,15 @@ impl Server {
             match self.backup.take() {
                 Some((backup, loaded)) => self.start_replica(founders, backup, Some(loaded), cx),
                 None if self.machine_type.is_none() => {
-                    self.start_replica(founders, Saved::default(), None, cx)
+                    self.start_replica(founders, DurableState::default(), None, cx)
                 }
                 // The log starts after an entry that never existed, so all other nodes get the founder's
                 // initial state in a snapshot, instead of each using the `Default` of its own binary.
-                None => self.start_replica(founders, Saved::starting_after(1), None, cx),
+                None => self.start_replica(founders, DurableState::starting_after(1), None, cx),
             }
             return None;
         }
-        Some(self.why_without_store(cx))
+        Some(self.missing_store_reason(cx))
     }
 
     /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
@@ -244,7 +244,7 @@ impl Server {
     }
 
     /// Describes what a node without a replica is waiting for.
-    pub(super) fn why_without_store(&self, cx: &Cx) -> String {
+    pub(super) fn missing_store_reason(&self, cx: &Cx) -> String {
         if self.members.knows_store() && self.replacement.has_abandoned_store() {
             return "a restore has replaced the data of this node, but not yet of all others. If it was \
                     interrupted, repeat it with `--replace`, or restart this instance to keep the current data"

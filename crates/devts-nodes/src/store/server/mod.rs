@@ -21,22 +21,22 @@ pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
 
-use crate::store::lease_state::jobs::Jobs;
+use crate::store::lease_state::jobs::ScheduledJobs;
 use crate::store::lease_state::ownership::Ownership;
 use crate::store::machine::clock::Clocks;
 use crate::store::machine::erased::MachineType;
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::machine::running::RunningMachine;
 use crate::store::raft::latency::DiskLatency;
 use crate::store::raft::members::Members;
 use crate::store::raft::replica::Replica;
 use crate::store::raft::timer::ElectionTimer;
 use crate::store::raft::transfers::Transfers;
-use crate::store::raft::voters::Votes;
+use crate::store::raft::voters::Reconfiguration;
 use crate::store::storage::backup::OpenBackup;
 use crate::store::storage::journal::JournalState;
 use crate::store::storage::map::{Map, Versioned};
-use crate::store::storage::record::{DiskId, Saved};
+use crate::store::storage::record::{DiskId, DurableState};
 use crate::store::waiters::readers::Readers;
 use crate::store::waiters::watchers::{Change, Watchers};
 use crate::store::waiters::writers::Writers;
@@ -69,7 +69,7 @@ pub(crate) struct Server {
     /// `None` until the disk belongs to a store.
     replica: Option<Replica>,
     /// The restored backup from which the store starts, if this node founds it.
-    backup: Option<(Saved, Loaded)>,
+    backup: Option<(DurableState, DecodedMachine)>,
     /// The index of the last entry in that backup.
     backup_index: Option<u64>,
     replacement: Replacement,
@@ -83,7 +83,7 @@ pub(crate) struct Server {
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
-    votes: Votes,
+    reconfiguration: Reconfiguration,
     clocks: Clocks,
     timer: ElectionTimer,
     transfers: Transfers,
@@ -94,7 +94,7 @@ pub(crate) struct Server {
     watchers: Watchers,
     /// The leases that this node holds or is acquiring.
     ownerships: Vec<Arc<Ownership>>,
-    jobs: Jobs,
+    jobs: ScheduledJobs,
     machine: RunningMachine,
 }
 
@@ -119,7 +119,7 @@ impl Server {
             shortfall: None,
             writes_checkpoint: false,
             members: Members::default(),
-            votes: Votes::default(),
+            reconfiguration: Reconfiguration::default(),
             clocks: Clocks::default(),
             timer: ElectionTimer::default(),
             transfers: Transfers::default(),
@@ -128,7 +128,7 @@ impl Server {
             readers: Readers::default(),
             watchers: Watchers::default(),
             ownerships: Vec::new(),
-            jobs: Jobs::default(),
+            jobs: ScheduledJobs::default(),
             machine: RunningMachine::new(machine_type),
         }
     }
@@ -212,7 +212,7 @@ impl Server {
         &mut self.writers
     }
 
-    pub(crate) fn jobs(&mut self) -> &mut Jobs {
+    pub(crate) fn jobs(&mut self) -> &mut ScheduledJobs {
         &mut self.jobs
     }
 

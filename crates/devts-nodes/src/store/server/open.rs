@@ -1,11 +1,11 @@
 //! Opens a store's directory, and decodes what it holds. All of this blocks the thread.
 
 use crate::store::machine::erased::MachineType;
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::replica::Replica;
 use crate::store::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
 use crate::store::storage::progress::{self, PeerProgress};
-use crate::store::storage::record::{Saved, Stored, read};
+use crate::store::storage::record::{DurableState, RecoveredState, read};
 use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
@@ -27,12 +27,12 @@ pub(super) enum Contents {
     Nothing,
     /// The disk belongs to no store yet, and has a backup to bootstrap one from.
     Backup {
-        saved: Box<Saved>,
-        loaded: Loaded,
+        saved: Box<DurableState>,
+        loaded: DecodedMachine,
         /// The other node kinds that the file names.
         other_kinds: Vec<String>,
     },
-    Replica(Box<Replica>, Loaded),
+    Replica(Box<Replica>, DecodedMachine),
 }
 
 /// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only to
@@ -70,7 +70,7 @@ pub(super) fn open(
             let data = backup::select(&archive, machine_type.kind).map_err(|why| format!("`{name}` {why}"));
             data.and_then(|mut data| {
                 backup_index = Some(data.index);
-                let loaded = Loaded::of(machine_type, &mut data.map.machine)?;
+                let loaded = DecodedMachine::of(machine_type, &mut data.map.machine)?;
                 let other_kinds = std::mem::take(&mut data.other_kinds);
                 Ok(Contents::Backup { saved: data.restore(now).into(), loaded, other_kinds })
             })
@@ -82,9 +82,13 @@ pub(super) fn open(
 
 /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that
 /// they cannot change later.
-fn load(machine_type: MachineType, journal: &mut Journal, stored: &mut Stored) -> Result<Loaded, String> {
+fn load(
+    machine_type: MachineType,
+    journal: &mut Journal,
+    stored: &mut RecoveredState,
+) -> Result<DecodedMachine, String> {
     let head = stored.saved.map.machine.base().head.clone();
-    let loaded = Loaded::of(machine_type, &mut stored.saved.map.machine)?;
+    let loaded = DecodedMachine::of(machine_type, &mut stored.saved.map.machine)?;
     if stored.saved.map.machine.base().head != head {
         journal.push(&stored.to_records());
         // On a full disk the records stay buffered, and the next commit retries them.

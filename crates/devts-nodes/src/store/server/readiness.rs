@@ -84,7 +84,7 @@ impl Server {
         } else if self.replica.is_some() {
             "the store has no quorum".into()
         } else {
-            self.why_without_store(cx)
+            self.missing_store_reason(cx)
         })
     }
 }

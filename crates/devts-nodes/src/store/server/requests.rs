@@ -2,7 +2,7 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::store::raft::message::{Answer, Refused};
+use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use crate::store::waiters::writers::Writer;
@@ -10,21 +10,21 @@ use devts::Reply;
 
 impl Server {
     /// Returns the reason why this node cannot serve the given proposal, or a read if it is `None`.
-    pub(crate) fn refusal(&self, proposal: Option<&Proposal>) -> Option<Refused> {
+    pub(crate) fn refusal(&self, proposal: Option<&Proposal>) -> Option<Refusal> {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_ready()) else {
-            return Some(Refused::NotLeader);
+            return Some(Refusal::NotLeader);
         };
         match proposal {
-            _ if !self.is_serving() => Some(Refused::NotLeader),
+            _ if !self.is_serving() => Some(Refusal::NotLeader),
             None => None,
-            Some(_) if self.journal.is_full() => Some(Refused::StorageFull),
+            Some(_) if self.journal.is_full() => Some(Refusal::StorageFull),
             Some(proposal) => self.writers.refusal(proposal, replica.map()),
         }
     }
 
     /// Appends a proposal that has passed [`Server::refusal`], and returns its log position. `reply` gets the
     /// outcome once the entry is applied.
-    pub(crate) fn append(&mut self, proposal: Proposal, reply: Option<Reply<Answer>>) -> Position {
+    pub(crate) fn append(&mut self, proposal: Proposal, reply: Option<Reply<ClientResponse>>) -> Position {
         let writer = Writer::new(&proposal, reply);
         let at = self
             .replica
@@ -35,15 +35,16 @@ impl Server {
         at
     }
 
-    /// Appends a proposal, and returns its position in the log unless it is refused. `reply` gets the outcome.
+    /// Appends a proposal, and returns its position in the log unless it is refused. `reply` gets the
+    /// outcome.
     pub(crate) fn propose(
         &mut self,
         proposal: Proposal,
-        reply: Reply<Answer>,
+        reply: Reply<ClientResponse>,
         cx: &mut Cx,
     ) -> Option<Position> {
         if let Some(refused) = self.refusal(Some(&proposal)) {
-            reply.send(Answer::Refused(refused));
+            reply.send(ClientResponse::Refused(refused));
             return None;
         }
         let at = self.append(proposal, Some(reply));
@@ -52,10 +53,10 @@ impl Server {
     }
 
     /// Responds with a read index, once a quorum has confirmed that this node is still the leader.
-    pub(crate) fn begin_read(&mut self, reply: Reply<Answer>, cx: &mut Cx) {
+    pub(crate) fn begin_read(&mut self, reply: Reply<ClientResponse>, cx: &mut Cx) {
         let refused = self.refusal(None);
         let Some(replica) = self.replica.as_mut().filter(|_| refused.is_none()) else {
-            return reply.send(Answer::Refused(refused.unwrap_or(Refused::NotLeader)));
+            return reply.send(ClientResponse::Refused(refused.unwrap_or(Refusal::NotLeader)));
         };
         self.readers.add(replica, reply);
         self.advance(cx);

@@ -10,7 +10,7 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::store::raft::message::{Answer, Ask, Body, Packet};
+use crate::store::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::store::raft::replica::Replica;
 use crate::store::storage::progress::{self, PeerProgress, Progress};
 use crate::store::storage::record::{DiskId, Position};
@@ -28,15 +28,15 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Reports the progress of the sender's disk.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.progress", codec = "cbor", reply = Option<Remembered>)]
-pub(crate) struct Report {
+#[event("raft-store.progress", codec = "cbor", reply = Option<ProgressResponse>)]
+pub(crate) struct ProgressReport {
     disk: DiskId,
     progress: Progress,
     is_abstaining: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Remembered {
+pub(crate) struct ProgressResponse {
     /// The progress that the sender's disk had reported before.
     progress: Progress,
     /// The last position in the receiver's own Raft log.
@@ -163,12 +163,12 @@ impl Server {
         let is_ahead = |disk: &DiskId| {
             self.rollback.exchanges.get(disk).is_some_and(|exchange| exchange.last > Some(last))
         };
-        voters.voters.union(&voters.next).all(is_covered) && !present.iter().any(is_ahead)
+        voters.voters.union(&voters.new_voters).all(is_covered) && !present.iter().any(is_ahead)
     }
 
     /// Returns a Raft message if the replica may handle it now.
     pub(super) fn admit(&mut self, packet: Packet) -> Option<Packet> {
-        if let Body::Vote { last } = packet.body {
+        if let Body::RequestVote { last } = packet.body {
             // A candidate that has not introduced itself yet has not been asked either.
             let is_unknown = self.rollback.opened_with.is_some() && !self.rollback.has_asked(packet.from);
             if is_unknown || !self.may_support(last) {
@@ -177,7 +177,7 @@ impl Server {
             }
         }
         // The disk has forgotten that this term is over, and must not help its deposed leader to commit.
-        let is_deposed = matches!(packet.body, Body::Append { .. })
+        let is_deposed = matches!(packet.body, Body::AppendEntries { .. })
             && self.rollback.abstention.as_ref().is_some_and(|abstention| packet.term < abstention.term);
         (!is_deposed).then_some(packet)
     }
@@ -187,9 +187,9 @@ impl Server {
         let Some(replica) = &self.replica else { return };
         let config = replica.voters();
         let present = self.members.of_store(replica.founders());
-        let is_voter = |disk: &DiskId| config.voters.contains(disk) || config.next.contains(disk);
+        let is_voter = |disk: &DiskId| config.voters.contains(disk) || config.new_voters.contains(disk);
         let is_relevant =
-            |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.others.contains(disk);
+            |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.learners.contains(disk);
         self.rollback.peers.retain(|disk, _| is_relevant(disk));
         self.rollback.retain_exchanges(is_relevant);
         for (disk, exchange) in &mut self.rollback.exchanges {
@@ -225,7 +225,7 @@ impl Server {
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
         let disk = self.me;
-        let report = Report { disk, progress, is_abstaining: rollback.abstention.is_some() };
+        let report = ProgressReport { disk, progress, is_abstaining: rollback.abstention.is_some() };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         let opened_with = rollback.opened_with.filter(|_| is_check);
         cx.then(response, move |server, cx, response| {
@@ -235,7 +235,7 @@ impl Server {
             };
             exchange.was_asked = true;
             match response {
-                Ok(Some(Remembered { progress: remembered, last })) => {
+                Ok(Some(ProgressResponse { progress: remembered, last })) => {
                     exchange.confirmed = Some(progress);
                     exchange.last = Some(last);
                     if opened_with.is_some_and(|held| held.merged(remembered) != held) {
@@ -252,8 +252,8 @@ impl Server {
     }
 
     /// Records a peer's report. Returns `None` while the disk is closed, so that the peer retries.
-    pub(crate) fn on_report(&mut self, report: Report, now: Duration) -> Option<Remembered> {
-        let Report { disk, progress, is_abstaining } = report;
+    pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
+        let ProgressReport { disk, progress, is_abstaining } = report;
         let replica = self.replica.as_ref()?;
         if let Some(exchange) = self.rollback.exchanges.get_mut(&disk) {
             exchange.abstains_until = if is_abstaining { now + 3 * INTERVAL } else { Duration::ZERO };
@@ -261,7 +261,7 @@ impl Server {
         let known = self.rollback.peers.entry(disk).or_default();
         let before = std::mem::replace(known, known.merged(progress));
         self.rollback.has_unsaved_peers |= *known != before;
-        Some(Remembered { progress: before, last: replica.last() })
+        Some(ProgressResponse { progress: before, last: replica.last() })
     }
 
     /// Notifies a follower that it has lost entries which it had acknowledged to this leader.
@@ -311,9 +311,12 @@ impl Server {
         let Some(leader) = leader.filter(|_| cx.now() >= abstention.next_request) else { return };
         abstention.next_request = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let read_index = async move { handle.request(leader, Ask::Read).timeout(4 * INTERVAL).await };
-        cx.then(read_index, |server, _, answer| {
-            if let (Ok(Answer::Read(index)), Some(abstention)) = (answer, &mut server.rollback.abstention) {
+        let read_index =
+            async move { handle.request(leader, ClientRequest::Read).timeout(4 * INTERVAL).await };
+        cx.then(read_index, |server, _, response| {
+            if let (Ok(ClientResponse::Read(index)), Some(abstention)) =
+                (response, &mut server.rollback.abstention)
+            {
                 abstention.target.get_or_insert(index);
             }
         });

@@ -6,11 +6,11 @@
 use super::Server;
 use super::context::Cx;
 use crate::compat::store::machine_entries;
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::members::short;
 use crate::store::raft::message::{Body, Packet};
 use crate::store::storage::discard::discard;
-use crate::store::storage::encoded::Encoded;
+use crate::store::storage::encoded::EncodedMachine;
 use crate::store::storage::map::{Map, Versioned};
 use crate::store::storage::record::DiskId;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ const COMPACTION_POLL: Duration = Duration::from_millis(50);
 /// follower closes the channel once it has handled the snapshot.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.snapshot")]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     /// The snapshot without the state.
     packet: Packet,
     /// The key, the version and the length of each part.
@@ -37,24 +37,24 @@ pub(crate) struct Offer {
 }
 
 /// A snapshot that has arrived completely, but is not decoded yet.
-struct Received {
+struct ReceivedSnapshot {
     /// The snapshot without the state.
     packet: Packet,
-    encoded: Encoded,
+    encoded: EncodedMachine,
     /// The leader sends no further snapshot while this is open.
     channel: Channel<(), Bytes>,
 }
 
 /// Returns the encoded state machine in a snapshot packet.
-fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
+fn machine(packet: &mut Packet) -> Option<&mut EncodedMachine> {
     match &mut packet.body {
-        Body::Snapshot { map, .. } => Some(&mut map.machine),
+        Body::InstallSnapshot { map, .. } => Some(&mut map.machine),
         _ => None,
     }
 }
 
 /// Formats the size of a state and its commands for a log line.
-fn length(state: &Encoded) -> String {
+fn length(state: &EncodedMachine) -> String {
     format_size(state.state_len() + state.commands_len())
 }
 
@@ -82,14 +82,19 @@ impl Server {
     }
 
     /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
-    pub(crate) fn receive_snapshot(&mut self, offer: Offer, channel: Channel<(), Bytes>, cx: &mut Cx) {
+    pub(crate) fn receive_snapshot(
+        &mut self,
+        offer: SnapshotOffer,
+        channel: Channel<(), Bytes>,
+        cx: &mut Cx,
+    ) {
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
         if !is_own || self.journal.is_full() || !self.transfers.start_receiving() {
             return;
         }
         let received = async move {
             let encoded = receive(&channel, offer.parts).await?;
-            Some(Received { packet: offer.packet, encoded, channel })
+            Some(ReceivedSnapshot { packet: offer.packet, encoded, channel })
         };
         cx.then(received, |server, cx, received| {
             let Some(received) = received else { return server.transfers.finish_receiving() };
@@ -104,13 +109,13 @@ impl Server {
     ///
     /// A running compaction has to finish first, and none starts until the snapshot is handled. Otherwise the
     /// node would hold three decoded states: the running one, the compaction's and the snapshot's.
-    fn decode_snapshot(&mut self, received: Received, cx: &mut Cx) {
+    fn decode_snapshot(&mut self, received: ReceivedSnapshot, cx: &mut Cx) {
         if self.machine.is_compacting() {
             return cx.then(cx.sleep(COMPACTION_POLL), |server, cx, ()| server.decode_snapshot(received, cx));
         }
-        let Received { mut packet, mut encoded, channel } = received;
+        let ReceivedSnapshot { mut packet, mut encoded, channel } = received;
         let machine_type = self.machine_type;
-        let decoded = unblock_disk(cx, move || (Loaded::of(machine_type, &mut encoded), encoded));
+        let decoded = unblock_disk(cx, move || (DecodedMachine::of(machine_type, &mut encoded), encoded));
         cx.then(decoded, move |server, cx, (loaded, encoded)| {
             server.transfers.finish_receiving();
             let Some(state) = machine(&mut packet) else { return };
@@ -134,7 +139,7 @@ impl Server {
     pub(super) fn install_snapshot(
         &mut self,
         old: Map,
-        loaded: &mut Option<Loaded>,
+        loaded: &mut Option<DecodedMachine>,
         cx: &Cx,
     ) -> Result<(), String> {
         let replica = self.replica.as_ref().expect("the replica has just received the snapshot");
@@ -142,7 +147,7 @@ impl Server {
         self.writers.forget(replica.applied_at());
         let loaded = match loaded.take() {
             Some(loaded) => loaded,
-            None => Loaded::of(self.machine_type, &mut replica.map().machine.clone())?,
+            None => DecodedMachine::of(self.machine_type, &mut replica.map().machine.clone())?,
         };
         self.machine.restore(loaded, cx);
         discard(cx, old);
@@ -155,7 +160,8 @@ async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), Chann
     let entries: Vec<(String, Versioned)> = machine_entries::of(state).collect();
     let parts = entries.iter().map(|(key, part)| (key.clone(), part.version, part.value.len() as u64));
     let sent = async {
-        let channel: Channel<Bytes, ()> = node.open(to, Offer { packet, parts: parts.collect() }).await?;
+        let channel: Channel<Bytes, ()> =
+            node.open(to, SnapshotOffer { packet, parts: parts.collect() }).await?;
         for (_, Versioned { value, .. }) in &entries {
             for piece in value.chunks(PIECE) {
                 channel.send(value.slice_ref(piece)).await?;
@@ -169,7 +175,7 @@ async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), Chann
 }
 
 /// Receives the parts of a state. Returns `None` if the channel closes early.
-async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -> Option<Encoded> {
+async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -> Option<EncodedMachine> {
     let mut entries = BTreeMap::new();
     for (key, version, len) in parts {
         let mut value = Vec::with_capacity(len as usize);

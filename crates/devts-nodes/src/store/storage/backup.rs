@@ -5,7 +5,7 @@
 
 use super::archive::{Archive, Section, encode_store};
 use super::map::Map;
-use super::record::{DiskId, Position, Saved};
+use super::record::{DiskId, DurableState, Position};
 use bytes::Bytes;
 use devts::Cluster;
 use devts::data::DataError;
@@ -86,9 +86,14 @@ pub(crate) struct StoreData {
 
 impl StoreData {
     /// Returns the initial state of a store that is restored at wall-clock time `now`.
-    pub(crate) fn restore(self, now: Duration) -> Saved {
+    pub(crate) fn restore(self, now: Duration) -> DurableState {
         let index = first_index(self.index, now);
-        Saved { start: Position { term: 0, index }, applied: index, map: self.map, ..Saved::default() }
+        DurableState {
+            start: Position { term: 0, index },
+            applied: index,
+            map: self.map,
+            ..DurableState::default()
+        }
     }
 }
 
@@ -160,7 +165,7 @@ fn first_index(last_in_backup: u64, now: Duration) -> u64 {
 }
 
 /// Warns if the first index of a restored store could not be taken from the clock.
-pub(crate) fn check_clock(restored: &Saved, cx: &Cluster) {
+pub(crate) fn check_clock(restored: &DurableState, cx: &Cluster) {
     if restored.applied > micros(cx.wall()) {
         let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
                     restore: fencing tokens may be lower than those of another restore of the same data";

@@ -38,8 +38,9 @@ impl Drop for FreedInSteps {
 
 /// An encoded state that includes all commands up to `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Base {
-    /// Empty without a state machine, and in data from releases that did not store the initial state.
+pub(crate) struct BaseState {
+    /// The encoded metadata of the state. Empty without a state machine, and in data from releases that did
+    /// not store the initial state.
     pub(crate) head: Bytes,
     pub(crate) state: Bytes,
     pub(crate) index: u64,
@@ -47,8 +48,8 @@ pub(crate) struct Base {
 
 /// A base state and the commands after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Encoded {
-    base: Base,
+pub(crate) struct EncodedMachine {
+    base: BaseState,
     /// Sealed chunks, by the index of their last command. The first may start with commands that are already
     /// in the base.
     chunks: BTreeMap<u64, Bytes>,
@@ -59,8 +60,8 @@ pub(crate) struct Encoded {
     command_bytes: usize,
 }
 
-impl Encoded {
-    pub(crate) fn base(&self) -> &Base {
+impl EncodedMachine {
+    pub(crate) fn base(&self) -> &BaseState {
         &self.base
     }
 
@@ -112,7 +113,7 @@ impl Encoded {
     }
 
     /// Installs a newer base, and returns the old base and the chunks that are no longer needed.
-    pub(crate) fn replace_base(&mut self, base: Base) -> (Base, BTreeMap<u64, Bytes>) {
+    pub(crate) fn replace_base(&mut self, base: BaseState) -> (BaseState, BTreeMap<u64, Bytes>) {
         // Commands may have arrived during the compaction. The open chunk can only go if the base covers all
         // of them.
         if base.index >= self.last {
@@ -124,34 +125,34 @@ impl Encoded {
     }
 
     /// Assembles a base and the chunks of commands after it, each by the index of its last command.
-    pub(crate) fn from_parts(base: Base, chunks: BTreeMap<u64, Bytes>) -> Encoded {
+    pub(crate) fn from_parts(base: BaseState, chunks: BTreeMap<u64, Bytes>) -> EncodedMachine {
         let last = chunks.keys().copied().fold(base.index, u64::max);
         let command_bytes = chunks.values().map(Bytes::len).sum();
-        Encoded { base, chunks, open: Vec::new(), last, command_bytes }
+        EncodedMachine { base, chunks, open: Vec::new(), last, command_bytes }
     }
 
     /// Returns the base and all chunks, each with the index of its last command. The last chunk may be empty.
-    pub(crate) fn into_parts(self) -> (Base, impl Iterator<Item = (u64, Bytes)>) {
+    pub(crate) fn into_parts(self) -> (BaseState, impl Iterator<Item = (u64, Bytes)>) {
         (self.base, self.chunks.into_iter().chain([(self.last, self.open.into())]))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Base, CHUNK, Encoded};
+    use super::{BaseState, CHUNK, EncodedMachine};
     use crate::compat::store::machine_entries;
     use crate::store::storage::map::Map;
     use crate::store::storage::record::encode;
 
-    fn base(index: u64) -> Base {
-        Base { head: "head".into(), state: "state".into(), index }
+    fn base(index: u64) -> BaseState {
+        BaseState { head: "head".into(), state: "state".into(), index }
     }
 
     #[test]
     fn replacing_the_base_keeps_later_commands() {
         let command = |index: u64| vec![index as u8; CHUNK / 3];
         for until in 0..=10 {
-            let mut encoded = Encoded::default();
+            let mut encoded = EncodedMachine::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
             encoded.replace_base(base(until));
             let mut read = machine_entries::take(&mut machine_entries::of(encoded.clone()).collect());

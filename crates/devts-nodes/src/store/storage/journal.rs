@@ -1,6 +1,6 @@
 //! The write-ahead log of a store: its state, and the blocking write to it.
 
-use super::record::{Record, Saved, encode};
+use super::record::{DurableState, Record, encode};
 use devts::data::{Checkpoint, Journal};
 use devts::rt::is_full;
 use std::io;
@@ -49,16 +49,17 @@ impl JournalState {
 pub(crate) struct Records {
     /// A full state that replaces the contents of the journal. It can be large, so it is encoded on the disk
     /// thread.
-    pub(crate) state: Option<Saved>,
+    pub(crate) state: Option<DurableState>,
     /// The encoded records that follow `state`.
     pub(crate) encoded: Vec<u8>,
 }
 
 impl Records {
     /// Returns `state`, if it is large enough to be written as a checkpoint.
-    pub(crate) fn streamed_state(&self) -> Option<&Saved> {
-        let len =
-            |Saved { map, .. }: &Saved| map.bytes() + map.machine.state_len() + map.machine.commands_len();
+    pub(crate) fn streamed_state(&self) -> Option<&DurableState> {
+        let len = |DurableState { map, .. }: &DurableState| {
+            map.bytes() + map.machine.state_len() + map.machine.commands_len()
+        };
         self.state.as_ref().filter(|state| len(state) >= STREAMED_LEN)
     }
 
@@ -72,7 +73,7 @@ impl Records {
 }
 
 /// A checkpoint that has been started, and the state to write into it. Appends can continue meanwhile.
-pub(crate) type Begun = (Checkpoint, Saved);
+pub(crate) type StartedCheckpoint = (Checkpoint, DurableState);
 
 /// Appends and fsyncs the records. A large full state among them is written as a checkpoint first.
 ///
@@ -80,8 +81,8 @@ pub(crate) type Begun = (Checkpoint, Saved);
 pub(crate) fn write(
     journal: &Mutex<Journal>,
     mut records: Records,
-    next_checkpoint: Option<Saved>,
-) -> io::Result<Option<Begun>> {
+    next_checkpoint: Option<DurableState>,
+) -> io::Result<Option<StartedCheckpoint>> {
     let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
     // A crash can separate a streamed state from the records after it. That is safe, because the state is
     // consistent by itself, and the replica sends no message until this function has returned.

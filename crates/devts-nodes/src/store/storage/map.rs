@@ -1,6 +1,6 @@
 //! The replicated map, and the writes that change it.
 
-use super::encoded::Encoded;
+use super::encoded::EncodedMachine;
 use crate::hash::{hash_bytes, hash_words};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,17 +12,17 @@ pub(crate) const LEASES: &str = "\0lease/";
 
 /// A namespace of the map. Each has its own limits, so that user entries and leases cannot starve each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum Namespace {
     Users,
     Leases,
 }
 
-impl Part {
+impl Namespace {
     pub(crate) const COUNT: usize = 2;
 
     /// Returns the namespace that a key belongs to.
-    pub(crate) fn of(key: &str) -> Part {
-        if key.starts_with(LEASES) { Part::Leases } else { Part::Users }
+    pub(crate) fn of(key: &str) -> Namespace {
+        if key.starts_with(LEASES) { Namespace::Leases } else { Namespace::Users }
     }
 }
 
@@ -38,12 +38,13 @@ pub struct Versioned {
 
 /// The precondition of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Only {
+pub(crate) enum Precondition {
     Always,
     /// The key has this version, where 0 means that it does not exist.
     Version(u64),
     /// The value starts with these bytes.
-    Begins(Bytes),
+    #[serde(rename = "Begins")]
+    StartsWith(Bytes),
 }
 
 /// A write in the Raft log. A value of `None` deletes the key.
@@ -51,10 +52,16 @@ pub(crate) enum Only {
 pub(crate) struct Write {
     pub(crate) key: String,
     pub(crate) value: Option<Bytes>,
-    pub(crate) only: Only,
+    #[serde(rename = "only")]
+    pub(crate) precondition: Precondition,
 }
 
 impl Write {
+    /// Returns the write that deletes a key if it still has this version.
+    pub(crate) fn delete(key: String, version: u64) -> Write {
+        Write { key, value: None, precondition: Precondition::Version(version) }
+    }
+
     /// Returns the size of the resulting entry, including overhead.
     pub(crate) fn len(&self) -> usize {
         len(&self.key, self.value.as_ref())
@@ -63,11 +70,13 @@ impl Write {
 
 /// The result of applying a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub(crate) enum WriteOutcome {
     /// The write was applied, and has this version.
-    Done(u64),
+    #[serde(rename = "Done")]
+    Applied(u64),
     /// The precondition did not hold. Contains the key's current value.
-    Changed(Option<Versioned>),
+    #[serde(rename = "Changed")]
+    Conflict(Option<Versioned>),
 }
 
 /// The size that is charged per entry in addition to its key and value.
@@ -80,12 +89,12 @@ const OVERHEAD: usize = 32;
 #[serde(from = "BTreeMap<String, Versioned>", into = "BTreeMap<String, Versioned>")]
 pub(crate) struct Map {
     entries: BTreeMap<String, Versioned>,
-    /// The total size of the entries in each [`Part`].
-    bytes: [usize; Part::COUNT],
+    /// The total size of the entries in each [`Namespace`].
+    bytes: [usize; Namespace::COUNT],
     /// The sum of the hashes of all entries.
     digest: u64,
     /// The encoded state machine. It is not part of the digest, because nodes compact it at different times.
-    pub(crate) machine: Box<Encoded>,
+    pub(crate) machine: Box<EncodedMachine>,
 }
 
 /// Returns the approximate size of an entry in a message or on disk.
@@ -98,17 +107,17 @@ fn hash(key: &str, value: &Versioned) -> u64 {
 }
 
 impl Map {
-    pub(crate) fn from_parts(entries: BTreeMap<String, Versioned>, machine: Encoded) -> Map {
-        let mut bytes = [0; Part::COUNT];
+    pub(crate) fn from_parts(entries: BTreeMap<String, Versioned>, machine: EncodedMachine) -> Map {
+        let mut bytes = [0; Namespace::COUNT];
         let mut digest = 0_u64;
         for (key, value) in &entries {
-            bytes[Part::of(key) as usize] += len(key, Some(&value.value));
+            bytes[Namespace::of(key) as usize] += len(key, Some(&value.value));
             digest = digest.wrapping_add(hash(key, value));
         }
         Map { entries, bytes, digest, machine: machine.into() }
     }
 
-    pub(crate) fn into_parts(self) -> (BTreeMap<String, Versioned>, Encoded) {
+    pub(crate) fn into_parts(self) -> (BTreeMap<String, Versioned>, EncodedMachine) {
         (self.entries, *self.machine)
     }
 
@@ -137,25 +146,25 @@ impl Map {
         self.bytes.iter().sum()
     }
 
-    /// Returns the total size of the entries in one part.
-    pub(crate) fn bytes_of(&self, part: Part) -> usize {
-        self.bytes[part as usize]
+    /// Returns the total size of the entries in one namespace.
+    pub(crate) fn bytes_of(&self, namespace: Namespace) -> usize {
+        self.bytes[namespace as usize]
     }
 
     /// Applies a write with the given version. This is deterministic, so all nodes get the same outcome.
-    pub(crate) fn apply(&mut self, write: &Write, version: u64) -> Outcome {
+    pub(crate) fn apply(&mut self, write: &Write, version: u64) -> WriteOutcome {
         let found = self.entries.get(&write.key);
-        let holds = match &write.only {
-            Only::Always => true,
-            Only::Version(version) => found.map_or(0, |found| found.version) == *version,
-            Only::Begins(bytes) => found.is_some_and(|found| found.value.starts_with(bytes)),
+        let holds = match &write.precondition {
+            Precondition::Always => true,
+            Precondition::Version(version) => found.map_or(0, |found| found.version) == *version,
+            Precondition::StartsWith(bytes) => found.is_some_and(|found| found.value.starts_with(bytes)),
         };
         if !holds {
-            return Outcome::Changed(found.cloned());
+            return WriteOutcome::Conflict(found.cloned());
         }
         let len = |value: &Versioned| len(&write.key, Some(&value.value));
         let new = write.value.clone().map(|value| Versioned { value, version });
-        let bytes = &mut self.bytes[Part::of(&write.key) as usize];
+        let bytes = &mut self.bytes[Namespace::of(&write.key) as usize];
         *bytes += new.as_ref().map_or(0, len);
         let hash = |value: &Versioned| hash(&write.key, value);
         self.digest = self.digest.wrapping_add(new.as_ref().map_or(0, hash));
@@ -165,7 +174,7 @@ impl Map {
         };
         *bytes -= old.as_ref().map_or(0, len);
         self.digest = self.digest.wrapping_sub(old.as_ref().map_or(0, hash));
-        Outcome::Done(version)
+        WriteOutcome::Applied(version)
     }
 
     /// Returns the keys that differ from `other`, each with its value in this map or `None` if it was
@@ -183,25 +192,34 @@ impl Map {
 
 #[cfg(test)]
 mod tests {
-    use super::{LEASES, Map, Only, Outcome, Part, Versioned, Write};
+    use super::{LEASES, Map, Namespace, Precondition, Versioned, Write, WriteOutcome};
     use bytes::Bytes;
 
-    fn write(key: &str, value: Option<&'static str>, only: Only) -> Write {
-        Write { key: key.into(), value: value.map(Bytes::from), only }
+    fn write(key: &str, value: Option<&'static str>, precondition: Precondition) -> Write {
+        Write { key: key.into(), value: value.map(Bytes::from), precondition }
     }
 
     #[test]
     fn write_is_applied_only_if_its_precondition_holds() {
         let mut map = Map::default();
         let one = Versioned { value: "one".into(), version: 5 };
-        assert_eq!(map.apply(&write("a", Some("one"), Only::Version(0)), 5), Outcome::Done(5));
         assert_eq!(
-            map.apply(&write("a", Some("two"), Only::Version(0)), 6),
-            Outcome::Changed(Some(one.clone()))
+            map.apply(&write("a", Some("one"), Precondition::Version(0)), 5),
+            WriteOutcome::Applied(5)
         );
-        assert_eq!(map.apply(&write("a", None, Only::Begins("x".into())), 7), Outcome::Changed(Some(one)));
-        assert_eq!(map.apply(&write("a", Some("three"), Only::Begins("on".into())), 8), Outcome::Done(8));
-        assert_eq!(map.apply(&write("b", None, Only::Version(1)), 9), Outcome::Changed(None));
+        assert_eq!(
+            map.apply(&write("a", Some("two"), Precondition::Version(0)), 6),
+            WriteOutcome::Conflict(Some(one.clone()))
+        );
+        assert_eq!(
+            map.apply(&write("a", None, Precondition::StartsWith("x".into())), 7),
+            WriteOutcome::Conflict(Some(one))
+        );
+        assert_eq!(
+            map.apply(&write("a", Some("three"), Precondition::StartsWith("on".into())), 8),
+            WriteOutcome::Applied(8)
+        );
+        assert_eq!(map.apply(&write("b", None, Precondition::Version(1)), 9), WriteOutcome::Conflict(None));
         assert_eq!(map.get("a").unwrap().version, 8);
     }
 
@@ -209,7 +227,7 @@ mod tests {
     fn size_tracks_overwrites_and_deletes() {
         let mut map = Map::default();
         for (version, value) in [Some("long value"), Some("short"), None, None].into_iter().enumerate() {
-            map.apply(&write("a", value, Only::Always), version as u64);
+            map.apply(&write("a", value, Precondition::Always), version as u64);
             assert_eq!(map.bytes(), value.map_or(0, |value| super::OVERHEAD + 1 + value.len()));
         }
     }
@@ -217,11 +235,11 @@ mod tests {
     #[test]
     fn leases_are_counted_separately_from_user_entries() {
         let mut map = Map::default();
-        map.apply(&write("a", Some("1"), Only::Always), 1);
+        map.apply(&write("a", Some("1"), Precondition::Always), 1);
         let users = map.bytes();
-        map.apply(&write(&format!("{LEASES}job"), Some("long value"), Only::Always), 2);
-        assert_eq!(map.bytes_of(Part::Users), users);
-        assert_eq!(map.bytes_of(Part::Leases), map.bytes() - users);
+        map.apply(&write(&format!("{LEASES}job"), Some("long value"), Precondition::Always), 2);
+        assert_eq!(map.bytes_of(Namespace::Users), users);
+        assert_eq!(map.bytes_of(Namespace::Leases), map.bytes() - users);
         assert_eq!(Map::from(std::collections::BTreeMap::from(map.clone())), map);
     }
 
@@ -230,11 +248,11 @@ mod tests {
         let mut old = Map::default();
         let mut new = Map::default();
         for map in [&mut old, &mut new] {
-            map.apply(&write("same", Some("1"), Only::Always), 1);
+            map.apply(&write("same", Some("1"), Precondition::Always), 1);
         }
-        old.apply(&write("gone", Some("1"), Only::Always), 2);
-        old.apply(&write("other", Some("1"), Only::Always), 3);
-        new.apply(&write("other", Some("1"), Only::Always), 4);
+        old.apply(&write("gone", Some("1"), Precondition::Always), 2);
+        old.apply(&write("other", Some("1"), Precondition::Always), 3);
+        new.apply(&write("other", Some("1"), Precondition::Always), 4);
         let changes: Vec<_> = new.changes(&old).map(|(key, value)| (key.as_str(), value.is_some())).collect();
         assert_eq!(changes, [("other", true), ("gone", false)]);
     }

@@ -8,22 +8,22 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Returns the backups in a store's own directory that have another name than the store looks for.
-pub(crate) fn under_another_name(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
-    let mut found = all_in(disk, directory);
+pub(crate) fn misnamed_backups(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
+    let mut found = backups_in(disk, directory);
     found.retain(|path| !path.ends_with(FILE) && !path.to_string_lossy().contains(RECEIVED));
     found
 }
 
 /// Returns the backups in a directory.
-pub(crate) fn all_in(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn backups_in(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
     let mut names = disk.list().unwrap_or_default();
     // A simulated disk also lists the files of subdirectories.
-    names.retain(|name| !name.contains('/') && !is_of_journal(name) && is_backup(disk, directory, name));
+    names.retain(|name| !name.contains('/') && !is_journal_file(name) && is_backup(disk, directory, name));
     names.sort();
     names.into_iter().map(|name| directory.join(name)).collect()
 }
 
-fn is_of_journal(name: &str) -> bool {
+fn is_journal_file(name: &str) -> bool {
     let is_numbered = |prefix| name.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u64>().is_ok());
     is_numbered("log-") || is_numbered("state-") || name.starts_with("replaced-") || name == "lock"
 }

@@ -19,7 +19,7 @@ pub(crate) struct Command {
     /// The term for which the command was sent. If it is appended in another term, it is void. Its sender
     /// relies on this: once it has applied an entry of a later term, it may resend the command.
     pub(crate) term: u64,
-    /// An encoded `machine::format::Sent`.
+    /// An encoded `machine::format::CommandEnvelope`.
     pub(crate) payload: Bytes,
 }
 

@@ -1,9 +1,9 @@
 //! The records of a store's journal, and the types that the journal shares with Raft messages.
 //!
 //! This is format 1. A commit is a sequence of records in [postcard](https://postcard.jamesmunns.com), and a
-//! checkpoint is one [`Saved`]. The existing types are frozen. The format can only be extended by appending a
-//! variant to [`Record`], [`Entry`] or `Only`. The last two also appear in messages, so a new variant must be
-//! hidden from the schema fingerprint. `tests/it/store_events.rs` shows how.
+//! checkpoint is one [`DurableState`]. The existing types are frozen. The format can only be extended by
+//! appending a variant to [`Record`], [`Entry`] or `Precondition`. The last two also appear in messages, so a
+//! new variant must be hidden from the schema fingerprint. `tests/it/store_events.rs` shows how.
 
 use super::map::Map;
 use super::proposal::Proposal;
@@ -25,43 +25,46 @@ pub(crate) struct Position {
 
 /// A Raft cluster configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Voters {
+pub(crate) struct Configuration {
     pub(crate) voters: BTreeSet<DiskId>,
     /// The new voters during joint consensus, when a quorum needs a majority of both sets. Otherwise empty.
-    pub(crate) next: BTreeSet<DiskId>,
+    #[serde(rename = "next")]
+    pub(crate) new_voters: BTreeSet<DiskId>,
     /// The learners, which replicate the log without voting.
-    pub(crate) others: BTreeSet<DiskId>,
+    #[serde(rename = "others")]
+    pub(crate) learners: BTreeSet<DiskId>,
 }
 
 /// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Entry {
     Term(u64),
-    Voters(Voters),
+    #[serde(rename = "Voters")]
+    Configuration(Configuration),
     #[serde(rename = "Write")]
     Proposal(Proposal),
 }
 
 /// The full durable state of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(crate) struct DurableState {
     /// The initial voters. They identify the store, because no other store has the same ones.
     pub(crate) founders: BTreeSet<DiskId>,
     pub(crate) term: u64,
     pub(crate) vote: Option<DiskId>,
     /// The position after which `entries` starts. `voters` is the configuration at that position.
     pub(crate) start: Position,
-    pub(crate) voters: Voters,
+    pub(crate) voters: Configuration,
     pub(crate) entries: Vec<Entry>,
     /// The index of the last entry that has been applied to `map`.
     pub(crate) applied: u64,
     pub(crate) map: Map,
 }
 
-impl Saved {
+impl DurableState {
     /// Returns a state with an empty map, and an empty log that starts after this index.
-    pub(crate) fn starting_after(index: u64) -> Saved {
-        Saved { start: Position { term: 0, index }, applied: index, ..Saved::default() }
+    pub(crate) fn starting_after(index: u64) -> DurableState {
+        DurableState { start: Position { term: 0, index }, applied: index, ..DurableState::default() }
     }
 
     /// Removes the entries after this index. Returns `None` if the index is outside of the log.
@@ -75,7 +78,7 @@ impl Saved {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
     /// A full state, which supersedes all earlier records.
-    State(Saved),
+    State(DurableState),
     Vote {
         term: u64,
         vote: Option<DiskId>,
@@ -93,13 +96,13 @@ pub(crate) enum Record {
 
 /// The state that was recovered from a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
-    pub(crate) saved: Saved,
+pub(crate) struct RecoveredState {
+    pub(crate) saved: DurableState,
     /// The entries up to this index are committed.
     pub(crate) committed: u64,
 }
 
-impl Stored {
+impl RecoveredState {
     /// Returns records that replace the journal's contents with this state.
     pub(crate) fn to_records(&self) -> Vec<u8> {
         let mut records = encode(&Record::State(self.saved.clone()));
@@ -112,9 +115,9 @@ impl Stored {
     }
 }
 
-impl From<Saved> for Stored {
-    fn from(saved: Saved) -> Stored {
-        Stored { committed: saved.applied, saved }
+impl From<DurableState> for RecoveredState {
+    fn from(saved: DurableState) -> RecoveredState {
+        RecoveredState { committed: saved.applied, saved }
     }
 }
 
@@ -131,10 +134,10 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Recovers the state from a checkpoint and the commits after it. Returns `None` for a new journal.
-pub(crate) fn read(found: &Found) -> Result<Option<Stored>, DataError> {
+pub(crate) fn read(found: &Found) -> Result<Option<RecoveredState>, DataError> {
     let unknown = || DataError::Newer { format: "1, with records of a later version".into() };
-    let mut stored: Option<Stored> = match &found.state {
-        Some(state) => Some(postcard::from_bytes::<Saved>(state).map_err(|_| unknown())?.into()),
+    let mut stored: Option<RecoveredState> = match &found.state {
+        Some(state) => Some(postcard::from_bytes::<DurableState>(state).map_err(|_| unknown())?.into()),
         None => None,
     };
     for commit in &found.commits {
@@ -149,7 +152,7 @@ pub(crate) fn read(found: &Found) -> Result<Option<Stored>, DataError> {
 }
 
 /// Applies one record. Returns `None` if the record does not fit the state before it.
-fn replay(stored: Option<Stored>, record: Record) -> Option<Stored> {
+fn replay(stored: Option<RecoveredState>, record: Record) -> Option<RecoveredState> {
     if let Record::State(saved) = record {
         return Some(saved.into());
     }
@@ -173,24 +176,24 @@ fn replay(stored: Option<Stored>, record: Record) -> Option<Stored> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, Position, Record, Saved, Voters, encode, read};
-    use crate::store::storage::map::{Map, Only, Write};
+    use super::{Configuration, DurableState, Entry, Position, Record, encode, read};
+    use crate::store::storage::map::{Map, Precondition, Write};
     use devts::data::Found;
 
-    fn write(key: &str, value: Option<&'static str>, only: Only) -> Entry {
-        Entry::Proposal(Write { key: key.into(), value: value.map(Into::into), only }.into())
+    fn write(key: &str, value: Option<&'static str>, precondition: Precondition) -> Entry {
+        Entry::Proposal(Write { key: key.into(), value: value.map(Into::into), precondition }.into())
     }
 
-    fn saved() -> Saved {
+    fn saved() -> DurableState {
         let mut map = Map::default();
-        let first = Write { key: "a".into(), value: Some("1".into()), only: Only::Always };
+        let first = Write { key: "a".into(), value: Some("1".into()), precondition: Precondition::Always };
         map.apply(&first, 2);
-        Saved {
+        DurableState {
             founders: [3, 500].into(),
             term: 4,
             vote: Some(3),
             start: Position { term: 1, index: 2 },
-            voters: Voters { voters: [3, 500].into(), next: [3].into(), others: [9].into() },
+            voters: Configuration { voters: [3, 500].into(), new_voters: [3].into(), learners: [9].into() },
             entries: vec![Entry::Term(4)],
             applied: 2,
             map,
@@ -199,9 +202,9 @@ mod tests {
 
     fn records() -> Vec<u8> {
         let entries = vec![
-            write("b", None, Only::Version(7)),
-            write("c", Some("2"), Only::Begins("x".into())),
-            Entry::Voters(Voters::default()),
+            write("b", None, Precondition::Version(7)),
+            write("c", Some("2"), Precondition::StartsWith("x".into())),
+            Entry::Configuration(Configuration::default()),
         ];
         let mut commit = Vec::new();
         Record::Vote { term: 5, vote: None }.add_to(&mut commit);

@@ -3,7 +3,7 @@
 //! A linearizable read has two steps (ReadIndex). The leader confirms with a round of heartbeats that it
 //! still leads, and returns its commit index. The caller's node then waits until it has applied that index.
 
-use crate::store::raft::message::{Answer, Refused};
+use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::raft::replica::Replica;
 use devts::Reply;
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ struct Reader {
     term: u64,
     round: u64,
     index: u64,
-    reply: Reply<Answer>,
+    reply: Reply<ClientResponse>,
 }
 
 impl Readers {
@@ -35,7 +35,7 @@ impl Readers {
     }
 
     /// Starts a heartbeat round for a read. The replica must be a ready leader.
-    pub(crate) fn add(&mut self, replica: &mut Replica, reply: Reply<Answer>) {
+    pub(crate) fn add(&mut self, replica: &mut Replica, reply: Reply<ClientResponse>) {
         self.unconfirmed.retain(|reader| reader.reply.is_awaited());
         let (round, index) = replica.begin_round();
         self.unconfirmed.push_back(Reader { term: replica.term(), round, index, reply });
@@ -43,7 +43,7 @@ impl Readers {
 
     /// Responds to the reads whose round is confirmed, and refuses those from a term in which this node no
     /// longer leads.
-    pub(crate) fn answer(&mut self, replica: Option<&Replica>, now: Duration) {
+    pub(crate) fn respond(&mut self, replica: Option<&Replica>, now: Duration) {
         let Some(replica) = replica else { return self.unconfirmed.clear() };
         let confirmed = replica.confirmed_round();
         if self.confirmed_round != confirmed {
@@ -56,7 +56,11 @@ impl Readers {
                 break;
             }
             let Some(Reader { index, reply, .. }) = self.unconfirmed.pop_front() else { break };
-            reply.send(if is_void { Answer::Refused(Refused::NotLeader) } else { Answer::Read(index) });
+            reply.send(if is_void {
+                ClientResponse::Refused(Refusal::NotLeader)
+            } else {
+                ClientResponse::Read(index)
+            });
         }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::feed::Listeners;
 use crate::store::raft::replica::{Applied, Effect};
-use crate::store::storage::map::{Map, Outcome, Part, Versioned};
+use crate::store::storage::map::{Map, Namespace, Versioned, WriteOutcome};
 use devts::Feed;
 
 /// The maximum size of the changes that are buffered for one watcher.
@@ -21,8 +21,8 @@ pub struct Change {
 /// Delivers applied writes to watchers, and suppresses the duplicates that a replay of the log would cause.
 #[derive(Debug)]
 pub(crate) struct Watchers {
-    /// The listeners for each [`Part`] of the map. Lease changes go only to the tasks that watch leases.
-    listeners: [Listeners<Change>; Part::COUNT],
+    /// The listeners for each [`Namespace`] of the map. Lease changes go only to the tasks that watch leases.
+    listeners: [Listeners<Change>; Namespace::COUNT],
     /// The index up to which the watchers have been notified.
     notified: u64,
     /// The map that the watchers last saw, kept after a disk error because the replica restarts from its last
@@ -33,7 +33,7 @@ pub(crate) struct Watchers {
 impl Default for Watchers {
     fn default() -> Watchers {
         Watchers {
-            listeners: [(); Part::COUNT].map(|()| Listeners::new(FEED_BYTES)),
+            listeners: [(); Namespace::COUNT].map(|()| Listeners::new(FEED_BYTES)),
             notified: 0,
             known: None,
         }
@@ -43,7 +43,7 @@ impl Default for Watchers {
 impl Watchers {
     /// Subscribes to the changes of all keys that start with `prefix`.
     pub(crate) fn add(&mut self, prefix: String) -> Feed<Change> {
-        self.listeners[Part::of(&prefix) as usize].listen(prefix)
+        self.listeners[Namespace::of(&prefix) as usize].listen(prefix)
     }
 
     /// Returns the index up to which the watchers have been notified.
@@ -58,7 +58,7 @@ impl Watchers {
         }
         self.notified = applied.position.index;
         self.known = None;
-        if let Effect::Write(write, Outcome::Done(version)) = &applied.effect {
+        if let Effect::Write(write, WriteOutcome::Applied(version)) = &applied.effect {
             let value = write.value.clone().map(|value| Versioned { value, version: *version });
             self.notify(&write.key, value);
         }
@@ -105,6 +105,6 @@ impl Watchers {
 
     fn notify(&self, key: &str, value: Option<Versioned>) {
         let len = key.len() + value.as_ref().map_or(0, |value| value.value.len());
-        self.listeners[Part::of(key) as usize].notify(key, &Change { key: key.to_owned(), value }, len);
+        self.listeners[Namespace::of(key) as usize].notify(key, &Change { key: key.to_owned(), value }, len);
     }
 }

@@ -1,9 +1,9 @@
 //! The writes that are waiting to be committed, and their callers.
 
 use crate::feed::Listener;
-use crate::store::raft::message::{Answer, Refused};
+use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::raft::replica::{Applied, Effect};
-use crate::store::storage::map::{Map, Part};
+use crate::store::storage::map::{Map, Namespace};
 use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use devts::{Feed, Reply};
@@ -17,7 +17,7 @@ const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
 ///
 /// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
 /// whether a command frees up space.
-const MAX_BYTES: [usize; Part::COUNT] = [8 << 20, 7 << 20];
+const MAX_BYTES: [usize; Namespace::COUNT] = [8 << 20, 7 << 20];
 
 /// Matches applied log entries to the callers that are waiting for them.
 #[derive(Debug, Default)]
@@ -25,12 +25,12 @@ pub(crate) struct Writers {
     /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
-    sent: BTreeMap<u64, Listener<Answer>>,
+    sent: BTreeMap<u64, Listener<ClientResponse>>,
     /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
     /// applies the entry.
-    placed: BTreeMap<Position, Listener<Answer>>,
-    /// The uncommitted writes in each [`Part`] of the map.
-    write_loads: [Load; Part::COUNT],
+    placed: BTreeMap<Position, Listener<ClientResponse>>,
+    /// The uncommitted writes in each [`Namespace`] of the map.
+    write_loads: [Load; Namespace::COUNT],
     command_load: Load,
 }
 
@@ -45,35 +45,35 @@ struct Load {
 #[derive(Debug)]
 pub(crate) struct Writer {
     /// The namespace of a write, or `None` for a command.
-    part: Option<Part>,
+    namespace: Option<Namespace>,
     len: usize,
-    reply: Option<Reply<Answer>>,
+    reply: Option<Reply<ClientResponse>>,
 }
 
 impl Writer {
-    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<Answer>>) -> Writer {
-        let part = match proposal {
-            Proposal::Write(write) => Some(Part::of(&write.key)),
+    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<ClientResponse>>) -> Writer {
+        let namespace = match proposal {
+            Proposal::Write(write) => Some(Namespace::of(&write.key)),
             Proposal::Command(_) => None,
         };
-        Writer { part, len: proposal.len(), reply }
+        Writer { namespace, len: proposal.len(), reply }
     }
 }
 
 #[derive(Debug)]
 enum Caller {
     /// A request that this node received as the leader. Commands have no reply handle.
-    Request(Option<Reply<Answer>>),
+    Request(Option<Reply<ClientResponse>>),
     /// A local task, which is also waiting for the leader's response.
-    Task(Listener<Answer>),
+    Task(Listener<ClientResponse>),
 }
 
 impl Caller {
-    fn answer(self, answer: Answer) {
+    fn respond(self, response: ClientResponse) {
         match self {
-            Caller::Request(Some(reply)) => reply.send(answer),
+            Caller::Request(Some(reply)) => reply.send(response),
             Caller::Request(None) => {}
-            Caller::Task(task) => task.notify(answer, 0),
+            Caller::Task(task) => task.notify(response, 0),
         }
     }
 }
@@ -85,37 +85,37 @@ impl Writers {
     }
 
     /// Returns the reason to refuse a proposal, if too many are in flight or the map would be too large.
-    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refused> {
+    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refusal> {
         let Proposal::Write(write) = proposal else {
-            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refused::Busy);
+            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refusal::Busy);
         };
-        let part = Part::of(&write.key);
-        let load = self.write_loads[part as usize];
-        let limit = MAX_BYTES[part as usize];
+        let namespace = Namespace::of(&write.key);
+        let load = self.write_loads[namespace as usize];
+        let limit = MAX_BYTES[namespace as usize];
         if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
-            return Some(Refused::Busy);
+            return Some(Refusal::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
         let growth = new.saturating_sub(map.len_of(&write.key));
-        let would_be = map.bytes_of(part) + growth;
+        let would_be = map.bytes_of(namespace) + growth;
         match would_be + load.bytes {
             most if growth == 0 || most <= limit => None,
-            _ if would_be > limit => Some(Refused::Full),
-            _ => Some(Refused::Busy), // it may fit after all, if the pending writes replace existing entries
+            _ if would_be > limit => Some(Refusal::Full),
+            _ => Some(Refusal::Busy), // it may fit after all, if the pending writes replace existing entries
         }
     }
 
     /// Registers a proposal that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, writer: Writer) {
-        let load = self.load_mut(writer.part);
+        let load = self.load_mut(writer.namespace);
         load.writes += 1;
         load.bytes += writer.len;
         self.waiting.insert(at, writer);
     }
 
-    fn load_mut(&mut self, part: Option<Part>) -> &mut Load {
-        match part {
-            Some(part) => &mut self.write_loads[part as usize],
+    fn load_mut(&mut self, namespace: Option<Namespace>) -> &mut Load {
+        match namespace {
+            Some(namespace) => &mut self.write_loads[namespace as usize],
             None => &mut self.command_load,
         }
     }
@@ -125,7 +125,7 @@ impl Writers {
     ///
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
-    pub(crate) fn sent(&mut self, id: u64) -> Feed<Answer> {
+    pub(crate) fn sent(&mut self, id: u64) -> Feed<ClientResponse> {
         self.sent.retain(|_, task| task.is_listening());
         self.placed.retain(|_, task| task.is_listening());
         let (task, outcome) = Listener::new(0);
@@ -152,8 +152,8 @@ impl Writers {
         if let Some((at, task)) = take_first(&mut self.placed, until) {
             return Some((at, Caller::Task(task)));
         }
-        let (at, Writer { part, len, reply }) = take_first(&mut self.waiting, until)?;
-        let load = self.load_mut(part);
+        let (at, Writer { namespace, len, reply }) = take_first(&mut self.waiting, until)?;
+        let load = self.load_mut(namespace);
         load.writes -= 1;
         load.bytes -= len;
         Some((at, Caller::Request(reply)))
@@ -163,11 +163,11 @@ impl Writers {
     ///
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
-    pub(crate) fn answer(&mut self, applied: &Applied) {
+    pub(crate) fn respond(&mut self, applied: &Applied) {
         while let Some((at, caller)) = self.take(applied.position) {
-            caller.answer(match &applied.effect {
-                Effect::Write(_, outcome) if at == applied.position => Answer::Wrote(outcome.clone()),
-                _ => Answer::Refused(Refused::NotLeader),
+            caller.respond(match &applied.effect {
+                Effect::Write(_, outcome) if at == applied.position => ClientResponse::Write(outcome.clone()),
+                _ => ClientResponse::Refused(Refusal::NotLeader),
             });
         }
     }
@@ -179,7 +179,7 @@ impl Writers {
     pub(crate) fn forget(&mut self, until: Position) {
         while let Some((at, caller)) = self.take(until) {
             if at.index > until.index {
-                caller.answer(Answer::Refused(Refused::NotLeader));
+                caller.respond(ClientResponse::Refused(Refusal::NotLeader));
             }
         }
     }
@@ -191,7 +191,7 @@ fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Po
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Position, Refused, Writers};
+    use super::{ClientResponse, Position, Refusal, Writers};
     use devts::FeedItem;
     use futures_util::FutureExt;
 
@@ -211,7 +211,7 @@ mod tests {
         writers.forget(Position { term: 2, index: 0 });
         assert_eq!(
             waits.next().now_or_never(),
-            Some(Some(FeedItem::Item(Answer::Refused(Refused::NotLeader))))
+            Some(Some(FeedItem::Item(ClientResponse::Refused(Refusal::NotLeader))))
         );
     }
 }

@@ -1,8 +1,8 @@
 //! Applies committed entries to the map, in log order.
 
 use super::Replica;
-use crate::store::storage::encoded::Base;
-use crate::store::storage::map::{Map, Outcome, Part, Write};
+use crate::store::storage::encoded::BaseState;
+use crate::store::storage::map::{Map, Namespace, Write, WriteOutcome};
 use crate::store::storage::proposal::{Command, Proposal};
 use crate::store::storage::record::Position;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ pub(crate) struct Applied {
 pub(crate) enum Effect {
     /// The entry starts a term, changes the configuration, or is a void command.
     None,
-    Write(Write, Outcome),
+    Write(Write, WriteOutcome),
     /// The command with this payload was stored, and the running state machine has to apply it.
     Command(Bytes),
 }
@@ -39,7 +39,7 @@ impl Replica {
 
     /// Installs a compacted state of the state machine. Returns the old data, so that the caller can free it
     /// on another thread.
-    pub(crate) fn replace_base(&mut self, base: Base) -> impl Send + use<> {
+    pub(crate) fn replace_base(&mut self, base: BaseState) -> impl Send + use<> {
         self.map.machine.replace_base(base)
     }
 
@@ -74,10 +74,10 @@ impl Replica {
     /// Returns whether the map or the log has any user entry or command.
     pub(crate) fn has_user_data(&self) -> bool {
         let mut unapplied = (self.applied + 1..=self.last().index).filter_map(|index| self.entry(index).1);
-        self.map.bytes_of(Part::Users) > 0
+        self.map.bytes_of(Namespace::Users) > 0
             || self.map.machine.last() > 0
             || unapplied.any(|proposal| match proposal {
-                Proposal::Write(write) => Part::of(&write.key) == Part::Users,
+                Proposal::Write(write) => Namespace::of(&write.key) == Namespace::Users,
                 Proposal::Command(_) => true,
             })
     }

@@ -3,7 +3,7 @@
 use super::Replica;
 use crate::store::raft::convert::{from_config, from_core};
 use crate::store::raft::message::{Body, Packet};
-use crate::store::storage::record::{DiskId, Saved};
+use crate::store::storage::record::{DiskId, DurableState};
 use noraft::{LogIndex, LogPosition};
 
 /// The maximum number and size of the applied entries that a checkpoint keeps for lagging followers.
@@ -15,7 +15,8 @@ impl Replica {
     /// Builds a snapshot message for a follower that needs entries which have been trimmed.
     pub(crate) fn snapshot(&self) -> Option<Packet> {
         let (at, config) = self.raft.log().get_position_and_config(LogIndex::new(self.applied))?;
-        let body = Body::Snapshot { at: from_core(at), voters: from_config(config), map: self.map.clone() };
+        let body =
+            Body::InstallSnapshot { at: from_core(at), voters: from_config(config), map: self.map.clone() };
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
@@ -78,7 +79,7 @@ impl Replica {
 
     /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
     /// record predates it.
-    pub(crate) fn checkpoint(&mut self) -> Saved {
+    pub(crate) fn checkpoint(&mut self) -> DurableState {
         self.since_checkpoint = 0;
         let followers = self.raft.peers().filter_map(|id| self.raft.follower_match_index(id));
         let oldest = self.oldest_kept().max(self.raft.log().snapshot_position().index.get());
@@ -99,11 +100,11 @@ impl Replica {
     }
 
     /// Returns the durable state with the log entries after index `after`.
-    pub(super) fn saved(&self, after: u64) -> Saved {
+    pub(super) fn saved(&self, after: u64) -> DurableState {
         let log = self.raft.log();
         let (start, voters) =
             log.get_position_and_config(LogIndex::new(after)).expect("the index is within the log");
-        Saved {
+        DurableState {
             founders: self.founders.clone(),
             term: self.raft.current_term().get(),
             vote: self.raft.voted_for().map(|id| id.get()),

@@ -76,7 +76,7 @@ impl Replica {
         }
     }
 
-    /// Builds an `Append` packet with these entries.
+    /// Builds an `AppendEntries` packet with these entries.
     pub(super) fn append(&self, entries: LogEntries) -> Packet {
         let from = self.raft.id();
         let commit_index = self.raft.commit_index();

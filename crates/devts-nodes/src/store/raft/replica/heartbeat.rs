@@ -18,11 +18,15 @@ impl Replica {
             // Refer only to the applied position. It is committed, so every later leader has it too.
             let at = self.applied_at();
             self.round += 1;
-            let body = Body::Append { after: at, entries: Vec::new(), commit: at.index, round: self.round };
+            let body =
+                Body::AppendEntries { after: at, entries: Vec::new(), commit: at.index, round: self.round };
             (self.raft.peers().map(|id| id.get()).collect(), body)
         } else if self.leader_round.term == term && self.raft.log().entries().contains(to_core(last)) {
             // Report the whole durable log, or the leader would conclude that the rest was lost.
-            (self.leader().into_iter().collect(), Body::Appended { last, round: self.leader_round.number })
+            (
+                self.leader().into_iter().collect(),
+                Body::AppendEntriesResponse { last, round: self.leader_round.number },
+            )
         } else {
             // Either no leader was heard in this term, or the write in progress truncates the durable log.
             return Vec::new();

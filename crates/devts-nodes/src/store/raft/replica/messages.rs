@@ -53,7 +53,8 @@ impl Replica {
         while bytes < MAX_BROADCAST {
             self.round += 1;
             let packet = self.packet(&message);
-            let entries = if let Body::Append { entries, .. } = &packet.body { &entries[..] } else { &[] };
+            let entries =
+                if let Body::AppendEntries { entries, .. } = &packet.body { &entries[..] } else { &[] };
             let count = entries.len();
             bytes += entries.iter().map(payload_len).sum::<usize>();
             let round = Round { term: packet.term, number: self.round };
@@ -103,13 +104,17 @@ impl Replica {
     pub(super) fn packet(&self, message: &Message) -> Packet {
         let term = message.term().get();
         let body = match message {
-            Message::RequestVoteCall { last_position, .. } => Body::Vote { last: from_core(*last_position) },
-            Message::RequestVoteReply { vote_granted, .. } => Body::Voted { granted: *vote_granted },
+            Message::RequestVoteCall { last_position, .. } => {
+                Body::RequestVote { last: from_core(*last_position) }
+            }
+            Message::RequestVoteReply { vote_granted, .. } => {
+                Body::RequestVoteResponse { granted: *vote_granted }
+            }
             Message::AppendEntriesReply { last_position, .. } => {
                 let round = if self.leader_round.term == term { self.leader_round.number } else { 0 };
-                Body::Appended { last: from_core(*last_position), round }
+                Body::AppendEntriesResponse { last: from_core(*last_position), round }
             }
-            Message::AppendEntriesCall { commit_index, entries, .. } => Body::Append {
+            Message::AppendEntriesCall { commit_index, entries, .. } => Body::AppendEntries {
                 after: from_core(entries.prev_position()),
                 entries: self.entries(entries, MAX_APPEND),
                 commit: commit_index.get(),
@@ -125,7 +130,7 @@ impl Replica {
         for (at, entry) in list.iter_with_positions() {
             let entry = match entry {
                 LogEntry::Term(term) => Entry::Term(term.get()),
-                LogEntry::ClusterConfig(config) => Entry::Voters(from_config(&config)),
+                LogEntry::ClusterConfig(config) => Entry::Configuration(from_config(&config)),
                 LogEntry::Command => Entry::Proposal(self.proposals.get(from_core(at)).clone()),
             };
             let len = payload_len(&entry);

@@ -2,22 +2,26 @@
 
 use super::{Output, Replica};
 use crate::store::raft::message::{Body, Packet};
-use crate::store::storage::map::{Map, Only, Write};
+use crate::store::storage::map::{Map, Precondition, Write};
+use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::{Entry, Position};
+use bytes::Bytes;
+
+fn write(value: Option<Bytes>) -> Proposal {
+    Write { key: "a".into(), value, precondition: Precondition::Always }.into()
+}
 
 /// A snapshot can take so long on a slow link that the follower has moved on to a later term.
 #[test]
 fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
     leader.on_timeout();
-    leader
-        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())
-        .expect("the replica is the leader");
+    leader.propose(write(Some("1".into()))).expect("the replica is the leader");
     let commit = leader.take_output().commit;
     while leader.apply_next(commit).is_some() {}
     let map = leader.snapshot().expect("the leader has applied the write");
     let mut follower = Replica::new_store(2, [1].into());
-    let vote = Body::Vote { last: Position { term: 8, index: 9 } };
+    let vote = Body::RequestVote { last: Position { term: 8, index: 9 } };
     follower.receive(Packet { term: 9, body: vote, ..map }).unwrap();
     assert_eq!((follower.term(), follower.receive(map).unwrap().is_some()), (9, true));
     assert_eq!(follower.map().get("a").expect("the key was written").value, "1");
@@ -31,7 +35,7 @@ fn messages_in_flight_stay_bounded_under_continuous_writes() {
     let mut packets = Vec::new();
     let mut most = 0;
     for _ in 0..100 {
-        replicas[0].propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into());
+        replicas[0].propose(write(Some("1".into())));
         for (to, packet) in std::mem::take(&mut packets) {
             replicas[to as usize - 1].receive(packet).unwrap();
         }
@@ -64,7 +68,7 @@ fn deliver(from: &mut Replica, to: &mut Replica) {
 
 /// Appends a write, and returns its broadcast.
 fn broadcast_write(leader: &mut Replica) -> Packet {
-    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into());
+    leader.propose(write(Some("1".into())));
     leader.take_output().packets.remove(0).1
 }
 
@@ -104,7 +108,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
     let mut exchange = |follower: &mut Replica, is_stored: bool| {
         let value = Some(vec![0; 1 << 20].into());
-        leader.propose(Write { key: "a".into(), value, only: Only::Always }.into());
+        leader.propose(write(value));
         leader.on_timeout();
         for (_, packet) in leader.take_output().packets.into_iter().filter(|(to, _)| *to == 2) {
             follower.receive(packet).unwrap();
@@ -129,11 +133,11 @@ fn follower_drops_appends_while_its_disk_is_behind() {
 #[test]
 fn entries_after_a_gap_are_not_buffered() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
-    let entries =
-        vec![Entry::Proposal(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())];
-    let body = Body::Append { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
+    let entries = vec![Entry::Proposal(write(Some("1".into())))];
+    let body =
+        Body::AppendEntries { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
     follower.receive(Packet { store_id: follower.store_id(), from: 1, term: 1, body }).unwrap();
-    assert_eq!(follower.writes.bytes(), 0);
+    assert_eq!(follower.proposals.bytes(), 0);
 }
 
 /// An append can arrive after a snapshot that already covers its entries.
@@ -148,13 +152,12 @@ fn entries_covered_by_a_snapshot_are_dropped() {
     };
     let at = Position { term: 1, index: 10_000 };
     let voters = follower.voters();
-    follower.receive(packet(Body::Snapshot { at, voters, map: Map::default() })).unwrap();
-    let entries =
-        vec![Entry::Proposal(Write { key: "a".into(), value: None, only: Only::Always }.into()); 9000];
+    follower.receive(packet(Body::InstallSnapshot { at, voters, map: Map::default() })).unwrap();
+    let entries = vec![Entry::Proposal(write(None)); 9000];
     let after = Position { term: 1, index: 1 };
-    follower.receive(packet(Body::Append { after, entries, commit: 1, round: 1 })).unwrap();
+    follower.receive(packet(Body::AppendEntries { after, entries, commit: 1, round: 1 })).unwrap();
     follower.trim_log(0, 0, |_| true);
-    assert_eq!(follower.writes.bytes(), 0);
+    assert_eq!(follower.proposals.bytes(), 0);
 }
 
 /// A node sends nothing while its disk hangs. Its pending output must not fill its memory.
@@ -163,7 +166,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
     leader.on_timeout();
     let vote = leader.take_output().packets.remove(0).1;
-    leader.receive(Packet { from: 2, body: Body::Voted { granted: true }, ..vote }).unwrap();
+    leader.receive(Packet { from: 2, body: Body::RequestVoteResponse { granted: true }, ..vote }).unwrap();
     assert!(leader.is_leader());
     let mut candidate = Replica::new_store(2, [1, 2, 3].into());
     for _ in 0..20_000 {
@@ -183,9 +186,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
 #[test]
 fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
     let (mut leader, mut follower) = settled_pair();
-    leader
-        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }.into())
-        .expect("the replica is the leader");
+    leader.propose(write(Some("1".into()))).expect("the replica is the leader");
     deliver(&mut leader, &mut follower);
     let _being_stored = follower.take_output();
     for (_, packet) in follower.heartbeat_during_write() {

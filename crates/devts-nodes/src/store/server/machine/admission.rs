@@ -4,7 +4,7 @@ use crate::store::error::StoreError;
 use crate::store::machine::callers::ReplyReceiver;
 use crate::store::machine::check::Verifier;
 use crate::store::machine::erased::AnyReply;
-use crate::store::machine::format::{Sent, encode};
+use crate::store::machine::format::{CommandEnvelope, encode};
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::map::Map;
@@ -66,8 +66,8 @@ impl Server {
         let time = clocks.median(cx.wall(), cx.now(), self.machine.time());
         let id = cx.random();
         let check = self.machine.verifier().cloned();
-        check.iter().for_each(|check| check.begins(id));
-        let sent = Sent::Command { id, time, command: call.command };
+        check.iter().for_each(|check| check.call_started(id));
+        let sent = CommandEnvelope::Command { id, time, command: call.command };
         let receiver = self.machine.callers().add(
             id,
             encode(&sent).expect("numbers and bytes always encode"),

@@ -2,7 +2,7 @@
 
 use crate::store::error::StoreError;
 use crate::store::machine::callers::Batch;
-use crate::store::raft::message::Refused;
+use crate::store::raft::message::Refusal;
 use crate::store::raft::replica::Replica;
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A batch of encoded commands for the leader of `term`.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.commands", reply = Taken)]
-pub(crate) struct Commands {
+#[event("raft-store.commands", reply = BatchResponse)]
+pub(crate) struct CommandBatch {
     pub(crate) term: u64,
     pub(crate) values: Vec<Bytes>,
 }
@@ -26,18 +26,18 @@ pub(crate) struct Commands {
 /// The leader's immediate response to a batch. It does not wait for the commit, because the sender learns the
 /// outcome by applying the log.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Taken {
+pub(crate) struct BatchResponse {
     /// How many commands from the start of the batch were appended.
     count: usize,
     /// Why the remaining commands were refused.
-    refused: Option<Refused>,
+    refused: Option<Refusal>,
     /// The receiver's last log index, if it is the leader of the batch's term.
     last: Option<u64>,
 }
 
-impl Taken {
-    fn none(refused: Refused) -> Taken {
-        Taken { count: 0, refused: Some(refused), last: None }
+impl BatchResponse {
+    fn refused(refused: Refusal) -> BatchResponse {
+        BatchResponse { count: 0, refused: Some(refused), last: None }
     }
 }
 
@@ -46,29 +46,29 @@ impl Server {
     ///
     /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it
     /// inside a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
-    pub(crate) fn take_from(&mut self, sender: NodeId, commands: Commands) -> Taken {
+    pub(crate) fn append_batch_from(&mut self, sender: NodeId, commands: CommandBatch) -> BatchResponse {
         let disk = self.members.disk(sender);
         if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.needs_snapshot(disk)) {
-            return Taken::none(Refused::NotLeader);
+            return BatchResponse::refused(Refusal::NotLeader);
         }
-        self.take(commands)
+        self.append_batch(commands)
     }
 
     /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
     /// [`Command::term`]).
-    fn take(&mut self, Commands { term, values }: Commands) -> Taken {
-        let mut taken = Taken { count: 0, refused: None, last: None };
+    fn append_batch(&mut self, CommandBatch { term, values }: CommandBatch) -> BatchResponse {
+        let mut response = BatchResponse { count: 0, refused: None, last: None };
         for payload in values {
             let command = Proposal::Command(Command { term, payload });
-            taken.refused = self.refusal(Some(&command));
-            if taken.refused.is_some() {
+            response.refused = self.refusal(Some(&command));
+            if response.refused.is_some() {
                 break;
             }
             self.append(command, None);
-            taken.count += 1;
+            response.count += 1;
         }
         let leader = self.replica.as_ref().filter(|replica| replica.is_leader() && replica.term() == term);
-        Taken { last: leader.map(|replica| replica.last().index), ..taken }
+        BatchResponse { last: leader.map(|replica| replica.last().index), ..response }
     }
 
     /// Sends the queued commands to the leader, unless a batch is already in flight.
@@ -76,30 +76,32 @@ impl Server {
         while let Some((leader, term)) = self.leader(cx.id()).zip(self.replica.as_ref().map(Replica::term))
             && let Some((batch, values)) = self.machine.callers().next(term)
         {
-            let commands = Commands { term, values };
+            let commands = CommandBatch { term, values };
             if leader == cx.id() {
-                let taken = self.take(commands);
-                self.answered(batch, Ok(taken));
+                let response = self.append_batch(commands);
+                self.on_batch_response(batch, Ok(response));
                 continue;
             }
             let node = cx.handle();
             cx.then(
                 async move { node.request(leader, commands).timeout(TIMEOUT).await },
-                |server, cx, taken| {
-                    server.answered(batch, taken);
+                |server, cx, response| {
+                    server.on_batch_response(batch, response);
                     server.advance(cx);
                 },
             );
         }
     }
 
-    fn answered(&mut self, batch: Batch, taken: Result<Taken, RequestError>) {
-        let Taken { count, refused, last } = match taken {
-            Ok(taken) => taken,
-            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Taken::none(Refused::Busy),
-            Err(error) if !error.may_have_run() => Taken::none(Refused::NotLeader),
+    fn on_batch_response(&mut self, batch: Batch, response: Result<BatchResponse, RequestError>) {
+        let BatchResponse { count, refused, last } = match response {
+            Ok(response) => response,
+            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => {
+                BatchResponse::refused(Refusal::Busy)
+            }
+            Err(error) if !error.may_have_run() => BatchResponse::refused(Refusal::NotLeader),
             Err(_) => return self.machine.callers().lost(batch),
         };
-        self.machine.callers().answered(batch, count, refused.map(StoreError::of), last);
+        self.machine.callers().on_batch_response(batch, count, refused.map(StoreError::of), last);
     }
 }

@@ -18,19 +18,21 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
 /// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.program", codec = "cbor", reply = Program)]
-pub(crate) struct AskProgram {
+#[event("raft-store.program", codec = "cbor", reply = MachineInfo)]
+pub(crate) struct MachineInfoRequest {
     /// The command index for which a sample is requested.
     index: u64,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Program {
+pub(crate) struct MachineInfo {
     /// The fingerprint of the command schema.
-    commands: u64,
+    #[serde(rename = "commands")]
+    command_schema: u64,
     /// The fingerprint of the state's schema. Digests are comparable only if this is equal.
-    form: u64,
+    #[serde(rename = "form")]
+    state_schema: u64,
     /// The digest of the requested state, if the node has sampled it.
     digest: Option<Digest>,
     /// See [`Sample::is_served`].
@@ -39,17 +41,17 @@ pub(crate) struct Program {
     wall: Duration,
 }
 
-impl Program {
+impl MachineInfo {
     fn sample(&self) -> Option<Sample> {
         Some(Sample { digest: self.digest?, is_served: self.is_served })
     }
 }
 
-/// The response of one node to [`AskProgram`].
+/// The response of one node to [`MachineInfoRequest`].
 struct Response {
     disk: DiskId,
     life: Life,
-    program: Program,
+    info: MachineInfo,
     requested: Duration,
     received: Duration,
 }
@@ -57,23 +59,23 @@ struct Response {
 /// Queries whether a node can decode this CBOR-encoded command.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.knows", codec = "cbor", reply = bool)]
-pub(crate) struct Knows {
+pub(crate) struct CanDecodeQuery {
     pub(crate) command: Bytes,
 }
 
-impl Knows {
-    pub(crate) fn answer(&self, server: &Server) -> bool {
+impl CanDecodeQuery {
+    pub(crate) fn respond(&self, server: &Server) -> bool {
         (server.machine_type.makes_room)(&self.command).is_some()
     }
 }
 
-impl AskProgram {
-    pub(crate) fn answer(&self, server: &Server, wall: Duration) -> Program {
-        let [commands, form] = server.machine.fingerprints();
+impl MachineInfoRequest {
+    pub(crate) fn respond(&self, server: &Server, wall: Duration) -> MachineInfo {
+        let [command_schema, state_schema] = server.machine.fingerprints();
         let sample = server.machine.compaction().sample(self.index);
-        Program {
-            commands,
-            form,
+        MachineInfo {
+            command_schema,
+            state_schema,
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
             wall,
@@ -94,12 +96,13 @@ impl Server {
         let others: Vec<(DiskId, Life)> =
             disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
         let responses = async move {
-            let ask = async |(disk, life): (DiskId, Life)| {
+            let query = async |(disk, life): (DiskId, Life)| {
                 let requested = node.now();
-                let program = node.request(life.node, AskProgram { index }).timeout(TIMEOUT).await.ok()?;
-                Some(Response { disk, life, program, requested, received: node.now() })
+                let info =
+                    node.request(life.node, MachineInfoRequest { index }).timeout(TIMEOUT).await.ok()?;
+                Some(Response { disk, life, info, requested, received: node.now() })
             };
-            join_all(others.into_iter().map(ask)).await
+            join_all(others.into_iter().map(query)).await
         };
         cx.then(responses, move |server, cx, responses| {
             server.on_responses(index, responses.into_iter().flatten(), cx);
@@ -107,17 +110,17 @@ impl Server {
     }
 
     fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
-        let local = AskProgram { index }.answer(self, cx.wall());
+        let local = MachineInfoRequest { index }.respond(self, cx.wall());
         let mut samples = Vec::new();
-        for Response { disk, life, program, requested, received } in responses {
+        for Response { disk, life, info, requested, received } in responses {
             // The node may have restarted with another binary since it responded.
             let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
-            if is_running && program.commands == local.commands {
+            if is_running && info.command_schema == local.command_schema {
                 self.members.mark_verified(life.node);
             }
-            self.clocks.record(disk, Reading { wall: program.wall, requested, received });
-            if program.form == local.form {
-                samples.extend(program.sample().map(|sample| (disk, sample)));
+            self.clocks.record(disk, Reading { wall: info.wall, requested, received });
+            if info.state_schema == local.state_schema {
+                samples.extend(info.sample().map(|sample| (disk, sample)));
             }
         }
         self.check_clock(cx);

@@ -6,7 +6,7 @@
 
 use super::survey::Survey;
 use crate::store::machine::erased::MachineType;
-use crate::store::machine::replay::Loaded;
+use crate::store::machine::replay::DecodedMachine;
 use crate::store::raft::message::Hello;
 use crate::store::raft::replica::Replica;
 use crate::store::server::Server;
@@ -156,9 +156,9 @@ impl Server {
     /// Handles a peer's `Hello` on a node that may be in the middle of a replacement.
     pub(crate) fn receive_hello(&mut self, mut hello: Hello, cx: &mut Cx) {
         if self.replica.is_none() && self.replacement.abandoned.contains(&hello.founders) {
-            hello.decides = None; // the other nodes of that store are about to be replaced too
+            hello.serving_index = None; // the other nodes of that store are about to be replaced too
         }
-        if self.replacement.has_received && self.backup.is_some() && hello.decides.is_some() {
+        if self.replacement.has_received && self.backup.is_some() && hello.serving_index.is_some() {
             // Every replaced node has the backup, and only the founder uses it. That needs no warning,
             // because the uploader checks the outcome.
             discard(cx, self.backup.take());
@@ -191,5 +191,5 @@ fn check(machine_type: MachineType, file: &Bytes) -> Result<(), String> {
     let archive = Archive::decode(file).ok_or_else(|| backup::DAMAGED.to_owned());
     let data = archive.and_then(|archive| backup::select(&archive, machine_type.kind));
     let mut data = data.map_err(|why| format!("the file {why}"))?;
-    Loaded::of(machine_type, &mut data.map.machine).map(drop)
+    DecodedMachine::of(machine_type, &mut data.map.machine).map(drop)
 }

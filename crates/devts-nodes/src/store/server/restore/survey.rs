@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// Queries what a node's disk holds.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.survey", codec = "cbor", reply = Survey)]
-pub(crate) struct AskSurvey {}
+pub(crate) struct SurveyRequest {}
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -2,9 +2,9 @@
 
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
-use crate::store::status::AskStatus;
+use crate::store::status::StatusRequest;
 use crate::store::storage::backup::FILE;
-use crate::store::storage::misplaced::{all_in, is_backup, under_another_name};
+use crate::store::storage::misplaced::{backups_in, is_backup, misnamed_backups};
 use devts::toolkit::{log_line, open_directory, unblock_disk};
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-struct Found {
+struct UnusedBackups {
     /// The backups that can only have been meant for this store.
     misplaced: Vec<PathBuf>,
     /// The backups that may have been.
@@ -26,7 +26,7 @@ struct Found {
 impl Server {
     /// Warns about unused backups. Fails if an empty store would otherwise start right next to its backup.
     pub(in crate::store::server) async fn check_for_unused_backups(&mut self, cx: &mut Cx) -> devts::Result {
-        let Found { misplaced, others } = self.find_unused_backups(cx).await;
+        let UnusedBackups { misplaced, others } = self.find_unused_backups(cx).await;
         let target = self.directory.join(FILE);
         let is_blank = self.replica.is_none() && self.backup.is_none();
         if let Some(file) = misplaced.first().filter(|_| is_blank) {
@@ -61,17 +61,18 @@ impl Server {
         Ok(())
     }
 
-    fn find_unused_backups(&self, cx: &Cx) -> impl Future<Output = Found> + Send + use<> {
+    fn find_unused_backups(&self, cx: &Cx) -> impl Future<Output = UnusedBackups> + Send + use<> {
         let node = Cluster::clone(cx);
         let disk = self.disk.clone();
         let directory = self.directory.clone();
         let neighbours = self.neighbours.clone();
         let is_file_unused = self.replica.is_some() || self.replacement.has_received;
         unblock_disk(cx, move || {
-            let mut found = Found { misplaced: under_another_name(&*disk, &directory), ..Found::default() };
+            let mut found =
+                UnusedBackups { misplaced: misnamed_backups(&*disk, &directory), ..UnusedBackups::default() };
             for neighbour in &neighbours {
                 let disk = open_directory(&node, neighbour);
-                found.misplaced.extend(disk.iter().flat_map(|disk| all_in(&**disk, neighbour)));
+                found.misplaced.extend(disk.iter().flat_map(|disk| backups_in(&**disk, neighbour)));
             }
             if is_file_unused && is_backup(&*disk, &directory, FILE) {
                 found.others.push(directory.join(FILE));
@@ -88,6 +89,7 @@ impl Server {
 }
 
 async fn any_has_store(node: Cluster, peers: Vec<NodeId>) -> bool {
-    let statuses = join_all(peers.into_iter().map(|peer| node.request(peer, AskStatus {}).timeout(TIMEOUT)));
+    let statuses =
+        join_all(peers.into_iter().map(|peer| node.request(peer, StatusRequest {}).timeout(TIMEOUT)));
     statuses.await.into_iter().flatten().any(|status| status.voters > 0)
 }

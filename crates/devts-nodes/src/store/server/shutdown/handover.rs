@@ -4,7 +4,7 @@
 //! to the spares that stay, while the node keeps serving. The node leaves only with the leader's permission.
 //! Because the leader decides for all nodes, any number of them can stop at once.
 
-use crate::store::raft::voters::Shortage;
+use crate::store::raft::voters::VoteHandover;
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Handle};
 use crate::store::storage::record::DiskId;
@@ -30,25 +30,25 @@ const SETTLE: Duration = Duration::from_millis(500);
 
 /// Announces that the sender is stopping.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.stopping", codec = "cbor", reply = Release)]
-pub(crate) struct Stopping {}
+#[event("raft-store.stopping", codec = "cbor", reply = LeavePermission)]
+pub(crate) struct StopAnnouncement {}
 
 /// Whether a stopping node may leave. Only the leader grants this.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Release {
+pub(crate) struct LeavePermission {
     may_leave: bool,
 }
 
 impl Server {
-    pub(crate) fn on_stopping(&mut self, cx: &Cx) -> Release {
+    pub(crate) fn on_stopping(&mut self, cx: &Cx) -> LeavePermission {
         let disk = if cx.from() == cx.id() { Some(self.me) } else { self.members.disk(cx.from()) };
-        let Some(disk) = disk else { return Release::default() };
+        let Some(disk) = disk else { return LeavePermission::default() };
         self.members.set_stopping(cx.from(), disk, cx.now());
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
-            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_steady());
-        Release { may_leave: is_stable && self.shortage(cx).is_none() }
+            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_config_stable());
+        LeavePermission { may_leave: is_stable && self.handover(cx).is_none() }
     }
 
     /// Returns the disks of this store whose nodes are running, including this one.
@@ -59,7 +59,7 @@ impl Server {
 
     /// Returns the vote that has to move. Returns `None` if no voter is leaving, or if the nodes that stay
     /// could not make up for it.
-    pub(crate) fn shortage(&self, cx: &Cx) -> Option<Shortage> {
+    pub(crate) fn handover(&self, cx: &Cx) -> Option<VoteHandover> {
         let voters = self.replica.as_ref()?.voters().voters;
         let present = self.present();
         let staying: BTreeSet<DiskId> =
@@ -81,14 +81,14 @@ impl Server {
         // election.
         let voter =
             voters.difference(&staying).min_by_key(|disk| (present.contains(disk), **disk == self.me))?;
-        Some(Shortage { voter: *voter, has_spare, is_settled: cx.now() >= since + SETTLE })
+        Some(VoteHandover { voter: *voter, has_spare, is_settled: cx.now() >= since + SETTLE })
     }
 
     /// Returns whether a vote could have to move before this node leaves.
     fn needs_release(&self, cx: &Cx) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
         let voters = replica.voters().voters;
-        !self.present().is_subset(&voters) || voters.len() > cx.expected() || !replica.is_steady()
+        !self.present().is_subset(&voters) || voters.len() > cx.expected() || !replica.is_config_stable()
     }
 }
 
@@ -118,9 +118,9 @@ pub(super) async fn wait_for_release(node: &Handle, requested_at: Duration) {
 async fn announce(node: &Handle) -> bool {
     let find = |server: &mut Server, cx: &mut Cx| server.members.nodes().chain([cx.id()]).collect::<Vec<_>>();
     let Ok(audience) = node.with(find).await else { return true };
-    let ask = async |to: &NodeId| {
-        let response = node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await;
+    let query = async |to: &NodeId| {
+        let response = node.request(*to, StopAnnouncement {}).timeout(REQUEST_TIMEOUT).await;
         response.is_ok_and(|release| release.may_leave)
     };
-    join_all(audience.iter().map(ask)).await.contains(&true)
+    join_all(audience.iter().map(query)).await.contains(&true)
 }

@@ -1,6 +1,6 @@
 //! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
 
-use crate::store::raft::message::Ask;
+use crate::store::raft::message::ClientRequest;
 use crate::store::raft::replica::Replica;
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Outgoing};
@@ -44,7 +44,7 @@ impl Server {
             // Without a known leader, send the releases to all peers. They forward them to the next leader.
             let to = leader.map_or_else(|| self.members.nodes().collect(), |leader| vec![leader]);
             for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
-                cx.send(to, Outgoing::Ask(Ask::Write(release.clone())));
+                cx.send(to, Outgoing::ClientRequest(ClientRequest::Write(release.clone())));
             }
             return;
         }

@@ -31,7 +31,7 @@ const LATE_NOTICE: Duration = Duration::from_secs(6);
 /// Queries what a node is working on, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.activity", codec = "cbor", reply = Activity)]
-pub(crate) struct AskActivity {}
+pub(crate) struct ActivityRequest {}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Activity {
@@ -77,10 +77,10 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
     // A peer that is too busy to respond in time is judged by its last response.
     let mut activities = BTreeMap::<NodeId, Activity>::new();
     while let Some(peers) = dependent_peers(node).await {
-        let ask = async |peer: &NodeId| {
-            Some((*peer, node.request(*peer, AskActivity {}).timeout(REQUEST_TIMEOUT).await.ok()?))
+        let query = async |peer: &NodeId| {
+            Some((*peer, node.request(*peer, ActivityRequest {}).timeout(REQUEST_TIMEOUT).await.ok()?))
         };
-        activities.extend(join_all(peers.iter().map(ask)).await.into_iter().flatten());
+        activities.extend(join_all(peers.iter().map(query)).await.into_iter().flatten());
         let deadline = |peer| match activities.get(peer) {
             Some(activity) => activity.deadline(signalled_at, requested_at),
             None => requested_at + NOTICE,
