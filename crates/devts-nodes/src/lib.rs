@@ -102,12 +102,14 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod attempt;
 pub mod backup;
 mod clock;
 mod compat;
 mod feed;
 mod hash;
 mod hub;
+mod hub_handle;
 mod kv;
 mod limits;
 #[cfg(feature = "page")]
@@ -127,9 +129,9 @@ pub mod topics;
 pub use clock::Stamp;
 pub use compat::names::*;
 pub use devts::{Feed, FeedItem};
-pub use hub::handle::HubHandle;
 pub use hub::node::Hub;
 pub use hub::support::error::HubError;
+pub use hub_handle::HubHandle;
 pub use kv::config::KvConfig;
 pub use kv::context::CausalContext;
 pub use kv::entry::Entry;

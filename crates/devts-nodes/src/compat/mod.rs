@@ -6,3 +6,4 @@
 
 pub(crate) mod kv;
 pub(crate) mod names;
+pub(crate) mod store;

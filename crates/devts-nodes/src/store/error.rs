@@ -1,6 +1,6 @@
 //! `StoreError`: why a call failed, and whether it may have taken effect.
 
-use crate::store::raft::message::Refused;
+use crate::store::raft::message::Refusal;
 use crate::store::storage::map::Versioned;
 use devts::{NodeId, TurnError};
 use std::fmt;
@@ -69,18 +69,18 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns the error for a call that was still being refused at its deadline.
-    pub(crate) fn of(refused: Refused) -> StoreError {
+    pub(crate) fn of(refused: Refusal) -> StoreError {
         match refused {
-            Refused::NotLeader => StoreError::NoMajority,
-            Refused::StorageFull => StoreError::StorageFull,
-            Refused::Full => StoreError::Full,
-            Refused::Busy => StoreError::Busy,
+            Refusal::NotLeader => StoreError::NoMajority,
+            Refusal::StorageFull => StoreError::StorageFull,
+            Refusal::Full => StoreError::Full,
+            Refusal::Busy => StoreError::Busy,
         }
     }
 }
 
-/// The phrase that marks an error as "definitely not applied". Older [`RemoteStore`](super::RemoteStore)
-/// clients match on it, so it must never change.
+/// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
+/// it in errors without a code, so it must never change.
 pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {

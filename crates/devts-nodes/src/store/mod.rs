@@ -45,19 +45,18 @@
 mod api;
 mod client;
 mod cron;
-mod error;
-mod error_code;
+pub(crate) mod error;
 #[cfg(test)]
 mod from_seeds;
 mod lease;
-mod lease_state;
+pub(crate) mod lease_state;
 mod machine;
 mod raft;
 mod remote;
 mod schedule;
 mod server;
 mod status;
-mod storage;
+pub(crate) mod storage;
 mod waiters;
 
 pub use api::handle::{Put, StoreHandle};
@@ -65,7 +64,7 @@ pub use api::lease::Lease;
 pub use api::lease_builder::LeaseBuilder;
 pub use api::node::Store;
 pub use api::schedule::Schedule;
-pub use cron::times::{Due, ScheduleError};
+pub use cron::schedule::{Due, ScheduleError};
 pub use error::StoreError;
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
@@ -75,7 +74,7 @@ pub use machine::check::Check;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
 pub(crate) use server::restore::replace::{Condition, Replace, Upload};
-pub(crate) use server::restore::survey::{AskSurvey, Survey};
+pub(crate) use server::restore::survey::{Survey, SurveyRequest};
 #[doc(hidden)]
 pub use status::leases_of;
 #[cfg(feature = "page")]

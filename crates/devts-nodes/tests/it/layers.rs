@@ -3,25 +3,30 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of the crate, lowest first. Each includes its submodules.
-const LAYERS: [&str; 52] = [
+/// The modules of the crate, lowest first. Each includes the submodules that are not listed before it.
+///
+/// A file of `compat` is directly above the types that it converts, and below the code that works on them.
+const LAYERS: &[&str] = &[
     "hash",
     "panic",
+    "attempt",
     "clock",
     "limits",
     "feed",
     "hub::support",
+    "hub::rate_limit",
+    "hub::topics",
+    "hub::presence",
+    "hub",
     "rate_limit",
     "topics",
-    "presence::state",
-    "hub::node",
     "presence",
-    "hub",
-    "kv::order",
+    "hub_handle",
     "kv::version",
-    "compat::kv::version",
-    "compat::kv::ttl",
+    "kv::order",
     "compat::kv::clock",
+    "compat::kv::ttl",
+    "compat::kv::version",
     "kv::context",
     "kv::entry",
     "kv::map",
@@ -30,13 +35,19 @@ const LAYERS: [&str; 52] = [
     "kv",
     "sessions",
     "store::storage",
+    "compat::store::head",
+    "compat::store::ledger",
+    "compat::store::machine_entries",
+    "compat::store::proposal",
+    "compat::store::record",
     "store::raft",
     "store::waiters",
     "store::error",
-    "store::error_code",
+    "compat::store::error_code",
     "store::machine",
     "store::cron",
     "store::lease_state",
+    "compat::store::unrecorded_run",
     "store::status",
     "store::server",
     "store::client",
@@ -59,14 +70,15 @@ const LAYERS: [&str; 52] = [
     "queue",
     "backup",
     "services",
+    "compat::names",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: [&str; 9] = [
+const EXEMPT: &[&str] = &[
     "lib.rs",
     "compat/mod.rs",
-    "compat/names.rs",
     "compat/kv/mod.rs",
+    "compat/store/mod.rs",
     "queue/mod.rs",
     "store/mod.rs",
     "tests.rs",
@@ -149,7 +161,8 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     for source in sources().iter().filter(|source| source.code.contains(": Machine>")) {
         let module = source.module.join("::");
         let is_allowed = module.starts_with("store::api::")
-            || ["store::machine::erased", "store::machine::check"].contains(&module.as_str());
+            || ["store::machine::erased", "store::machine::check", "compat::names"]
+                .contains(&module.as_str());
         assert!(is_allowed, "`{module}` is generic over `Machine`: use `MachineType` or `AnyMachine`");
     }
 }

@@ -1,10 +1,11 @@
 //! `Schedule`: configures a job that runs at the times of a cron expression.
 
 use super::lease::Lease;
-use crate::store::cron::times::{Due, ScheduleError, Times};
+use crate::attempt::{MAX_DURATION, TimeLimits};
+use crate::store::cron::schedule::{CronSchedule, Due, ScheduleError};
 use crate::store::lease::LeaseClient;
 use crate::store::lease::renew::HeldLease;
-use crate::store::lease_state::jobs::{Missed, Options};
+use crate::store::lease_state::jobs::{JobOptions, Missed};
 use crate::store::machine::Machine;
 use crate::store::schedule;
 use devts::Task;
@@ -12,9 +13,6 @@ use futures_util::future::BoxFuture;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::time::Duration;
-
-/// Durations are clamped to this value, so that arithmetic on them cannot overflow.
-const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A job that runs at the times of a cron expression. Created by
 /// [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
@@ -43,8 +41,8 @@ const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
     lease: LeaseClient,
-    times: Times,
-    options: Options,
+    cron: CronSchedule,
+    options: JobOptions,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -54,16 +52,13 @@ impl<M: Machine> Schedule<M> {
         expression: &str,
         zone: &str,
     ) -> Result<Schedule<M>, ScheduleError> {
-        let options = Options {
+        let options = JobOptions {
             missed: Missed::default(),
-            // Together with recording the outcome and the node's `stop_timeout`, this fits into Kubernetes'
-            // default grace period of 30 s.
-            grace: Duration::from_secs(20),
-            timeout: None,
+            limits: TimeLimits::default(),
             retries: 0,
             retry_delay: Duration::from_secs(5),
         };
-        Ok(Schedule { lease, times: Times::new(expression, zone)?, options, machine: PhantomData })
+        Ok(Schedule { lease, cron: CronSchedule::new(expression, zone)?, options, machine: PhantomData })
     }
 
     /// Sets the policy for due times that passed while the job could not run. Default: [`Missed::Newest`].
@@ -78,7 +73,7 @@ impl<M: Machine> Schedule<M> {
     /// The supervisor of the process must allow this much time before SIGKILL, plus the time that the node
     /// needs to stop.
     pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
-        self.options.grace = grace.min(MAX_DURATION);
+        self.options.limits.grace = grace.min(MAX_DURATION);
         self
     }
 
@@ -87,7 +82,7 @@ impl<M: Machine> Schedule<M> {
     /// An attempt that exceeds the limit is dropped at its next `.await`, and has
     /// [failed](crate::store::RunOutcome::Failed).
     pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
-        self.options.timeout = Some(limit.min(MAX_DURATION));
+        self.options.limits.timeout = Some(limit.min(MAX_DURATION));
         self
     }
 
@@ -136,6 +131,6 @@ impl<M: Machine> Schedule<M> {
             // The call is inside the future, so that user code does not run under the job's lock.
             Box::pin(async move { work(lease, due).await })
         };
-        schedule::spawn(self.lease, self.times, self.options, Box::new(work))
+        schedule::spawn(self.lease, self.cron, self.options, Box::new(work))
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// New fields need `#[serde(default)]`, and older releases ignore them. A new variant makes older releases
 /// stop.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Sent {
+pub(crate) enum CommandEnvelope {
     Command {
         /// A random id that identifies the call.
         id: u64,
@@ -63,15 +63,16 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Field, Sent, decode, encode, encode_checked};
+    use super::{CommandEnvelope, Field, decode, encode, encode_checked};
     use crate::store::At;
     use crate::store::machine::fields::FieldUsage;
-    use crate::store::machine::replay::Head;
     use devts::Codec;
     use devts::toolkit::to_cbor;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
     use std::time::Duration;
+
+    type Head = crate::compat::store::head::Head<FieldUsage>;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     struct Stock {
@@ -98,10 +99,10 @@ mod tests {
     #[test]
     fn command_and_state_encodings_are_stable() {
         let time = Duration::new(300, 5);
-        let sent = Sent::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
+        let sent = CommandEnvelope::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
         assert_eq!(to_cbor(&sent).unwrap(), COMMAND);
-        assert_eq!(Codec::Cbor.decode::<Sent>(COMMAND).unwrap(), sent);
-        assert_eq!(Codec::Cbor.decode::<Sent>(LATER_COMMAND).unwrap(), sent);
+        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(COMMAND).unwrap(), sent);
+        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(LATER_COMMAND).unwrap(), sent);
         let head = Head { state: encode(&Stock { tea: 2 }).unwrap(), time, fields: None };
         assert_eq!(to_cbor(&head).unwrap(), STATE);
         assert_eq!(Codec::Cbor.decode::<Head>(STATE).unwrap(), head);
@@ -120,7 +121,7 @@ mod tests {
         let mut fields = FieldUsage::default();
         fields.defaults.insert(field("rice"));
         fields.in_use.insert(field("tea"));
-        let head = Head { fields: Some(fields), ..Head::default() };
+        let head = Head::new(Duration::ZERO, fields);
         assert_eq!(encode(&head).unwrap(), HEAD);
         assert_eq!(Codec::Cbor.decode::<Head>(HEAD).unwrap(), head);
     }

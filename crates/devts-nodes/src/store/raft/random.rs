@@ -8,11 +8,11 @@
 //! --test unit replicas_agree`.
 
 use super::message::Packet;
-use super::replica::{Output, Replica};
+use super::replica::{Effect, Output, Replica};
 use crate::hash::hash_bytes;
 use crate::store::from_seeds::from_seeds;
-use crate::store::storage::map::{Only, Write};
-use crate::store::storage::record::{DiskId, Position, Voters, encode, read};
+use crate::store::storage::map::{Precondition, Write};
+use crate::store::storage::record::{Configuration, DiskId, Position, encode, read};
 use devts::data::Found;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -71,7 +71,7 @@ impl Machine {
 /// The global history that the invariants are checked against.
 #[derive(Default)]
 struct History {
-    entries: BTreeMap<u64, (u64, Option<Write>)>,
+    entries: BTreeMap<u64, (u64, Effect)>,
     /// A hash of the map after each entry.
     maps: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, DiskId>,
@@ -165,7 +165,7 @@ impl World {
         assert!(output.lost_data.is_empty(), "no disk loses acknowledged entries in this test");
         self.network.extend(output.packets);
         while let Some(applied) = replica.apply_next(output.commit) {
-            let entry = (applied.position.term, applied.write.map(|(write, _)| write));
+            let entry = (applied.position.term, applied.effect);
             let known = self.history.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
             assert_eq!(*known, entry, "two different entries were committed at {}", applied.position.index);
             self.history.check_map(replica);
@@ -211,22 +211,27 @@ impl World {
             18..34 => {
                 let key = ["a", "b"][random as usize % 2].into();
                 let value = Some(random.to_string().into());
-                let only = if random.is_multiple_of(3) { Only::Version(acknowledged) } else { Only::Always };
-                machine.writers.extend(replica.propose(Write { key, value, only }));
+                let precondition = if random.is_multiple_of(3) {
+                    Precondition::Version(acknowledged)
+                } else {
+                    Precondition::Always
+                };
+                machine.writers.extend(replica.propose(Write { key, value, precondition }.into()));
             }
             34..46 => {
                 let (round, index) = replica.begin_round();
                 machine.readers.push(Reader { term: replica.term(), round, index, acknowledged });
             }
-            46.. if replica.is_steady() => {
-                let Voters { voters, .. } = replica.voters();
+            46.. if replica.is_config_stable() => {
+                let Configuration { voters, .. } = replica.voters();
                 let leaves = voters.iter().nth(random as usize % voters.len()).copied();
                 let joins = 1 + random / 8 % MACHINES;
-                let next: BTreeSet<_> =
+                let new_voters: BTreeSet<_> =
                     voters.iter().copied().filter(|id| Some(*id) != leaves).chain([joins]).collect();
-                let others = (1..=MACHINES).filter(|id| !voters.contains(id) && !next.contains(id)).collect();
-                if next.len() > 1 {
-                    replica.change(&Voters { voters, next, others });
+                let learners =
+                    (1..=MACHINES).filter(|id| !voters.contains(id) && !new_voters.contains(id)).collect();
+                if new_voters.len() > 1 {
+                    replica.propose_config(&Configuration { voters, new_voters, learners });
                 }
             }
             _ => {}

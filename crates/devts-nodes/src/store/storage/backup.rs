@@ -5,7 +5,7 @@
 
 use super::archive::{Archive, Section, encode_store};
 use super::map::Map;
-use super::record::{DiskId, Position, Saved};
+use super::record::{DiskId, DurableState, Position};
 use bytes::Bytes;
 use devts::Cluster;
 use devts::data::DataError;
@@ -86,16 +86,21 @@ pub(crate) struct StoreData {
 
 impl StoreData {
     /// Returns the initial state of a store that is restored at wall-clock time `now`.
-    pub(crate) fn restore(self, now: Duration) -> Saved {
+    pub(crate) fn restore(self, now: Duration) -> DurableState {
         let index = first_index(self.index, now);
-        Saved { start: Position { term: 0, index }, applied: index, map: self.map, ..Saved::default() }
+        DurableState {
+            start: Position { term: 0, index },
+            applied: index,
+            map: self.map,
+            ..DurableState::default()
+        }
     }
 }
 
 /// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
 ///
-/// If the file has no store of this kind, its first one is used, as earlier releases do. That is how a store
-/// gains a state machine. The data of another state machine is refused when it is decoded.
+/// If the file has no store of this kind, its first one is used. That is how a store gains a state machine.
+/// The data of another state machine is refused when it is decoded.
 pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
     let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
     let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));
@@ -160,7 +165,7 @@ fn first_index(last_in_backup: u64, now: Duration) -> u64 {
 }
 
 /// Warns if the first index of a restored store could not be taken from the clock.
-pub(crate) fn check_clock(restored: &Saved, cx: &Cluster) {
+pub(crate) fn check_clock(restored: &DurableState, cx: &Cluster) {
     if restored.applied > micros(cx.wall()) {
         let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
                     restore: fencing tokens may be lower than those of another restore of the same data";

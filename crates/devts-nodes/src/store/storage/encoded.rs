@@ -1,21 +1,13 @@
 //! The encoded state machine: a base state, and the commands that were applied after it.
 //!
 //! With this representation, a checkpoint, snapshot or backup can be taken after any entry without encoding a
-//! large state in a turn. They store the parts as entries of the map:
-//!
-//! | key | value | version |
-//! |---|---|---|
-//! | `\0machine` | the metadata of the base state: see `machine::replay::Head` | |
-//! | `\0machine/state` | the state | the index of its last command |
-//! | `\0machine/<index>` | a chunk of commands | the index of its last command, as in the key |
+//! large state in a turn.
 //!
 //! In a chunk, each command is preceded by its index (8 bytes) and its length (4 bytes), little endian.
 
-use super::map::{MACHINE, Versioned};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
-const STATE: &str = "\0machine/state";
 /// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
 /// The number of bytes that a large buffer returns to the allocator at a time.
@@ -46,8 +38,9 @@ impl Drop for FreedInSteps {
 
 /// An encoded state that includes all commands up to `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Base {
-    /// Empty without a state machine, and in data from releases that did not store the initial state.
+pub(crate) struct BaseState {
+    /// The encoded metadata of the state. Empty without a state machine, and in data from releases that did
+    /// not store the initial state.
     pub(crate) head: Bytes,
     pub(crate) state: Bytes,
     pub(crate) index: u64,
@@ -55,8 +48,8 @@ pub(crate) struct Base {
 
 /// A base state and the commands after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Encoded {
-    base: Base,
+pub(crate) struct EncodedMachine {
+    base: BaseState,
     /// Sealed chunks, by the index of their last command. The first may start with commands that are already
     /// in the base.
     chunks: BTreeMap<u64, Bytes>,
@@ -67,8 +60,8 @@ pub(crate) struct Encoded {
     command_bytes: usize,
 }
 
-impl Encoded {
-    pub(crate) fn base(&self) -> &Base {
+impl EncodedMachine {
+    pub(crate) fn base(&self) -> &BaseState {
         &self.base
     }
 
@@ -120,7 +113,7 @@ impl Encoded {
     }
 
     /// Installs a newer base, and returns the old base and the chunks that are no longer needed.
-    pub(crate) fn replace_base(&mut self, base: Base) -> (Base, BTreeMap<u64, Bytes>) {
+    pub(crate) fn replace_base(&mut self, base: BaseState) -> (BaseState, BTreeMap<u64, Bytes>) {
         // Commands may have arrived during the compaction. The open chunk can only go if the base covers all
         // of them.
         if base.index >= self.last {
@@ -131,53 +124,38 @@ impl Encoded {
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
-    /// Extracts the parts of an encoded state from the entries of a map.
-    pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> Encoded {
-        let keys = entries.keys().filter(|key| key.starts_with(MACHINE)).cloned().collect::<Vec<_>>();
-        let mut encoded = Encoded::default();
-        for (key, Versioned { value, version }) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
-            encoded.last = encoded.last.max(version);
-            match &*key {
-                MACHINE => encoded.base.head = value,
-                STATE => (encoded.base.state, encoded.base.index) = (freed_in_steps(value), version),
-                _ => {
-                    encoded.command_bytes += value.len();
-                    encoded.chunks.insert(version, value);
-                }
-            }
-        }
-        encoded
+    /// Assembles a base and the chunks of commands after it, each by the index of its last command.
+    pub(crate) fn from_parts(base: BaseState, chunks: BTreeMap<u64, Bytes>) -> EncodedMachine {
+        let last = chunks.keys().copied().fold(base.index, u64::max);
+        let command_bytes = chunks.values().map(Bytes::len).sum();
+        EncodedMachine { base, chunks, open: Vec::new(), last, command_bytes }
     }
 
-    /// Converts the parts into entries of a map.
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = (String, Versioned)> {
-        let Encoded { base: Base { head, state, index }, chunks, open, last, .. } = self;
-        let chunks = chunks.into_iter().chain([(last, open.into())]);
-        let chunks = chunks.map(|(last, chunk)| (format!("{MACHINE}/{last}"), chunk, last));
-        let parts = [(MACHINE.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(chunks);
-        let parts = parts.filter(|(_, value, _)| !value.is_empty());
-        parts.map(|(key, value, version)| (key, Versioned { value, version }))
+    /// Returns the base and all chunks, each with the index of its last command. The last chunk may be empty.
+    pub(crate) fn into_parts(self) -> (BaseState, impl Iterator<Item = (u64, Bytes)>) {
+        (self.base, self.chunks.into_iter().chain([(self.last, self.open.into())]))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Base, CHUNK, Encoded};
+    use super::{BaseState, CHUNK, EncodedMachine};
+    use crate::compat::store::machine_entries;
     use crate::store::storage::map::Map;
     use crate::store::storage::record::encode;
 
-    fn base(index: u64) -> Base {
-        Base { head: "head".into(), state: "state".into(), index }
+    fn base(index: u64) -> BaseState {
+        BaseState { head: "head".into(), state: "state".into(), index }
     }
 
     #[test]
     fn replacing_the_base_keeps_later_commands() {
         let command = |index: u64| vec![index as u8; CHUNK / 3];
         for until in 0..=10 {
-            let mut encoded = Encoded::default();
+            let mut encoded = EncodedMachine::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
             encoded.replace_base(base(until));
-            let mut read = Encoded::take(&mut encoded.clone().into_entries().collect());
+            let mut read = machine_entries::take(&mut machine_entries::of(encoded.clone()).collect());
             assert_eq!((read.base(), read.last()), (&base(until), 10));
             assert_eq!(read.commands_len(), encoded.commands_len());
             read.push(11, &command(11));

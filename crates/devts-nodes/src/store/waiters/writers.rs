@@ -1,22 +1,23 @@
 //! The writes that are waiting to be committed, and their callers.
 
 use crate::feed::Listener;
-use crate::store::raft::message::{Answer, Refused};
-use crate::store::raft::replica::Applied;
-use crate::store::storage::map::{Map, Part, Write};
+use crate::store::raft::message::{ClientResponse, Refusal};
+use crate::store::raft::replica::{Applied, Effect};
+use crate::store::storage::map::{Map, Namespace};
+use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use devts::{Feed, Reply};
 use std::collections::BTreeMap;
 
-/// The limit for uncommitted writes in each part of the map. Commands are limited only by size, because they
-/// hold no request open.
+/// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
+/// limited only by size, because they hold no request open.
 const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
 ///
 /// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
 /// whether a command frees up space.
-const MAX_BYTES: [usize; 3] = [8 << 20, 7 << 20, usize::MAX];
+const MAX_BYTES: [usize; Namespace::COUNT] = [8 << 20, 7 << 20];
 
 /// Matches applied log entries to the callers that are waiting for them.
 #[derive(Debug, Default)]
@@ -24,12 +25,13 @@ pub(crate) struct Writers {
     /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
-    sent: BTreeMap<u64, Listener<Answer>>,
+    sent: BTreeMap<u64, Listener<ClientResponse>>,
     /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
     /// applies the entry.
-    placed: BTreeMap<Position, Listener<Answer>>,
-    /// The uncommitted writes in each [`Part`] of the map.
-    loads: [Load; 3],
+    placed: BTreeMap<Position, Listener<ClientResponse>>,
+    /// The uncommitted writes in each [`Namespace`] of the map.
+    write_loads: [Load; Namespace::COUNT],
+    command_load: Load,
 }
 
 /// The number and total size of uncommitted writes.
@@ -39,27 +41,39 @@ struct Load {
     bytes: usize,
 }
 
+/// An uncommitted proposal of this leader, and its caller.
 #[derive(Debug)]
-struct Writer {
-    part: Part,
+pub(crate) struct Writer {
+    /// The namespace of a write, or `None` for a command.
+    namespace: Option<Namespace>,
     len: usize,
-    reply: Option<Reply<Answer>>,
+    reply: Option<Reply<ClientResponse>>,
+}
+
+impl Writer {
+    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<ClientResponse>>) -> Writer {
+        let namespace = match proposal {
+            Proposal::Write(write) => Some(Namespace::of(&write.key)),
+            Proposal::Command(_) => None,
+        };
+        Writer { namespace, len: proposal.len(), reply }
+    }
 }
 
 #[derive(Debug)]
 enum Caller {
     /// A request that this node received as the leader. Commands have no reply handle.
-    Request(Option<Reply<Answer>>),
+    Request(Option<Reply<ClientResponse>>),
     /// A local task, which is also waiting for the leader's response.
-    Task(Listener<Answer>),
+    Task(Listener<ClientResponse>),
 }
 
 impl Caller {
-    fn answer(self, answer: Answer) {
+    fn respond(self, response: ClientResponse) {
         match self {
-            Caller::Request(Some(reply)) => reply.send(answer),
+            Caller::Request(Some(reply)) => reply.send(response),
             Caller::Request(None) => {}
-            Caller::Task(task) => task.notify(answer, 0),
+            Caller::Task(task) => task.notify(response, 0),
         }
     }
 }
@@ -70,32 +84,40 @@ impl Writers {
         self.waiting.len()
     }
 
-    /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
-    pub(crate) fn refusal(&self, write: &Write, map: &Map) -> Option<Refused> {
-        let part = Part::of(&write.key);
-        let load = self.loads[part as usize];
-        let limit = MAX_BYTES[part as usize];
-        if load.writes >= MAX_WAITING.writes && part != Part::Machine
-            || load.bytes + write.len() > MAX_WAITING.bytes
-        {
-            return Some(Refused::Busy);
+    /// Returns the reason to refuse a proposal, if too many are in flight or the map would be too large.
+    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refusal> {
+        let Proposal::Write(write) = proposal else {
+            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refusal::Busy);
+        };
+        let namespace = Namespace::of(&write.key);
+        let load = self.write_loads[namespace as usize];
+        let limit = MAX_BYTES[namespace as usize];
+        if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
+            return Some(Refusal::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
         let growth = new.saturating_sub(map.len_of(&write.key));
-        let would_be = map.bytes_of(part) + growth;
+        let would_be = map.bytes_of(namespace) + growth;
         match would_be + load.bytes {
             most if growth == 0 || most <= limit => None,
-            _ if would_be > limit => Some(Refused::Full),
-            _ => Some(Refused::Busy), // it may fit after all, if the pending writes replace existing entries
+            _ if would_be > limit => Some(Refusal::Full),
+            _ => Some(Refusal::Busy), // it may fit after all, if the pending writes replace existing entries
         }
     }
 
-    /// Registers a write that was appended at this position.
-    pub(crate) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Option<Reply<Answer>>) {
-        let load = &mut self.loads[part as usize];
+    /// Registers a proposal that was appended at this position.
+    pub(crate) fn add(&mut self, at: Position, writer: Writer) {
+        let load = self.load_mut(writer.namespace);
         load.writes += 1;
-        load.bytes += len;
-        self.waiting.insert(at, Writer { part, len, reply });
+        load.bytes += writer.len;
+        self.waiting.insert(at, writer);
+    }
+
+    fn load_mut(&mut self, namespace: Option<Namespace>) -> &mut Load {
+        match namespace {
+            Some(namespace) => &mut self.write_loads[namespace as usize],
+            None => &mut self.command_load,
+        }
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
@@ -103,7 +125,7 @@ impl Writers {
     ///
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
-    pub(crate) fn sent(&mut self, id: u64) -> Feed<Answer> {
+    pub(crate) fn sent(&mut self, id: u64) -> Feed<ClientResponse> {
         self.sent.retain(|_, task| task.is_listening());
         self.placed.retain(|_, task| task.is_listening());
         let (task, outcome) = Listener::new(0);
@@ -130,8 +152,8 @@ impl Writers {
         if let Some((at, task)) = take_first(&mut self.placed, until) {
             return Some((at, Caller::Task(task)));
         }
-        let (at, Writer { part, len, reply }) = take_first(&mut self.waiting, until)?;
-        let load = &mut self.loads[part as usize];
+        let (at, Writer { namespace, len, reply }) = take_first(&mut self.waiting, until)?;
+        let load = self.load_mut(namespace);
         load.writes -= 1;
         load.bytes -= len;
         Some((at, Caller::Request(reply)))
@@ -141,11 +163,11 @@ impl Writers {
     ///
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
-    pub(crate) fn answer(&mut self, applied: &Applied) {
+    pub(crate) fn respond(&mut self, applied: &Applied) {
         while let Some((at, caller)) = self.take(applied.position) {
-            caller.answer(match &applied.write {
-                Some((_, outcome)) if at == applied.position => Answer::Wrote(outcome.clone()),
-                _ => Answer::Refused(Refused::NotLeader),
+            caller.respond(match &applied.effect {
+                Effect::Write(_, outcome) if at == applied.position => ClientResponse::Write(outcome.clone()),
+                _ => ClientResponse::Refused(Refusal::NotLeader),
             });
         }
     }
@@ -157,7 +179,7 @@ impl Writers {
     pub(crate) fn forget(&mut self, until: Position) {
         while let Some((at, caller)) = self.take(until) {
             if at.index > until.index {
-                caller.answer(Answer::Refused(Refused::NotLeader));
+                caller.respond(ClientResponse::Refused(Refusal::NotLeader));
             }
         }
     }
@@ -169,7 +191,7 @@ fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Po
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Position, Refused, Writers};
+    use super::{ClientResponse, Position, Refusal, Writers};
     use devts::FeedItem;
     use futures_util::FutureExt;
 
@@ -189,7 +211,7 @@ mod tests {
         writers.forget(Position { term: 2, index: 0 });
         assert_eq!(
             waits.next().now_or_never(),
-            Some(Some(FeedItem::Item(Answer::Refused(Refused::NotLeader))))
+            Some(Some(FeedItem::Item(ClientResponse::Refused(Refusal::NotLeader))))
         );
     }
 }

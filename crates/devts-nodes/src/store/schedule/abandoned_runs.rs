@@ -10,23 +10,25 @@ use crate::store::lease_state::ledger::{self, ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::RunOutcome;
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
-use crate::store::storage::map::{Only, Write};
+use crate::store::storage::map::Write;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The head start of a successor, or of a previous holder that is still recording the true outcome.
 const MARGIN: Duration = Duration::from_secs(5);
 
+/// The open runs that the leader suspects to be abandoned.
 #[derive(Debug, Default)]
-pub(crate) struct Reaper {
+pub(crate) struct AbandonedRuns {
     /// For each lease with an open attempt: the versions of its ledger and of the holder's grant, and since
     /// when they have not changed. As for the lease itself, expiry is measured without comparing clocks.
     watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
 }
 
-impl Reaper {
-    /// Looks for abandoned runs. This is called periodically on every node, but only the leader acts.
-    pub(crate) fn run(&mut self, server: &Server, cx: &Cx) {
+impl AbandonedRuns {
+    /// Closes the runs that have been abandoned. Every node calls this periodically, but only the leader
+    /// acts.
+    pub(crate) fn close(&mut self, server: &Server, cx: &Cx) {
         let previous = std::mem::take(&mut self.watched);
         // While there is no quorum the holder cannot renew, so only time spent as a working leader counts.
         let Some(map) = server.map_at(0).filter(|_| server.leads_quorum(cx.now(), MARGIN)) else { return };
@@ -38,7 +40,7 @@ impl Reaper {
             }
             let owner = stored.and_then(|stored| {
                 let grant = Grant::read(stored).ok().filter(|grant| !grant.is_free())?;
-                let fence = if grant.fence == 0 { stored.version } else { grant.fence };
+                let fence = grant.fencing_token(stored.version);
                 (fence == ledger.fence).then_some((stored.version, grant.expiry()))
             });
             let versions = (ledger.version, owner.map(|(version, _)| version));
@@ -49,10 +51,9 @@ impl Reaper {
             } else if ledger.runs.running().is_some() {
                 cx.spawn(interrupt(Client::new(cx.handle()), name.to_owned(), ledger));
             } else {
-                // A node of the previous version has forgotten the lease, and does not know about ledgers.
+                // The lease has been deleted without its ledger, for example by an interrupted `forget`.
                 let store = Client::new(cx.handle());
-                let write =
-                    Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };
+                let write = Write::delete(ledger::key(name), ledger.version);
                 cx.spawn(async move { _ = store.write(write, TIMEOUT).await });
             }
         }

@@ -1,10 +1,11 @@
 //! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
-use super::attempt::Attempt;
+use super::recorded_attempt::RecordedAttempt;
+use crate::compat::store::unrecorded_run::UnrecordedRun;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::grant::Plan;
-use crate::store::lease_state::jobs::{Group, Job};
+use crate::store::lease_state::jobs::{JobGroup, ScheduledJob};
 use crate::store::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
 use std::sync::Arc;
@@ -23,17 +24,16 @@ const COUNT_BATCH: u64 = 200;
 
 const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
 const OVERLAP: &str = "another schedule of the same lease was due in the same second";
-const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
-pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
+pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
     let now = lease.node().wall().as_secs();
-    let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
-    match runner.run().await {
+    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
+    match scheduler.run().await {
         // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
         // closure that the attempt has left behind, and no other run starts before such a closure has
         // returned.
-        Ok(()) | Err(StoreError::LeaseLost) => runner.lease.give_up(),
+        Ok(()) | Err(StoreError::LeaseLost) => scheduler.lease.give_up(),
         Err(StoreError::Stopped) => {}
         Err(error) => return Err(error.into()),
     }
@@ -41,9 +41,9 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
 }
 
 /// The state of the schedule loop. All times are in seconds since the Unix epoch.
-struct Runner {
+struct Scheduler {
     lease: HeldLease,
-    group: Arc<Group>,
+    group: Arc<JobGroup>,
     ledger: Ledger,
     /// The times up to this one have been considered. It follows the wall clock when that is set back.
     cursor: u64,
@@ -51,7 +51,7 @@ struct Runner {
     idle_since: u64,
 }
 
-impl Runner {
+impl Scheduler {
     /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
     async fn run(&mut self) -> Result<(), StoreError> {
         let client = self.lease.client().clone();
@@ -71,7 +71,8 @@ impl Runner {
                 node: Some(self.lease.node().id()),
                 awaits_retry: None,
             };
-            let attempt = Attempt::start(&self.lease, &self.group, &job, self.ledger.clone(), run).await?;
+            let ledger = self.ledger.clone();
+            let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
             let (outcome, ledger) = attempt.run(&job).await?;
             if outcome != RunOutcome::Completed {
                 return Ok(());
@@ -113,9 +114,6 @@ impl Runner {
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
-            // A node of the previous version has completed this run. It could start it because the holder had
-            // crashed between recording the attempt and calling `once`.
-            Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
                 self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
                 self.lease.once(due).await?;
@@ -125,42 +123,38 @@ impl Runner {
         // A new schedule starts now. Otherwise we resume at the time that the previous holder was waiting
         // for, not at its last run: if the expression has changed, the times in between were never due.
         if plan.next > 0 {
-            self.adopt_unrecorded_run(plan).await?;
+            if let Some(run) = UnrecordedRun::find(self.lease.last_number(), plan, self.ledger.settled) {
+                self.adopt(run).await?;
+            }
             self.cursor = self.ledger.settled.max(plan.next - 1);
         }
         Ok(())
     }
 
-    /// Records the last run of a node of the previous version, which leaves only its number of `once`.
-    async fn adopt_unrecorded_run(&mut self, plan: Plan) -> Result<(), StoreError> {
-        let Some(due) = self.lease.last_number().filter(|due| *due > self.ledger.settled) else {
-            return Ok(());
-        };
-        let Some(job) = self.group.jobs().into_iter().find(|job| job.times.contains(due)) else {
+    /// Adds a run to the ledger, if it belongs to one of the schedules.
+    async fn adopt(&mut self, run: UnrecordedRun) -> Result<(), StoreError> {
+        let UnrecordedRun { due, outcome, cause, may_retry } = run;
+        let Some(job) = self.group.jobs().into_iter().find(|job| job.cron.contains(due)) else {
             return Ok(());
         };
         self.abandon_retries().await?;
-        // If that node has moved on to a later time, the run may be arbitrarily old.
-        let retries = if due >= plan.next { job.options.retries } else { 0 };
+        let retries = if may_retry { job.options.retries } else { 0 };
         self.ledger.settled = due;
         self.ledger.runs.current =
             Some(CurrentRun { due: stamp(due), attempt: 1, retries, node: None, awaits_retry: None });
-        match due == plan.last {
-            true => self.end_attempt(RunOutcome::Completed, "").await,
-            false => self.end_attempt(RunOutcome::Interrupted, UNRECORDED).await,
-        }
+        self.end_attempt(outcome, cause).await
     }
 
     /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's
     /// number.
-    async fn next_retry(&mut self) -> Result<Option<(Arc<Job>, u64, u32)>, StoreError> {
+    async fn next_retry(&mut self) -> Result<Option<(Arc<ScheduledJob>, u64, u32)>, StoreError> {
         let Some(run) = &self.ledger.runs.current else { return Ok(None) };
         let due = secs(run.due);
         let attempts = run.attempt;
         let jobs = self.group.jobs();
         // A deployment may have changed the schedules since the last attempt. A job that is not due at this
         // time may be a different job, and must not take over the retry.
-        let job = jobs.iter().find(|job| job.times.contains(due));
+        let job = jobs.iter().find(|job| job.cron.contains(due));
         let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
             self.abandon_retries().await?;
             return Ok(None);
@@ -171,7 +165,7 @@ impl Runner {
     }
 
     /// Waits for the next due time that is to run, and records those that are skipped before it.
-    async fn next_due(&mut self) -> Result<(Arc<Job>, u64, u32), StoreError> {
+    async fn next_due(&mut self) -> Result<(Arc<ScheduledJob>, u64, u32), StoreError> {
         loop {
             let jobs = self.group.jobs();
             if self.ledger.schedules != descriptions(&jobs) {
@@ -226,9 +220,9 @@ impl Runner {
     }
 
     /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
-    async fn skip_until(&mut self, jobs: &[Arc<Job>], end: u64) -> Result<(), StoreError> {
+    async fn skip_until(&mut self, jobs: &[Arc<ScheduledJob>], end: u64) -> Result<(), StoreError> {
         let after = |secs| {
-            let next = jobs.iter().filter_map(|job| job.times.after(secs)).map(|due| due.secs()).min();
+            let next = jobs.iter().filter_map(|job| job.cron.after(secs)).map(|due| due.secs()).min();
             next.filter(|next| *next <= end)
         };
         let start = self.cursor.max(self.ledger.settled);
@@ -243,10 +237,8 @@ impl Runner {
                 self.lease.node().sleep(Duration::from_millis(1)).await;
             }
         }
-        let last = jobs
-            .iter()
-            .filter_map(|job| job.times.until(end))
-            .fold(counted, |last, due| last.max(due.secs()));
+        let last =
+            jobs.iter().filter_map(|job| job.cron.until(end)).fold(counted, |last, due| last.max(due.secs()));
         self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
     }
 
@@ -266,8 +258,8 @@ impl Runner {
     }
 
     /// Records all but one of the jobs with this due time as skipped. The record is saved with the attempt.
-    fn skip_overlap(&mut self, jobs: &[Arc<Job>], due: u64) {
-        let count = jobs.iter().filter(|job| job.times.contains(due)).count() as u64;
+    fn skip_overlap(&mut self, jobs: &[Arc<ScheduledJob>], due: u64) {
+        let count = jobs.iter().filter(|job| job.cron.contains(due)).count() as u64;
         if count > 1 {
             self.ledger.runs.add(RunRecord::skipped(due, due, count - 1, OVERLAP));
             let name = self.lease.client().name();
@@ -281,6 +273,6 @@ impl Runner {
     }
 }
 
-fn descriptions(jobs: &[Arc<Job>]) -> Vec<String> {
-    jobs.iter().map(|job| job.times.description.clone()).collect()
+fn descriptions(jobs: &[Arc<ScheduledJob>]) -> Vec<String> {
+    jobs.iter().map(|job| job.cron.description.clone()).collect()
 }

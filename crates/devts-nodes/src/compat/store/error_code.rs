@@ -1,10 +1,10 @@
-//! The error code that tells a [`RemoteStore`](super::RemoteStore) whether a failed write may have been
-//! applied.
+//! The error code that tells a [`RemoteStore`](crate::store::RemoteStore) whether a failed write may have
+//! been applied.
 //!
 //! A failed request carries only text, and changing the reply types would change their schema fingerprints.
 //! So the code is a suffix of the text. The codes are part of the wire protocol and never change.
 
-use super::error::{NOT_APPLIED_PHRASE, StoreError};
+use crate::store::error::{NOT_APPLIED_PHRASE, StoreError};
 use devts::Error;
 
 /// The write was not applied and never will be.
@@ -14,15 +14,8 @@ const INDETERMINATE: &str = " [code: indeterminate]";
 
 /// Converts an error for sending to another node, and appends its code.
 pub(crate) fn encode(error: &StoreError) -> Error {
-    let text = error.to_string();
-    if !is_not_applied(error) {
-        Error::msg(format!("{text}{INDETERMINATE}"))
-    } else if text.contains(NOT_APPLIED_PHRASE) {
-        Error::msg(format!("{text}{NOT_APPLIED}"))
-    } else {
-        // Clients of previous versions look for the phrase instead of the code.
-        Error::msg(format!("{text}; {NOT_APPLIED_PHRASE}{NOT_APPLIED}"))
-    }
+    let code = if is_not_applied(error) { NOT_APPLIED } else { INDETERMINATE };
+    Error::msg(format!("{error}{code}"))
 }
 
 /// Returns whether a write may have been applied, according to the error text that another node has sent.
@@ -30,7 +23,7 @@ pub(crate) fn may_have_been_applied(text: &str) -> bool {
     if text.ends_with(NOT_APPLIED) {
         return false;
     }
-    // Nodes of previous versions send the phrase without a code.
+    // The error of a backup has no code, and neither has a `StoreError` that a user has formatted.
     text.ends_with(INDETERMINATE) || !text.contains(NOT_APPLIED_PHRASE)
 }
 
