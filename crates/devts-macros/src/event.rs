@@ -226,16 +226,16 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
                     #message
                 );
             }
-            #krate::Older::version::<#old>(versions);
+            #krate::codecs::Older::version::<#old>(versions);
         }
     });
     let older = older.collect::<TokenStream>();
     let older = (!older.is_empty()).then(|| {
         quote! {
-            fn older(versions: &mut impl #krate::Older<Self>) { #older }
+            fn older(versions: &mut impl #krate::codecs::Older<Self>) { #older }
         }
     });
-    let codec = cbor.then(|| quote!(const CODEC: #krate::Codec = #krate::Codec::Cbor;));
+    let codec = cbor.then(|| quote!(const CODEC: #krate::codecs::Codec = #krate::codecs::Codec::Cbor;));
     quote! {
         #[automatically_derived]
         impl #parameters #krate::Event for #ident #arguments #conditions {

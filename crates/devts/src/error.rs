@@ -1,6 +1,6 @@
 //! The general-purpose [`Error`] for handlers and `main`, and the messages that several error types share.
 
-use crate::encode::CodecError;
+use devts_codec::encode::CodecError;
 use std::error::Error as StdError;
 use std::fmt;
 
@@ -163,10 +163,13 @@ mod tests {
     #[test]
     fn error_prints_source_chain_and_can_be_downcast() {
         let source = std::io::Error::other("taken");
-        let error = Error::from(crate::JoinError::Bind { address: ([127, 0, 0, 1], 1).into(), source });
+        let error = Error::from(crate::node_core::join_error::JoinError::Bind {
+            address: ([127, 0, 0, 1], 1).into(),
+            source,
+        });
         assert_eq!(format!("{error:?}"), "cannot listen on 127.0.0.1:1\n  caused by: taken");
         assert_eq!(error.line(), "cannot listen on 127.0.0.1:1: taken");
-        assert!(error.downcast_ref::<crate::JoinError>().is_some());
+        assert!(error.downcast_ref::<crate::node_core::join_error::JoinError>().is_some());
         assert!(error.downcast_ref::<NotLoopback>().is_none());
         assert_eq!(Error::msg("one").line(), "one");
     }

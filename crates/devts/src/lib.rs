@@ -140,29 +140,21 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod address;
 mod api;
+mod compat;
 mod config;
 pub mod data;
-mod date;
 mod diagnostics;
 mod dispatch;
 mod driver;
-mod encode;
 mod error;
-mod event;
 mod event_set;
-mod joining;
-mod journal_writer;
-mod logging;
-mod macros;
 mod members;
 mod message;
 mod node_core;
 pub mod process;
 mod queues;
 mod runtimes;
-mod schema;
 mod secure;
 #[cfg(feature = "sim")]
 #[allow(
@@ -183,16 +175,16 @@ pub use api::cluster::Cluster;
 pub use api::context::Context;
 pub use api::feed::Feed;
 pub use api::handle::NodeHandle;
+pub use api::macros::{Event, node, on};
 pub use api::node::Node;
 pub use api::run::{run_until, try_run_until};
 pub use config::Config;
 pub use devts_proto::NodeId;
 pub use diagnostics::{remote, stats, why};
 pub use error::{Error, Result};
-pub use event::Event;
-pub use macros::{Event, node, on};
 pub use members::member::Member;
 pub use message::bytes::Bytes;
+pub use message::event::Event;
 pub use process::Process;
 pub use runtimes::{block_on, ctrl_c};
 pub use start::builder::{Builder, join};
@@ -222,11 +214,11 @@ pub mod closures {
 /// version. With the `cbor` feature, events and state can use CBOR instead, which allows fields to be added
 /// and removed. See [`Event`](trait@Event#schema-changes).
 pub mod codecs {
-    pub use crate::encode::Codec;
-    pub use crate::event::Older;
     #[cfg(feature = "cbor")]
     pub use crate::message::cbor::Cbor;
+    pub use crate::message::event::Older;
     pub use crate::message::named::Named;
+    pub use devts_codec::encode::Codec;
 }
 
 /// The error types of individual operations.
@@ -240,10 +232,10 @@ pub mod errors {
     pub use crate::api::request::RequestError;
     pub use crate::api::send::SendError;
     pub use crate::config::{ConfigError, NotLoopback};
-    pub use crate::encode::{CodecError, DecodeError};
-    pub use crate::joining::error::{JoinError, TableError};
     pub use crate::members::info::InfoError;
+    pub use crate::node_core::join_error::{JoinError, TableError};
     pub use crate::runtimes::NoRuntime;
+    pub use devts_codec::encode::{CodecError, DecodeError};
     pub use devts_proto::engine::{Refusal, Undeliverable};
 }
 
@@ -254,8 +246,8 @@ pub mod errors {
 /// [`node`](macro@node) macro.
 pub mod handlers {
     pub use crate::api::events::Events;
-    pub use crate::api::node::{Answer, Deferred, Handler, IntoReply};
-    pub use crate::api::reply::Reply;
+    pub use crate::api::node::{Answer, Handler, IntoReply};
+    pub use crate::api::reply::{Deferred, Reply};
     pub use crate::event_set::Gap;
     pub use crate::message::rejected::Rejected;
 }
@@ -277,11 +269,11 @@ pub mod membership {
 /// [`Request::timeout`].
 pub mod operations {
     pub use crate::api::channel::Open;
-    pub use crate::api::context::Task;
     pub use crate::api::emit::Emit;
     pub use crate::api::request::Request;
     pub use crate::api::send::{Delivered, SendEvent};
     pub use crate::api::shutdown::StopGuard;
+    pub use crate::api::task::Task;
 }
 
 /// Encryption and authentication of the links between nodes.
@@ -308,87 +300,8 @@ pub mod settings {
     pub use crate::start::seeds::ToSeeds;
 }
 
-// Alternative paths and names for items that are documented in the modules above. They are part of the stable
-// API, and are hidden only to keep the front page of the documentation short.
 #[doc(hidden)]
-pub use api::channel::{ChannelError, Open};
-#[doc(hidden)]
-pub use api::context::Task;
-#[doc(hidden)]
-pub use api::emit::{Emit, EmitError, Unsent};
-#[doc(hidden)]
-pub use api::events::Events;
-#[doc(hidden)]
-pub use api::handle::{StopError, TurnError};
-#[doc(hidden)]
-pub use api::node::{Answer, Deferred, Handler, IntoReply};
-#[doc(hidden)]
-pub use api::reply::Reply;
-#[doc(hidden)]
-pub use api::request::{Request, RequestError};
-#[doc(hidden)]
-pub use api::send::{Delivered, SendError, SendEvent};
-#[doc(hidden)]
-pub use api::shutdown::StopGuard;
-#[doc(hidden)]
-pub use config::{
-    ConfigError, EngineConfig, NoSecurity as Security, NotLoopback, OnMinority, OnPanic, Profile,
-};
-#[doc(hidden)]
-pub use devts_proto::Life;
-#[doc(hidden)]
-pub use devts_proto::claim::GUEST;
-#[doc(hidden)]
-pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
-#[doc(hidden)]
-pub use devts_rt::{Runtime, Transport};
-#[doc(hidden)]
-pub use diagnostics::stats::{NodeCounters as Counted, Stats, StatsError};
-#[doc(hidden)]
-pub use diagnostics::why::{Why, WhyError};
-#[doc(hidden)]
-pub use encode::{Codec, CodecError, DecodeError};
-#[doc(hidden)]
-pub use event::Older;
-#[doc(hidden)]
-pub use event_set::Gap;
-#[doc(hidden)]
-pub use joining::error::{JoinError, TableError};
-#[doc(hidden)]
-pub use members::info::InfoError;
-#[doc(hidden)]
-pub use members::member::{Incompatible, PeerEvent};
-#[doc(hidden)]
-pub use members::views::{Membership, MembershipEvent, View};
-#[cfg(feature = "cbor")]
-#[doc(hidden)]
-pub use message::cbor::Cbor;
-#[doc(hidden)]
-pub use message::named::Named;
-#[doc(hidden)]
-pub use message::rejected::Rejected;
-#[doc(hidden)]
-pub use runtimes::NoRuntime;
-#[doc(hidden)]
-pub use secure::Protection;
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use secure::{CertificateError, Certificates, KeyError, Keyring};
-#[doc(hidden)]
-pub use start::admission::Peer;
-#[doc(hidden)]
-pub use start::app::{App, AppNode, Cx, NewApp, app};
-#[doc(hidden)]
-pub use start::seeds::ToSeeds;
-#[doc(hidden)]
-pub use start::state_slot::State;
-#[doc(hidden)]
-pub use sync::feed::FeedItem as Fed;
-#[doc(hidden)]
-pub use sync::scope::untraced;
-#[cfg(feature = "tracing")]
-#[doc(hidden)]
-pub use traces::{propagate_trace_context, propagate_traces};
+pub use compat::*;
 
 /// Support for the code that the macros generate. Not part of the public API.
 #[doc(hidden)]

@@ -5,7 +5,7 @@ mod hangup;
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 mod signals;
 
-use crate::Result;
+use crate::error::Result;
 use crate::sync::latch::Latch;
 use devts_rt::Runtime;
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]

@@ -30,8 +30,8 @@ pub(crate) use {
 #[cfg(not(feature = "tracing"))]
 pub(crate) use disabled::{outgoing, request_scope, turn_scope};
 
-use crate::encode::{self, Codec, In};
-use crate::schema::{AnyValue, ToSend};
+use devts_codec::encode::{self, Codec, WithCodec};
+use devts_codec::schema::{AnyValue, ValueToSend};
 
 /// The name of the events that carry the trace context of the next message.
 pub(crate) const TRACEPARENT: &str = "devts.traceparent";
@@ -51,12 +51,15 @@ impl TraceContext {
     /// Encodes the bodies of the events that precede the message.
     ///
     /// Context that does not fit into `max_message` is left out, so that tracing cannot make a message fail.
-    pub(crate) fn encode(&self, max_message: usize) -> impl Iterator<Item = ToSend<'static, dyn AnyValue>> {
+    pub(crate) fn encode(
+        &self,
+        max_message: usize,
+    ) -> impl Iterator<Item = ValueToSend<'static, dyn AnyValue>> {
         let state = (!self.tracestate.is_empty())
-            .then(|| In(Codec::Postcard, &(&self.traceparent, &self.tracestate)).to_vec());
-        let parent = In(Codec::Postcard, &self.traceparent).to_vec();
+            .then(|| WithCodec(Codec::Postcard, &(&self.traceparent, &self.tracestate)).to_vec());
+        let parent = WithCodec(Codec::Postcard, &self.traceparent).to_vec();
         let bodies = state.into_iter().chain([parent]).map(|body| body.expect("strings can be encoded"));
-        bodies.filter(move |body| body.len() <= max_message).map(ToSend::Encoded)
+        bodies.filter(move |body| body.len() <= max_message).map(ValueToSend::Encoded)
     }
 
     /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C

@@ -8,8 +8,9 @@ mod common;
 
 use common::cut::Cable;
 use common::{Note, ledger, life, pki, until};
+use devts::closures::{Cx, State};
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
-use devts::{Cluster, Cx, Event, Node, NodeId, State};
+use devts::{Cluster, Event, Node, NodeId};
 use futures_util::AsyncWriteExt;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -120,7 +121,7 @@ fn the_log_has_one_line_for_each_membership_change() {
             assert_eq!(logged(&format!("{at_first} member {two} left: ledger {b}")), 1);
             // The kind comes from the peer, so a line break in it must not start a new log line.
             let with_line_break =
-                devts::app("x\nleft y").state(()).join(first.address()).runtime(runtime.clone());
+                devts::closures::app("x\nleft y").state(()).join(first.address()).runtime(runtime.clone());
             let with_line_break = with_line_break.must_join().await.unwrap();
             until(&runtime, async || first.view().len() == 2).await;
             let third = &with_line_break.id().to_string()[..4];
@@ -131,7 +132,8 @@ fn the_log_has_one_line_for_each_membership_change() {
             until(&runtime, async || first.view().len() == 2).await;
             guest.stop().await.unwrap();
             until(&runtime, async || first.view().len() == 1).await;
-            let guests = |line: &&String| line.starts_with(&at_first) && line.contains(devts::GUEST);
+            let guests =
+                |line: &&String| line.starts_with(&at_first) && line.contains(devts::membership::GUEST);
             assert_eq!(LINES.lock().unwrap().iter().filter(guests).count(), 0);
             let failed = |line: &&String| line.starts_with(&at_first) && line.contains(" failed: ");
             let failures = || LINES.lock().unwrap().iter().filter(failed).count();
@@ -149,7 +151,8 @@ fn both_ends_log_that_their_keys_differ() {
     capture_log();
     common::tokio(|runtime| {
         Box::pin(async move {
-            let keys = || devts::Keyring::generate().unwrap().parse::<devts::Keyring>().unwrap();
+            let keys =
+                || devts::security::Keyring::generate().unwrap().parse::<devts::security::Keyring>().unwrap();
             let first = ledger(&runtime, ()).security(keys()).await.unwrap();
             ledger(&runtime, first.address()).security(keys()).await.unwrap_err();
             let dialled = format!("refused a connection to {}: it has another", first.address());
@@ -345,9 +348,10 @@ fn repeated_problems_are_logged_once_per_hour() {
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
     let outcome = world.block_on(async {
-        let app = devts::app("failing").state(()).on(async |_: State<()>, Note(number): Note, _: Cx| {
-            Err::<(), _>(devts::Error::msg(format!("no account {number}")))
-        });
+        let app =
+            devts::closures::app("failing").state(()).on(async |_: State<()>, Note(number): Note, _: Cx| {
+                Err::<(), _>(devts::Error::msg(format!("no account {number}")))
+            });
         let node = app.join(()).node_id(NodeId::new(0xFA11).unwrap()).runtime(runtime.clone()).await.unwrap();
         for number in 0..700 {
             node.send(node.id(), Note(number)).await.unwrap();
@@ -380,11 +384,11 @@ fn each_error_in_a_key_or_certificate_file_is_logged_once() {
     let files = pki::Files::new();
     files.write("ca.pem", authority.pem());
     files.write_node(authority.sign(&pki::node(&[])));
-    files.write("cluster.keys", devts::Keyring::generate().unwrap());
+    files.write("cluster.keys", devts::security::Keyring::generate().unwrap());
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
     let outcome = world.block_on(async {
-        let keys = devts::Keyring::from_file(files.path("cluster.keys")).unwrap();
+        let keys = devts::security::Keyring::from_file(files.path("cluster.keys")).unwrap();
         let keyed = ledger(&runtime, ()).security(keys).await.unwrap();
         let certified = ledger(&runtime, ()).security(files.load().unwrap()).await.unwrap();
         let mut early = pki::node(&[]);
@@ -460,7 +464,7 @@ fn handler_that_blocks_the_only_thread_is_logged() {
     capture_log();
     common::tokio_current_thread(|runtime| {
         Box::pin(async move {
-            let app = devts::app("blocked").state(()).on(async |_: State<()>, _: Block, _: Cx| {
+            let app = devts::closures::app("blocked").state(()).on(async |_: State<()>, _: Block, _: Cx| {
                 #[allow(clippy::disallowed_methods, reason = "the handler must block its thread")]
                 std::thread::sleep(Duration::from_millis(1100));
             });
@@ -535,7 +539,7 @@ fn missing_handler_warning_is_limited_to_direct_sends_and_related_events() {
     common::tokio(|runtime| {
         Box::pin(async move {
             let first = ledger(&runtime, ()).await.unwrap();
-            let app = devts::app("shop").state(()).on(async |_: State<()>, _: Block, _: Cx| ());
+            let app = devts::closures::app("shop").state(()).on(async |_: State<()>, _: Block, _: Cx| ());
             let shop = app.join(first.address()).runtime(runtime.clone()).must_join().await.unwrap();
             let warned = |event: &str| {
                 let node = &shop.id().to_string()[..4];

@@ -4,7 +4,8 @@
 #![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use devts::{Cx, Event, State, block_on};
+use devts::closures::{Cx, State};
+use devts::{Event, block_on};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{TraceContextExt, TraceId, TracerProvider};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
@@ -41,7 +42,7 @@ fn subscribe() {
         let tracer = SdkTracerProvider::builder().build().tracer("test");
         let spans = tracing_opentelemetry::layer().with_tracer(tracer);
         tracing_subscriber::registry().with(text.with_writer(|| Text)).with(spans).init();
-        devts::propagate_traces(
+        devts::traces::propagate_traces(
             |span| {
                 let mut headers = HashMap::new();
                 TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
@@ -64,8 +65,8 @@ fn log_lines_become_events_and_handlers_and_requests_have_spans() {
     subscribe();
     let handled = async |_: State<()>, _: Ask, _: Cx| log::info!("handled");
     let nodes = block_on(async {
-        let one = devts::app("one").state(()).on(handled).join(()).await.unwrap();
-        let two = devts::app("two").state(()).concurrent(2).on(handled).join(one.address());
+        let one = devts::closures::app("one").state(()).on(handled).join(()).await.unwrap();
+        let two = devts::closures::app("two").state(()).concurrent(2).on(handled).join(one.address());
         let two = two.must_join().await.unwrap();
         one.request(two.id(), Ask).await.unwrap();
         two.request(one.id(), Ask).await.unwrap();
@@ -111,7 +112,8 @@ fn handlers_on_other_nodes_continue_the_trace() {
     subscribe();
     let outcome = block_on(async {
         let app = |kind| {
-            let app = devts::app(kind).state(()).on(async |_: State<()>, _: Ask, _: Cx| note_trace());
+            let app =
+                devts::closures::app(kind).state(()).on(async |_: State<()>, _: Ask, _: Cx| note_trace());
             app.on(async |_: State<()>, _: Done, _: Cx| note_trace())
         };
         let one = app("one").join(()).await?;

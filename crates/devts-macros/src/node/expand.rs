@@ -55,7 +55,7 @@ fn node(parts: &Parts) -> TokenStream {
         }
     });
     node.items.push(parse_quote! {
-        fn events(#table: &mut #krate::Events<Self>) {
+        fn events(#table: &mut #krate::handlers::Events<Self>) {
             #use_table
             #calls
         }
@@ -115,7 +115,7 @@ fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
     let Handler { cfgs, event, context, .. } = handler;
     let (parameters, _, conditions) = parts.node.generics.split_for_impl();
     // If the type does not implement `Event`, rustc should point at the type's name.
-    let handles = as_user_tokens(quote!(#krate::Handler<#event>), event.span());
+    let handles = as_user_tokens(quote!(#krate::handlers::Handler<#event>), event.span());
     let event_arg = Ident::new("event", Span::mixed_site());
     let cx = Ident::new("cx", Span::mixed_site());
     let unused = context.is_none().then(|| quote!(let _ = #cx;));
@@ -140,7 +140,7 @@ fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
 fn signature(krate: &Path, handler: &Handler, event_arg: &Ident, cx: &Ident) -> TokenStream {
     let Handler { name, event, .. } = handler;
     let fails = as_user_tokens(quote!(#krate::Result), name.span());
-    let answer = as_user_tokens(quote!(#krate::Answer), name.span());
+    let answer = as_user_tokens(quote!(#krate::handlers::Answer), name.span());
     let reply = reply(krate, event);
     quote_spanned! {name.span()=>
         async fn handle(&mut self, #event_arg: #event, #cx: &mut #krate::Context<Self>) -> #fails<#answer<#reply>>
@@ -160,7 +160,7 @@ fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStre
         ReturnType::Default => name.span(),
     };
     let call = located_at(quote!(Self::#name(self, #event, #cx)#wait), output_span);
-    let from = quote!(#krate::IntoReply);
+    let from = quote!(#krate::handlers::IntoReply);
     let into = quote!(into_reply);
     let from = located_at(from, output_span);
     let into = located_at(into, output_span);

@@ -1,17 +1,16 @@
 //! [`Channel`], an ordered, bidirectional stream of typed messages with flow control, and the future that
 //! opens one.
 
-use crate::Event;
 use crate::api::send;
 use crate::api::unaccepted::WaitingCaller;
-use crate::encode::{CodecError, DecodeError, decode};
 use crate::error;
-use crate::node_core::Core;
+use crate::message::event::Event;
 use crate::node_core::outgoing::AnyEvent;
-use crate::node_core::turn;
+use crate::node_core::{Core, turn};
 use crate::queues::command::{CallKind, Command};
 use crate::queues::endpoint::{Endpoint, Opening};
 use crate::queues::outbox::{OVERHEAD, Refused};
+use devts_codec::encode::{CodecError, DecodeError, decode};
 use devts_proto::engine::ChannelEnd;
 use devts_proto::{Life, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
@@ -237,7 +236,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.end_error(end))?;
         // Compute the schema under the outbox lock, so that another task's message cannot overtake it.
         let schema = self.endpoint.schema_of(&self.core.messages, message);
-        let mut is_first = schema.is_some_and(|schema| outbox.push(schema));
+        let mut is_first = schema.is_some_and(|(key, value)| outbox.push(Command::Announce { key, value }));
         is_first |= outbox.push(Command::ChannelSend { endpoint: self.endpoint.clone(), body });
         drop(outbox);
         self.core.driver.queued(is_first);

@@ -1,29 +1,18 @@
 //! [`Cluster`], the part of a node's API that does not depend on the node's type.
 
-use crate::Event;
 use crate::api::channel::Open;
-use crate::api::context::Task;
 use crate::api::emit::Emit;
-use crate::api::feed::{self, Feed};
 use crate::api::request::Request;
 use crate::api::send::SendEvent;
-use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, Stats, StatsError};
-use crate::diagnostics::why::{Why, WhyError};
-use crate::members::info::{InfoError, encode_info};
-use crate::members::member::Member;
-use crate::members::views::{Membership, View};
+use crate::api::task::Task;
+use crate::message::event::Event;
 use crate::node_core::Core;
-use crate::queues::command::Command;
 use crate::sync::lock;
-use crate::sync::oneshot::oneshot;
 use devts_proto::NodeId;
-use serde::Serialize;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::panic::Location;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// A node's view of, and connection to, its cluster.
@@ -67,134 +56,6 @@ impl Cluster {
     /// That member's advertised address can differ from the seed address, for example behind a tunnel.
     pub fn joined_through(&self) -> Option<NodeId> {
         self.core.joined_through.get().copied()
-    }
-
-    /// Returns all live members, including this node and [guests](Member::is_guest). This does no I/O.
-    pub fn view(&self) -> View {
-        self.core.views.view()
-    }
-
-    /// Returns the member with the lowest id that matches the predicate. [Guests](Member::is_guest) are
-    /// included. This does no I/O.
-    ///
-    /// To spread load over all matching members, use [`Cluster::pick_node`] instead.
-    pub fn find_node(&self, mut predicate: impl FnMut(&Member) -> bool) -> Option<Member> {
-        self.view().iter().find(|member| predicate(member)).cloned()
-    }
-
-    /// Picks one of the members that match the predicate, round-robin, to spread requests over them. Returns
-    /// `None` if no member matches. This does no I/O.
-    ///
-    /// Each call site rotates through each set of matching members independently of all other calls.
-    ///
-    /// Members that are still joining, members that are stopping, and [guests](Member::is_guest) are skipped,
-    /// unless no other member matches.
-    ///
-    /// ```
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
-    /// let picked = [(); 2].map(|()| other.pick_node(|member| member.kind == "quiet").map(|member| member.id));
-    /// assert_ne!(picked[0], picked[1]);
-    /// # other.stop().await?; Ok(node.stop().await?) }) }
-    /// ```
-    #[track_caller]
-    pub fn pick_node(&self, mut predicate: impl FnMut(&Member) -> bool) -> Option<Member> {
-        let core = &self.core;
-        let view = self.view();
-        let now = self.now();
-        let is_available = |member: &&Member| match member.id == core.node {
-            // This node's own entry in the view lags behind its `join` and `stop`.
-            true => core.has_joined.load(Relaxed) && !core.is_stopping() && !member.is_guest(),
-            false => core.picks.is_available(member, now),
-        };
-        let (available, unavailable): (Vec<&Member>, Vec<&Member>) =
-            view.iter().filter(|member| predicate(member)).partition(is_available);
-        let candidates = if available.is_empty() { unavailable } else { available };
-        core.picks.next(core.node, Location::caller(), &candidates).cloned()
-    }
-
-    /// Returns a stream that yields the current view, followed by every membership change.
-    /// [Guests](Member::is_guest) are included.
-    ///
-    /// Writes to a `Kv` are not reported, although they update the digest in its [`Member::info`].
-    ///
-    /// ```
-    /// # use devts::membership::MembershipEvent;
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let mut membership = node.membership();
-    /// let first = membership.next().await;
-    /// assert!(matches!(first, Some(MembershipEvent::Snapshot(view)) if view.len() == 1));
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
-    /// assert!(matches!(membership.next().await, Some(MembershipEvent::Changed { .. })));
-    /// # other.stop().await?; Ok(node.stop().await?) }) }
-    /// ```
-    pub fn membership(&self) -> Membership {
-        self.core.views.watch()
-    }
-
-    /// Publishes metadata about this node, which all members can read with [`Member::info`].
-    ///
-    /// ```
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// node.set_info(&"blue")?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
-    /// let view = other.view();
-    /// let member = view.member(node.id()).expect("the first node");
-    /// assert_eq!(member.info::<String>()?, "blue");
-    /// # other.stop().await?; Ok(node.stop().await?) }) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails if the encoded value exceeds 4 KiB, if it cannot be serialized, or if the node is stopping.
-    pub fn set_info(&self, info: &impl Serialize) -> Result<(), InfoError> {
-        if self.core.is_stopping() {
-            return Err(InfoError::Stopped);
-        }
-        self.core.command(Command::SetInfo(encode_info(info)?));
-        Ok(())
-    }
-
-    /// Changes the address that this node advertises to other members.
-    ///
-    /// Call this when the host gets a new address, or when its port is forwarded from elsewhere. The
-    /// listening socket does not change; if it is bound to `0.0.0.0`, it also accepts connections on
-    /// addresses that the host gets later. Existing links stay in use for as long as they work.
-    ///
-    /// The seed addresses of other nodes are not updated, so use host names as seeds if addresses can change.
-    ///
-    /// ```
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// node.set_address(([127, 0, 0, 2], node.address().port()).into())?;
-    /// assert_eq!(node.address().ip().to_string(), "127.0.0.2");
-    /// # Ok(node.stop().await?) }) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails if the address is not connectable (such as `0.0.0.0`, `::` or port 0), or if the node is
-    /// stopping.
-    pub fn set_address(&self, address: SocketAddr) -> Result<(), InfoError> {
-        if !crate::address::can_be_dialled(address) {
-            return Err(InfoError::Address(address));
-        }
-        if self.core.is_stopping() {
-            return Err(InfoError::Stopped);
-        }
-        self.core.set_address(address);
-        Ok(())
     }
 
     /// Broadcasts an event to all other nodes.
@@ -249,54 +110,6 @@ impl Cluster {
     #[inline]
     pub fn emit<E: Event>(&self, event: E) -> Emit<'_, E> {
         Emit::new(&self.core, event)
-    }
-
-    /// Subscribes to the events of type `E` that this node receives. The node does not need a handler for
-    /// `E`.
-    ///
-    /// The stream yields the events that a handler for `E` would receive, in the same order. If there is a
-    /// handler, each event is yielded after the handler has run. The node's own events are included only if
-    /// they were emitted with [`Emit::include_self`]. Requests and channels still require a handler.
-    ///
-    /// The stream starts with the next event, and ends when the node has stopped. If you subscribe inside
-    /// [`with`](crate::NodeHandle::with), it starts exactly after the state that the closure sees.
-    ///
-    /// # Errors
-    ///
-    /// Subscribing cannot fail. Instead, [`FeedItem::Lagged`](crate::FeedItem::Lagged) reports the number of
-    /// events that the subscriber has missed:
-    ///
-    /// * the oldest events, once 4 MiB are queued for a slow subscriber;
-    /// * events that this node is missing, or has received only as part of a snapshot;
-    /// * events with the name of `E` that have an unknown version or a different schema, or cannot be
-    ///   decoded. These are also logged.
-    ///
-    /// # Cancel safety
-    ///
-    /// [`Feed::next`] is cancel safe. Dropping the feed unsubscribes.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use devts::{Event, Node, Result};
-    /// # use serde::{Deserialize, Serialize};
-    /// use devts::FeedItem;
-    ///
-    /// #[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
-    /// #[event("chat.said")]
-    /// struct Said(String);
-    /// # struct Chat;
-    /// # #[devts::node("chat")] impl Node for Chat {}
-    /// # fn main() -> Result { devts::block_on(async {
-    /// # let node = devts::join((), Chat).await?;
-    ///
-    /// let mut said = node.follow::<Said>();
-    /// node.emit(Said("hello".into())).include_self().await?;
-    /// assert_eq!(said.next().await, Some(FeedItem::Item(Said("hello".into()))));
-    /// # Ok(node.stop().await?) }) }
-    /// ```
-    pub fn follow<E: Event>(&self) -> Feed<E> {
-        feed::follow(self)
     }
 
     /// Sends an event to one node, with at-most-once delivery.
@@ -517,123 +330,6 @@ impl Cluster {
     /// between hosts. To measure durations, use [`Cluster::now`].
     pub fn wall(&self) -> Duration {
         self.core.runtime.wall()
-    }
-
-    /// Explains why `node` is, or is not, in this node's view.
-    ///
-    /// The result lists which observers lost contact with the node and when, whether the node refuted the
-    /// suspicion, and which rule removed it. It implements `Display`, and the [`why`](crate::why) module
-    /// describes its fields. The log line for a failed member is a summary of the same information.
-    ///
-    /// Each node keeps its own records, so other members may give a different explanation. This method may be
-    /// awaited inside a handler.
-    ///
-    /// ```
-    /// # use devts::{Node, Result};
-    /// use devts::why::Standing;
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl Node for Quiet {}
-    /// # fn main() -> Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
-    /// let mut changes = node.membership();
-    /// while node.view().len() < 2 {
-    ///     changes.next().await;
-    /// }
-    /// let id = other.id();
-    /// other.stop().await?;
-    /// while node.view().len() > 1 {
-    ///     changes.next().await;
-    /// }
-    /// let why = node.why(id).await?;
-    /// assert!(matches!(why.state, Standing::Left(_)));
-    /// // a3f2 at 127.0.0.1:40123 left 0.001 s ago
-    /// //     0.004 s ago  added to the view
-    /// //     0.001 s ago  it left
-    /// println!("{why}");
-    /// # Ok(node.stop().await?) }) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails if this node is stopping or has stopped.
-    pub async fn why(&self, node: NodeId) -> Result<Why, WhyError> {
-        let (tx, answer) = oneshot();
-        self.core.command_now(Command::Why { node, tx });
-        answer.await.ok_or(WhyError::Stopped)
-    }
-
-    /// Returns this node's queue lengths, the lag of each peer, and its counters.
-    ///
-    /// The result implements `Display`, and the [`stats`](crate::stats) module describes its fields. This
-    /// method may be awaited inside a handler.
-    ///
-    /// # Errors
-    ///
-    /// Fails if this node is stopping or has stopped.
-    pub async fn stats(&self) -> Result<Stats, StatsError> {
-        let (tx, answer) = oneshot();
-        self.core.command_now(Command::Stats(tx));
-        answer.await.ok_or(StatsError::Stopped)
-    }
-
-    /// Returns this node's counters. This does no I/O, and also works after the node has stopped.
-    pub fn counted(&self) -> NodeCounters {
-        *self.core.counted()
-    }
-
-    /// Sets an application-defined gauge, such as the number of open orders. `text` describes the gauge.
-    ///
-    /// The gauge appears in [`Cluster::stats`] and `devts stats`. With the `metrics` feature it is also
-    /// exported, with the label `node`.
-    ///
-    /// ```
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// node.set_gauge("orders_open", "orders without a payment", 3);
-    /// assert_eq!(node.stats().await?.gauges[0].value, 3);
-    /// # Ok(node.stop().await?) }) }
-    /// ```
-    pub fn set_gauge(&self, name: &'static str, text: &'static str, value: u64) {
-        lock(&self.core.gauges).insert(name, Gauge { name, text, value });
-    }
-
-    /// Sets an application-defined gauge that has one series for each value of `label`.
-    ///
-    /// Pass all current series, as pairs of the label's value and the gauge's value. Earlier series that are
-    /// missing become 0. The gauge appears in [`Cluster::stats`], and is exported with the `metrics` feature.
-    /// The labels `node` and `kind` are reserved.
-    ///
-    /// Exporters never drop a series, so a gauge accepts only the first 256 values of its label. Further
-    /// values are omitted with a warning until the node restarts.
-    ///
-    /// ```
-    /// # fn example(node: &devts::Cluster) {
-    /// node.set_labeled_gauge("stock", "items in the warehouse", "product", [("tea", 3), ("rice", 5)]);
-    /// # }
-    /// ```
-    pub fn set_labeled_gauge<'a>(
-        &self,
-        name: &'static str,
-        text: &'static str,
-        label: &'static str,
-        series: impl IntoIterator<Item = (&'a str, u64)>,
-    ) {
-        // The iterator is user code, so it must not run under the lock.
-        let series = series.into_iter().map(|(label_value, value)| (label_value.to_owned(), value)).collect();
-        let mut gauges = lock(&self.core.labeled_gauges);
-        let gauge = gauges.entry(name).or_insert_with(|| LabeledGauge::new(name, text, label));
-        gauge.update(series);
-        let omitted = gauge.omitted;
-        drop(gauges);
-        if omitted > 0 {
-            let max = LabeledGauge::MAX_SERIES;
-            let text =
-                format!("`{name}` omits {omitted} series, because `{label}` has had {max} other values");
-            self.core.log_problem(log::Level::Warn, "devts::node", "labeled gauge", text);
-        }
     }
 }
 

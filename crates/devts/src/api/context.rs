@@ -1,29 +1,23 @@
-//! [`Context`], the API available to handlers, hooks and closures, and the state behind it. One execution of
-//! such code is called a *turn*. A turn can handle a batch of events or calls of the same type.
+//! [`Context`], the API available to handlers, hooks and closures.
 
 use crate::api::channel::{Channel, ChannelError};
 use crate::api::cluster::Cluster;
 use crate::api::emit::{self, EmitError};
 use crate::api::event_reader::EventReader;
 use crate::api::handle::NodeHandle;
-use crate::api::node::Deferred;
-use crate::api::reply::{Replier, Reply, UNTYPED};
+use crate::api::reply::{Deferred, Reply};
 use crate::api::send::{self, SendError};
+use crate::api::task::Task;
+use crate::api::turn::Turn;
+use crate::message::event::Event;
 use crate::node_core::Core;
-use crate::queues::command::Command;
-use crate::queues::endpoint::Endpoint;
-use crate::queues::mailbox::PeerCall;
-use crate::schema::{Check, ReadBack};
 use crate::sync::oneshot::oneshot;
 use crate::sync::scope::untraced;
 use crate::sync::{lock, unblock};
-use crate::{Codec, Event};
-use devts_proto::engine::Outcome;
 use devts_proto::rng::Rng;
-use devts_proto::{Instant, Life, NodeId, RequestId};
+use devts_proto::{Life, NodeId};
 use futures_util::future::AbortHandle;
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -72,107 +66,6 @@ pub struct Context<N> {
 /// Runs between turns, and shows a part of the node to other tasks (`true`) or hides it (`false`).
 type Publisher<N> = Box<dyn Fn(&mut N, bool) + Send + Sync>;
 
-/// The state of the running turn.
-pub(crate) struct Turn {
-    pub(crate) from: Life,
-    /// The codec of the events that are being handled.
-    pub(crate) codec: Codec,
-    pub(crate) reader: EventReader,
-    /// The time at which the turn started.
-    pub(crate) began: Duration,
-    /// The time at which the turn must yield to other tasks, even if more events are left in its batch.
-    pub(crate) until: Duration,
-    pub(crate) replier: Option<Replier>,
-    /// How replies are checked to be decodable before they are sent.
-    pub(crate) reply: (ReadBack, Check),
-    /// Further calls of the same type, which this turn may handle as a batch.
-    pub(crate) calls: VecDeque<PeerCall>,
-    /// Caches a failed subscriber lookup: the number of subscribed event types at the time when this type was
-    /// found to have no subscriber. If that number has changed since, the type may have gained a subscriber.
-    pub(crate) unfollowed: usize,
-    /// The request whose reply the handler has deferred.
-    pub(crate) deferred: Option<(Life, RequestId)>,
-    pub(crate) opened: Option<Arc<Endpoint>>,
-    /// The error of the first event in this turn that could not be decoded.
-    pub(crate) undecodable: Option<String>,
-    /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
-    /// warning.
-    pub(crate) as_usual: bool,
-}
-
-impl Turn {
-    pub(crate) fn new(from: Life) -> Turn {
-        Turn {
-            from,
-            codec: Codec::Postcard,
-            reader: EventReader::default(),
-            began: Duration::ZERO,
-            until: Duration::MAX,
-            replier: None,
-            reply: UNTYPED,
-            calls: VecDeque::new(),
-            unfollowed: 0,
-            deferred: None,
-            opened: None,
-            undecodable: None,
-            as_usual: false,
-        }
-    }
-
-    /// Sets how replies are checked to be decodable, including the reply to the current call.
-    pub(crate) fn set_reply(&mut self, reply: (ReadBack, Check)) {
-        self.reply = reply;
-        self.replier.iter_mut().for_each(|replier| replier.read = reply);
-    }
-
-    /// Makes `call` the current call. If its deadline has passed, responds with an error instead and returns
-    /// `false`.
-    pub(crate) fn begin_call(&mut self, core: &Arc<Core>, call: PeerCall) -> bool {
-        let PeerCall { request, body, .. } = call;
-        if let Some((request, deadline)) = request {
-            let mut replier = Replier::to_peer(core.clone(), self.codec, (self.from, request), deadline);
-            if Instant::from_origin(self.began) >= deadline {
-                core.counted().expired += 1;
-                replier.refuse(Outcome::Remote, "the request's deadline passed before its handler could run");
-                return false;
-            }
-            replier.read = self.reply;
-            self.replier = Some(replier);
-        }
-        self.reader = EventReader::single(body);
-        true
-    }
-
-    /// Advances to the next call of the batch. Returns `false` if the handler should return to dispatch
-    /// instead.
-    ///
-    /// Calls are not batched if their type has subscribers, because a call is forwarded to subscribers only
-    /// when the handler returns to dispatch. Nor are they batched on a node with a journal, which holds back
-    /// the handler's output until then.
-    pub(crate) fn next_call(&mut self, core: &Arc<Core>) -> bool {
-        while core.log.is_none()
-            && self.unfollowed == core.subscribers.types()
-            && let Some(call) = self.calls.pop_front()
-        {
-            self.end_call(core);
-            if self.begin_call(core, call) {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Finishes the current call.
-    ///
-    /// If the reply was deferred, this notifies the engine that the requester is no longer waiting for one of
-    /// this node's handlers. Deadlock detection needs to know that.
-    pub(crate) fn end_call(&mut self, core: &Core) {
-        if let Some((to, request)) = self.deferred.take() {
-            core.command(Command::Deferred { to, request });
-        }
-    }
-}
-
 impl<N> Deref for Context<N> {
     type Target = Cluster;
 
@@ -195,7 +88,7 @@ impl<N> Context<N> {
     #[inline]
     pub(crate) fn must_yield(&self) -> bool {
         let core = self.core();
-        core.log.as_ref().is_some_and(|log| log.has_reacted())
+        core.log.as_ref().is_some_and(|log| log.has_reactions())
             || ((self.turn.reader.may_yield() || !self.turn.calls.is_empty())
                 && core.runtime.now() >= self.turn.until)
     }
@@ -236,7 +129,7 @@ impl<N> Context<N> {
     /// because two nodes whose handlers wait for each other would deadlock. Also fails if the event is too
     /// large or cannot be encoded, if the disk is full, or if the node has stopped.
     pub fn emit<E: Event>(&mut self, event: E) -> Result<(), EmitError<E>> {
-        emit::now(self.core(), event)
+        emit::emit_now(self.core(), event)
     }
 
     /// Sends an event to one node without waiting. See [`Cluster::send`] for the delivery guarantees.
@@ -247,7 +140,7 @@ impl<N> Context<N> {
     /// member has the id `to`. Also fails if the event is too large or cannot be encoded, or if the node has
     /// stopped.
     pub fn send<E: Event>(&mut self, to: NodeId, event: E) -> Result<(), SendError<E>> {
-        send::now(self.core(), to, event)
+        send::send_now(self.core(), to, event)
     }
 
     /// Defers the reply to the current request, so that it can be sent after the handler has returned.
@@ -308,7 +201,7 @@ impl<N> Context<N> {
     ///
     /// The future runs in the current `tracing` span, unless it is spawned inside [`untraced`].
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task(self.core().spawn(future))
+        Task::new(self.core().spawn(future))
     }
 
     /// Runs blocking work on the runtime's blocking thread pool, and returns its result.
@@ -411,7 +304,7 @@ impl<N: Send + 'static> Context<N> {
         turn: impl FnOnce(&mut N, &mut Context<N>, T) + Send + 'static,
     ) -> Task {
         let handle = self.handle();
-        Task(self.core().spawn_with(|task| async move {
+        Task::new(self.core().spawn_with(|task| async move {
             let output = future.await;
             handle.push(Box::new(move |node, cx| {
                 Box::pin(async move {
@@ -481,28 +374,12 @@ impl<N: Send + 'static> Context<N> {
                 next = if due > now { due } else { now.saturating_add(period) };
             }
         };
-        Task(untraced(|| self.core().spawn_with(timer)))
+        Task::new(untraced(|| self.core().spawn_with(timer)))
     }
 }
 
 impl<N> fmt::Debug for Context<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Context {{ node: {:?}, from: {} }}", self.handle, self.turn.from)
-    }
-}
-
-/// A handle to a background task or timer of a node. Dropping the handle detaches the task.
-#[derive(Clone, Debug)]
-pub struct Task(AbortHandle);
-
-impl Task {
-    pub(crate) fn new(handle: AbortHandle) -> Task {
-        Task(handle)
-    }
-
-    /// Cancels the task. Its future is dropped, and a closure that it has already queued on the node does not
-    /// run.
-    pub fn cancel(&self) {
-        self.0.abort();
     }
 }

@@ -1,11 +1,11 @@
 //! The future and the errors of `emit`, which broadcasts an event to all other nodes.
 
-use crate::Event;
 use crate::api::unaccepted::Unaccepted;
-use crate::encode::CodecError;
 use crate::error;
+use crate::message::event::Event;
 use crate::node_core::Core;
 use crate::queues::outbox::{Caller, Refused};
+use devts_codec::encode::CodecError;
 use std::error::Error as StdError;
 use std::fmt;
 use std::future::Future;
@@ -211,6 +211,6 @@ impl<E> fmt::Debug for Emit<'_, E> {
 }
 
 /// Emits an event from a handler, hook or closure, without waiting for capacity.
-pub(crate) fn now<E: Event>(core: &Core, event: E) -> Result<(), EmitError<E>> {
+pub(crate) fn emit_now<E: Event>(core: &Core, event: E) -> Result<(), EmitError<E>> {
     core.emit(&event, false, Caller::Turn).map_err(|refused| EmitError::new(refused, event))
 }

@@ -1,10 +1,10 @@
 //! Iterates over the encoded events that a handler processes in one *turn*, that is, without returning to
 //! dispatch.
 
-use crate::encode::DecodeError;
-use crate::event::{self, Event};
-use crate::message::bytes::sharing;
+use crate::message::bytes::with_shared_source;
+use crate::message::event::{self, Event};
 use bytes::Bytes;
+use devts_codec::encode::DecodeError;
 use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::config::MAX_RUN;
 
@@ -72,7 +72,7 @@ impl EventReader {
             // Only a single large event, or a message from this node to itself, can exceed `MAX_RUN`. Let
             // `Bytes` fields share the buffer instead of copying it.
             let source = self.bytes.clone();
-            return self.body().map(|body| sharing(&source, || event::decode::<E, E>(body)));
+            return self.body().map(|body| with_shared_source(&source, || event::decode::<E, E>(body)));
         }
         self.body().map(|body| event::decode::<E, E>(body))
     }
@@ -116,7 +116,7 @@ mod tests {
     use crate::queues::batch::Batch;
     use bytes::Bytes;
 
-    impl crate::Event for u8 {
+    impl crate::message::event::Event for u8 {
         const NAME: &'static str = "number";
         type Reply = ();
     }
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!((rest.next::<u8>(), rest.next::<u8>()), (Some(Ok(12)), None));
     }
 
-    impl crate::Event for crate::Bytes {
+    impl crate::message::event::Event for crate::message::bytes::Bytes {
         const NAME: &'static str = "bytes";
         type Reply = ();
     }
@@ -148,12 +148,15 @@ mod tests {
         let event = |len: usize| {
             let mut batch = Batch::default();
             let mut taken = Vec::new();
-            batch.push(1, &crate::Bytes::from(vec![7; len]), 1 << 20).unwrap();
+            batch.push(1, &crate::message::bytes::Bytes::from(vec![7; len]), 1 << 20).unwrap();
             batch.swap(&mut taken);
             Bytes::from(taken.remove(0).bytes)
         };
         let is_shared = |event: &Bytes| {
-            let payload = EventReader::run(event.clone(), 0, 1, 0).next::<crate::Bytes>().unwrap().unwrap();
+            let payload = EventReader::run(event.clone(), 0, 1, 0)
+                .next::<crate::message::bytes::Bytes>()
+                .unwrap()
+                .unwrap();
             assert!(payload.iter().all(|byte| *byte == 7));
             event.as_ptr_range().contains(&payload.as_ptr())
         };

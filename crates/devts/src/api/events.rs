@@ -2,15 +2,16 @@
 
 use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
-use crate::api::handle::BoxTurn;
 use crate::api::node::{Answer, Handler, Node};
 use crate::api::reply::Replier;
-use crate::encode::{self, Codec, CodecError, DecodeError, In, Notes, Postcard};
-use crate::joining::error::TableError;
+use crate::api::turn::BoxTurn;
+use crate::error::{Error, Result};
 use crate::message::definitions::{self, Definition, EventType};
+use crate::message::event::{Event, Older};
 use crate::message::rejected::Rejected;
-use crate::schema::{self, AnyValue, Fingerprint, ReadBack, Restored, read_back};
-use crate::{Error, Event, Older, Result};
+use crate::node_core::join_error::TableError;
+use devts_codec::encode::{self, CborNotes, Codec, CodecError, DecodeError, Postcard, WithCodec};
+use devts_codec::schema::{self, AnyValue, Fingerprint, Layout, RoundTripFn, StateSchema, verify_round_trip};
 use devts_proto::engine::Outcome;
 use log::Level;
 use serde::{Serialize, de::DeserializeOwned};
@@ -86,10 +87,10 @@ pub(crate) struct StateType {
     /// The reason why values of this type cannot be restored, if any.
     fault: Option<String>,
     /// Decodes a snapshot, to check that it can be restored.
-    read: ReadBack,
+    read: RoundTripFn,
     /// Decodes a snapshot and compares it with the original. `None` if `snapshot` may return a different type
     /// than `restore` accepts.
-    compare: Option<ReadBack>,
+    compare: Option<RoundTripFn>,
     /// Whether all values of this type are known to decode. Even so, a value is checked if the CBOR encoder
     /// reports a part that may not decode, such as a skipped field.
     is_known: bool,
@@ -97,11 +98,11 @@ pub(crate) struct StateType {
 
 impl StateType {
     fn of<S: DeserializeOwned>() -> StateType {
-        let Restored { schema, locked, fault, hidden } = schema::of_restored::<S>();
-        if let Some(hidden) = hidden {
-            log::warn!(target: "devts::node", "state type: {hidden}");
+        let StateSchema { schema, locked, fault, uncovered } = schema::of_state::<S>();
+        if let Some(uncovered) = uncovered {
+            log::warn!(target: "devts::node", "state type: {uncovered}");
         }
-        let read: ReadBack = |bytes, _| encode::decode::<S>(bytes).map(|_| true);
+        let read: RoundTripFn = |bytes, _| encode::decode::<S>(bytes).map(|_| true);
         StateType { schema, locked, fault, read, compare: None, is_known: false }
     }
 
@@ -112,15 +113,15 @@ impl StateType {
         {
             return Err(CodecError::Misread(format!("this node would misread it: {what}").into()));
         }
-        let read = |bytes: &[u8], notes: Notes| {
+        let read = |bytes: &[u8], notes: CborNotes| {
             let is_large = bytes.len() > LARGE_STATE;
             match self.compare {
-                Some(compare) if notes.left_out > 0 => read_back(state, compare, bytes),
-                Some(_) if is_large && self.is_known && !notes.is_special => Ok(()),
-                _ => read_back(state, self.read, bytes),
+                Some(compare) if notes.skipped_fields > 0 => verify_round_trip(state, compare, bytes),
+                Some(_) if is_large && self.is_known && !notes.is_format_sensitive => Ok(()),
+                _ => verify_round_trip(state, self.read, bytes),
             }
         };
-        encode::readable(|| state.to_vec(Codec::Postcard), read)
+        encode::encode_verified(|| state.to_vec(Codec::Postcard), read)
     }
 }
 
@@ -170,7 +171,12 @@ impl<N> Events<N> {
     pub fn state_type<S: Serialize + DeserializeOwned>(&mut self) {
         self.state.get_or_init(|| {
             let (fault, is_known) = schema::check_state::<S>();
-            StateType { fault, is_known, compare: Some(schema::read::<S, Postcard>), ..StateType::of::<S>() }
+            StateType {
+                fault,
+                is_known,
+                compare: Some(schema::decodes_to_same::<S, Postcard>),
+                ..StateType::of::<S>()
+            }
         });
     }
 
@@ -186,9 +192,9 @@ impl<N> Events<N> {
             let state = take(node)?;
             let encoded = match state_type.get() {
                 Some(ty) => ty.encode(&state).map(|bytes| (bytes, ty.schema.clone())),
-                None => In(Codec::Postcard, &state)
+                None => WithCodec(Codec::Postcard, &state)
                     .to_vec()
-                    .map(|bytes| (bytes, schema::written(&state).to_string())),
+                    .map(|bytes| (bytes, Layout::of_value(&state).to_string())),
             };
             encoded.map_err(|error| Error::msg(format!("cannot encode the snapshot: {error}")))
         }));
@@ -225,7 +231,7 @@ impl<N> Events<N> {
             snapshot: self.snapshot.is_some(),
             restore: self.restore.is_some(),
             merge: self.merge.is_some(),
-            taken: self.state.get().map(|state| state.schema.clone()),
+            schema: self.state.get().map(|state| state.schema.clone()),
         }
     }
 }
@@ -236,7 +242,7 @@ pub(crate) struct StateHooks {
     pub(crate) restore: bool,
     pub(crate) merge: bool,
     /// The schema of the state that `restore` and `merge` accept.
-    pub(crate) taken: Option<String>,
+    pub(crate) schema: Option<String>,
 }
 
 impl<N> fmt::Debug for Events<N> {
@@ -264,7 +270,7 @@ impl<E: Event + From<O>, O: Event, N: Handler<E>> Runner<N> for Typed<E, O> {
     fn run<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a> {
         Box::pin(async move {
             while let Some(event) = cx.next(EventReader::next::<O>) {
-                cx.core().pulse.beat();
+                cx.core().turn_counter.beat();
                 let result = match event {
                     Ok(event) => node.handle(E::from(event), cx).await.map_err(Failure::Handler),
                     Err(error) => Err(Failure::Decode(error)),
@@ -416,7 +422,7 @@ mod tests {
         for is_named in [true, false] {
             let varies = fault::<Vec<Tagged>>(is_named).expect("postcard cannot decode tagged enums");
             assert!(
-                ["`Vec<Tagged>`", "`tag`", "`devts::Cbor`"].iter().all(|word| varies.contains(word)),
+                ["`Vec<Tagged>`", "`tag`", "`devts::codecs::Cbor`"].iter().all(|word| varies.contains(word)),
                 "{varies}"
             );
             assert_eq!(fault::<Vec<Odd>>(is_named), None);
@@ -448,14 +454,14 @@ mod tests {
         let state = (vec![0u8; 2 * super::LARGE_STATE], Odd(4));
         assert!(snapshot_error(false, state.clone()).is_some());
         #[cfg(feature = "cbor")]
-        assert_eq!(snapshot_error(true, crate::Cbor(state.clone())), None);
+        assert_eq!(snapshot_error(true, crate::message::cbor::Cbor(state.clone())), None);
         assert_eq!(snapshot_error(true, state), None);
     }
 
     #[cfg(feature = "cbor")]
     #[test]
     fn snapshot_with_skipped_field_must_restore_to_same_value() {
-        use crate::Cbor;
+        use crate::message::cbor::Cbor;
 
         types! {
             struct Notes { #[serde(skip_serializing_if = "Vec::is_empty")] notes: Vec<u8> }

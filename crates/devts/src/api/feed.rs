@@ -2,13 +2,13 @@
 //! [`Cluster::follow`](crate::Cluster::follow).
 
 use crate::api::cluster::Cluster;
-use crate::encode::DecodeError;
-use crate::event::{Event, Older};
-use crate::message::bytes::sharing;
+use crate::message::bytes::with_shared_source;
+use crate::message::event::{Event, Older};
 use crate::node_core::Core;
 use crate::queues::subscribers::Encoded;
 use crate::sync::feed::{FeedItem, FeedQueue};
 use crate::sync::ring::FeedRing;
+use devts_codec::encode::DecodeError;
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;
@@ -48,15 +48,15 @@ type Source<T> = Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem
 impl<T> Feed<T> {
     /// Creates a feed that reads from `queue`. Once `cluster` is set, each item is held back until that node
     /// has persisted its preceding writes.
-    pub(crate) fn of_queue(queue: Arc<FeedQueue<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
+    pub(crate) fn from_queue(queue: Arc<FeedQueue<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Send + 'static,
     {
         Feed::new(Box::new(move |last, cx| queue.poll_next(last, cx)), cluster)
     }
 
-    /// Like [`Feed::of_queue`], for a new subscriber of `ring`.
-    pub(crate) fn of_ring(ring: &Arc<FeedRing<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
+    /// Like [`Feed::from_queue`], for a new subscriber of `ring`.
+    pub(crate) fn from_ring(ring: &Arc<FeedRing<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Clone + Send + Sync + 'static,
     {
@@ -124,17 +124,64 @@ impl<T> fmt::Debug for Feed<T> {
     }
 }
 
-/// Subscribes to events of type `E`. The subscriber decodes them as it reads, so that decoding does not delay
-/// the node's handlers. Each subscriber decodes for itself, because an event need not be `Clone` or `Sync`.
-pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
-    let core = cluster.core.clone();
-    let (mut reader, is_new) = core.subscribers.add::<E>();
-    if is_new {
-        core.declare::<E>();
-        E::older(&mut Declare(&core));
+impl Cluster {
+    /// Subscribes to the events of type `E` that this node receives. The node does not need a handler for
+    /// `E`.
+    ///
+    /// The stream yields the events that a handler for `E` would receive, in the same order. If there is a
+    /// handler, each event is yielded after the handler has run. The node's own events are included only if
+    /// they were emitted with [`Emit::include_self`](crate::operations::Emit::include_self). Requests and
+    /// channels still require a handler.
+    ///
+    /// The stream starts with the next event, and ends when the node has stopped. If you subscribe inside
+    /// [`with`](crate::NodeHandle::with), it starts exactly after the state that the closure sees.
+    ///
+    /// # Errors
+    ///
+    /// Subscribing cannot fail. Instead, [`FeedItem::Lagged`] reports the number of
+    /// events that the subscriber has missed:
+    ///
+    /// * the oldest events, once 4 MiB are queued for a slow subscriber;
+    /// * events that this node is missing, or has received only as part of a snapshot;
+    /// * events with the name of `E` that have an unknown version or a different schema, or cannot be
+    ///   decoded. These are also logged.
+    ///
+    /// # Cancel safety
+    ///
+    /// [`Feed::next`] is cancel safe. Dropping the feed unsubscribes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use devts::{Event, Node, Result};
+    /// # use serde::{Deserialize, Serialize};
+    /// use devts::FeedItem;
+    ///
+    /// #[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
+    /// #[event("chat.said")]
+    /// struct Said(String);
+    /// # struct Chat;
+    /// # #[devts::node("chat")] impl Node for Chat {}
+    /// # fn main() -> Result { devts::block_on(async {
+    /// # let node = devts::join((), Chat).await?;
+    ///
+    /// let mut said = node.follow::<Said>();
+    /// node.emit(Said("hello".into())).include_self().await?;
+    /// assert_eq!(said.next().await, Some(FeedItem::Item(Said("hello".into()))));
+    /// # Ok(node.stop().await?) }) }
+    /// ```
+    pub fn follow<E: Event>(&self) -> Feed<E> {
+        // The subscriber decodes events as it reads, so that decoding does not delay the node's handlers.
+        // Each subscriber decodes for itself, because an event need not be `Clone` or `Sync`.
+        let core = self.core.clone();
+        let (mut reader, is_new) = core.subscribers.add::<E>();
+        if is_new {
+            core.declare::<E>();
+            E::older(&mut Declare(&core));
+        }
+        let source = move |last, cx: &Context<'_>| reader.poll_next(last, cx, |event| decode(&core, event));
+        Feed::new(Box::new(source), Arc::new(self.clone().into()))
     }
-    let source = move |last, cx: &Context<'_>| reader.poll_next(last, cx, |event| decode(&core, event));
-    Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
 }
 
 /// Announces the older versions that a subscriber accepts, so that peers can compare their schemas.
@@ -177,8 +224,9 @@ impl<E: Event> Older<E> for Decoding<'_, E> {
     {
         if self.event.version == O::VERSION {
             let body = &self.event.body;
-            let decode = || crate::event::decode::<O, O>(body);
-            let decoded = if body.len() < MIN_SHARED_BODY { decode() } else { sharing(body, decode) };
+            let decode = || crate::message::event::decode::<O, O>(body);
+            let decoded =
+                if body.len() < MIN_SHARED_BODY { decode() } else { with_shared_source(body, decode) };
             self.decoded = Some(decoded.map(E::from));
         }
     }

@@ -1,6 +1,12 @@
 //! The interface that users implement: [`Node`] with its hooks, and [`Handler`] for each event.
 
-use crate::{Context, Event, Gap, PeerEvent, Rejected, Result};
+use crate::api::context::Context;
+use crate::api::reply::Deferred;
+use crate::error::Result;
+use crate::event_set::Gap;
+use crate::members::member::PeerEvent;
+use crate::message::event::Event;
+use crate::message::rejected::Rejected;
 use log::Level;
 use std::future::Future;
 
@@ -17,7 +23,7 @@ pub trait Node: Sized + Send + 'static {
     fn kind() -> &'static str;
 
     /// Registers the node's event handlers and state hooks. Called once, at startup.
-    fn events(on: &mut crate::Events<Self>);
+    fn events(on: &mut crate::api::events::Events<Self>);
 
     /// Called once the node has joined the cluster and restored its state, before it handles new events.
     ///
@@ -63,7 +69,7 @@ pub trait Node: Sized + Send + 'static {
     /// prefix, such as `chat` in `chat.said`.
     fn rejected(&mut self, rejected: Rejected, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         // The driver has already logged undeliverable calls.
-        if !cx.turn.as_usual && !matches!(rejected, Rejected::Undeliverable { .. }) {
+        if !cx.turn.is_expected_rejection && !matches!(rejected, Rejected::Undeliverable { .. }) {
             cx.core().log_problem(Level::Warn, "devts::node", &rejected.kind(), &rejected);
         }
         async {}
@@ -113,16 +119,12 @@ impl<R> From<R> for Answer<R> {
     }
 }
 
-/// The marker that a handler returns after deferring its reply with [`Context::defer`].
-#[derive(Debug)]
-pub struct Deferred<R>(pub(crate) std::marker::PhantomData<fn() -> R>);
-
 /// The types that an `#[on]` method may return: `()`, the event's reply, [`Deferred`], or a `Result` of one
 /// of these.
 #[diagnostic::on_unimplemented(
     message = "this handler returns `{Self}`, but the event's reply is `{R}`",
     label = "returns `{Self}`",
-    note = "return `{R}`, `devts::Result<{R}>` or `devts::Deferred<{R}>`, or change `reply = ..` in the event's `#[event(..)]`"
+    note = "return `{R}`, `devts::Result<{R}>` or `devts::handlers::Deferred<{R}>`, or change `reply = ..` in the event's `#[event(..)]`"
 )]
 pub trait IntoReply<R> {
     /// Converts the return value into an [`Answer`], or into the error to send to the requester.
@@ -145,14 +147,14 @@ impl<R> IntoReply<R> for Deferred<R> {
 }
 
 #[diagnostic::do_not_recommend]
-impl<R, E: Into<crate::Error>> IntoReply<R> for std::result::Result<R, E> {
+impl<R, E: Into<crate::error::Error>> IntoReply<R> for std::result::Result<R, E> {
     fn into_reply(self) -> Result<Answer<R>> {
         self.map(Answer::Now).map_err(Into::into)
     }
 }
 
 #[diagnostic::do_not_recommend]
-impl<R, E: Into<crate::Error>> IntoReply<R> for std::result::Result<Deferred<R>, E> {
+impl<R, E: Into<crate::error::Error>> IntoReply<R> for std::result::Result<Deferred<R>, E> {
     fn into_reply(self) -> Result<Answer<R>> {
         self.map(Answer::Later).map_err(Into::into)
     }

@@ -1,7 +1,7 @@
 //! Lets a node report that it cannot serve requests, which makes the readiness check of its process fail.
 
 use crate::api::cluster::Cluster;
-use crate::node_core::Objection;
+use crate::node_core::NotReadyReason;
 use crate::sync::lock;
 use std::fmt;
 
@@ -25,7 +25,7 @@ impl Cluster {
     /// # process.stop().await }) }
     /// ```
     pub fn mark_not_ready(&self, reason: impl fmt::Display) {
-        let objection = Objection::cannot_serve(reason.to_string());
+        let objection = NotReadyReason::cannot_serve(reason.to_string());
         *lock(&self.core.not_ready_reason) = Some(objection);
     }
 
@@ -46,7 +46,7 @@ impl Cluster {
     /// # process.stop().await }) }
     /// ```
     pub fn mark_degraded(&self, reason: impl fmt::Display) {
-        let objection = Objection { reason: reason.to_string(), can_serve: true };
+        let objection = NotReadyReason { reason: reason.to_string(), can_serve: true };
         *lock(&self.core.not_ready_reason) = Some(objection);
     }
 

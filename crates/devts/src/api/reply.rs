@@ -2,14 +2,14 @@
 //!
 //! Dropping a token responds with an error, so that the requester does not have to wait for its timeout.
 
-use crate::Error;
-use crate::encode::{self, Codec, Encode, EncodeError};
+use crate::error::Error;
 use crate::node_core::Core;
 use crate::queues::command::{Command, Replied};
-use crate::schema::{self, AnyValue, Check, ReadBack, ToSend};
 use crate::sync::oneshot::Sender;
 use crate::sync::scope::Scope;
 use bytes::Bytes;
+use devts_codec::encode::{self, Codec, Encode, EncodeError};
+use devts_codec::schema::{self, AnyValue, Check, RoundTripFn, ValueToSend};
 use devts_proto::engine::{Outcome, RequestError};
 use devts_proto::{Instant, Life, RequestId};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// The reply check for handlers without a declared reply type. It accepts every reply.
-pub(crate) const UNTYPED: (ReadBack, Check) = (|_, _| Ok(true), Check::Passed);
+pub(crate) const UNTYPED: (RoundTripFn, Check) = (|_, _| Ok(true), Check::Passed);
 
 /// Responds to one request exactly once. If it is dropped first, it responds with an error.
 pub(crate) struct Replier {
@@ -28,11 +28,11 @@ pub(crate) struct Replier {
     /// The deadline of a remote requester. `Instant::NEVER` for a local one.
     deadline: Instant,
     /// The function that test-decodes the reply, and whether every reply must be checked.
-    pub(crate) read: (ReadBack, Check),
-    to: Option<To>,
+    pub(crate) read: (RoundTripFn, Check),
+    to: Option<Requester>,
 }
 
-enum To {
+enum Requester {
     Peer(Life, RequestId),
     Own(Sender<Replied>),
 }
@@ -44,22 +44,22 @@ impl Replier {
         (peer, request): (Life, RequestId),
         deadline: Instant,
     ) -> Replier {
-        Replier { core, codec, read: UNTYPED, deadline, to: Some(To::Peer(peer, request)) }
+        Replier { core, codec, read: UNTYPED, deadline, to: Some(Requester::Peer(peer, request)) }
     }
 
     pub(crate) fn to_own(core: Arc<Core>, codec: Codec, tx: Sender<Replied>) -> Replier {
-        Replier { core, codec, read: UNTYPED, deadline: Instant::NEVER, to: Some(To::Own(tx)) }
+        Replier { core, codec, read: UNTYPED, deadline: Instant::NEVER, to: Some(Requester::Own(tx)) }
     }
 
     /// Returns whether the requester is still waiting, as far as this node can tell.
     fn is_awaited(&self) -> bool {
         match &self.to {
-            Some(To::Peer(peer, _)) => {
+            Some(Requester::Peer(peer, _)) => {
                 let is_member =
                     self.core.views.view().member(peer.node).is_some_and(|member| member.life() == *peer);
                 is_member && Instant::from_origin(self.core.runtime.now()) < self.deadline
             }
-            Some(To::Own(tx)) => !tx.is_closed(),
+            Some(Requester::Own(tx)) => !tx.is_closed(),
             None => false,
         }
     }
@@ -67,7 +67,7 @@ impl Replier {
     /// Returns the requester and the request id, if the request came from another node.
     pub(crate) fn request(&self) -> Option<(Life, RequestId)> {
         match self.to {
-            Some(To::Peer(peer, request)) => Some((peer, request)),
+            Some(Requester::Peer(peer, request)) => Some((peer, request)),
             _ => None,
         }
     }
@@ -77,13 +77,13 @@ impl Replier {
         let codec = self.codec;
         let read = self.read;
         // If encoding panics, `self` is dropped, which responds with an error.
-        let in_place = (read.1 == Check::Passed).then(|| self.put(&ToSend::InPlace(codec, reply)));
+        let in_place = (read.1 == Check::Passed).then(|| self.put(&ValueToSend::Unencoded(codec, reply)));
         let answered = match in_place {
             // Encoding in place also fails if CBOR skips a field. The slow path encodes into a buffer and
             // checks whether the result can be decoded.
             None | Some(Err(EncodeError::Serde(_))) => {
-                let reply = schema::encoded(reply, codec, read).map_err(EncodeError::Serde);
-                reply.and_then(|reply| self.put(&ToSend::Encoded(reply)))
+                let reply = schema::encode_checked(reply, codec, read).map_err(EncodeError::Serde);
+                reply.and_then(|reply| self.put(&ValueToSend::Encoded(reply)))
             }
             Some(answered) => answered,
         };
@@ -93,10 +93,10 @@ impl Replier {
         }
     }
 
-    fn put(&mut self, reply: &ToSend<'_, dyn AnyValue + '_>) -> Result<(), EncodeError> {
+    fn put(&mut self, reply: &ValueToSend<'_, dyn AnyValue + '_>) -> Result<(), EncodeError> {
         match self.to {
-            Some(To::Peer(to, request)) => self.answer_peer(to, request, reply),
-            Some(To::Own(_)) => self.answer_local(reply),
+            Some(Requester::Peer(to, request)) => self.answer_peer(to, request, reply),
+            Some(Requester::Own(_)) => self.answer_local(reply),
             None => Ok(()),
         }
     }
@@ -113,7 +113,7 @@ impl Replier {
     fn answer_local(&mut self, reply: &impl Encode) -> Result<(), EncodeError> {
         let mut body = Vec::new();
         encode::append(&mut body, [], reply, usize::MAX / 2)?;
-        if let Some(To::Own(tx)) = self.to.take() {
+        if let Some(Requester::Own(tx)) = self.to.take() {
             self.deliver_local(tx, Ok(Bytes::from(body)));
         }
         Ok(())
@@ -137,14 +137,14 @@ impl Replier {
 
     fn refuse_now(&mut self, outcome: Outcome, text: &str) {
         match self.to.take() {
-            Some(To::Peer(to, request)) => {
+            Some(Requester::Peer(to, request)) => {
                 let mut outbox = self.core.outbox();
                 let body = outbox.body(text.as_bytes());
                 let is_first = outbox.push(Command::Reply { to, request, outcome, body });
                 drop(outbox);
                 self.core.driver.queued(is_first);
             }
-            Some(To::Own(tx)) => {
+            Some(Requester::Own(tx)) => {
                 let error = match outcome {
                     Outcome::NoHandler => RequestError::NoHandler,
                     Outcome::Busy => RequestError::Busy,
@@ -245,3 +245,8 @@ impl<R: Serialize> Reply<R> {
         }
     }
 }
+
+/// The marker that a handler returns after deferring its reply with
+/// [`Context::defer`](crate::Context::defer).
+#[derive(Debug)]
+pub struct Deferred<R>(pub(crate) std::marker::PhantomData<fn() -> R>);

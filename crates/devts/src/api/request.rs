@@ -2,19 +2,18 @@
 
 use crate::api::send;
 use crate::api::unaccepted::WaitingCaller;
-use crate::encode::{CodecError, DecodeError};
 use crate::error;
-use crate::event::{self, Event};
-use crate::message::bytes::sharing;
+use crate::message::bytes::with_shared_source;
+use crate::message::event::{self, Event};
 use crate::node_core::outgoing::AnyEvent;
-use crate::node_core::turn;
-use crate::node_core::{Core, OwnRequest};
+use crate::node_core::{Core, OwnRequest, turn};
 use crate::queues::command::{CallKind, Command, Replied, Request as RequestCommand};
 use crate::queues::outbox::Refused;
 use crate::sync::oneshot::{Receiver, oneshot};
 use crate::sync::scope::Scope;
 use crate::traces::request_scope;
 use bytes::Bytes;
+use devts_codec::encode::{CodecError, DecodeError};
 use devts_proto::config::MAX_RUN;
 use devts_proto::engine::RequestError as Failure;
 use devts_proto::{Instant, NodeId};
@@ -302,7 +301,7 @@ impl<E: Event> Future for Request<'_, E> {
         }
         let body = ready!(reply)?;
         let decode = || event::decode::<E, E::Reply>(&body);
-        let reply = if body.len() > MAX_RUN { sharing(&body, decode) } else { decode() };
+        let reply = if body.len() > MAX_RUN { with_shared_source(&body, decode) } else { decode() };
         Poll::Ready(reply.map_err(|source| RequestError::Decode { to: pending.to, source }))
     }
 }

@@ -6,7 +6,8 @@
 //! generated code calls `value`, and method resolution picks the first of the three definitions below that
 //! applies (autoref specialisation).
 
-use crate::{Error, IntoReply};
+use crate::api::node::IntoReply;
+use crate::error::Error;
 use std::error::Error as StdError;
 use std::marker::PhantomData;
 

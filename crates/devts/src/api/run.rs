@@ -2,11 +2,42 @@
 
 use crate::api::cluster::Cluster;
 use crate::api::handle::{NodeHandle, StopError};
+use crate::error::{Error, Result};
 use crate::node_core::grace::Phase;
-use crate::{Error, Result};
 use futures_util::future::{Either, select, select_all};
 use std::error::Error as StdError;
 use std::pin::pin;
+
+impl<N> NodeHandle<N> {
+    /// Runs the node until `future` completes, then stops it. Returns early if the node stops by itself.
+    ///
+    /// The future's output is discarded. If it is a `Result`, use
+    /// [`try_run_until`](NodeHandle::try_run_until). To run several nodes, use the function [`run_until`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # struct Quiet;
+    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let stop = devts::ctrl_c();
+    /// let node = devts::join(2233, Quiet).await?;
+    /// node.run_until(stop).await
+    /// # }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`StopError`] if the node failed or did not stop cleanly. See [`NodeHandle::stop`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the returned future also drops `future`. The node keeps running, unless its shutdown has
+    /// already started.
+    pub async fn run_until(&self, future: impl Future) -> Result {
+        run_until(future, [&**self]).await
+    }
+}
 
 /// Runs the nodes until the future completes or one of them stops by itself, then stops them all.
 ///

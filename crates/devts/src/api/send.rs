@@ -2,16 +2,17 @@
 
 use crate::api::emit::Unsent;
 use crate::api::unaccepted::Unaccepted;
-use crate::encode::CodecError;
 use crate::error;
+use crate::message::event::Event;
 use crate::message::rejected;
 use crate::node_core::Core;
 use crate::node_core::outgoing::AnyEvent;
 use crate::queues::command::{CallKind, Receipt};
 use crate::queues::outbox::{Caller, Refused};
 use crate::sync::oneshot::{Receiver, oneshot};
-use crate::{Event, Undeliverable};
+use devts_codec::encode::CodecError;
 use devts_proto::NodeId;
+use devts_proto::engine::Undeliverable;
 use futures_util::FutureExt;
 use std::error::Error as StdError;
 use std::fmt;
@@ -255,7 +256,7 @@ impl<E: Event> Future for Delivered<'_, E> {
 }
 
 /// Sends an event from a handler, hook or closure, without waiting for capacity.
-pub(crate) fn now<E: Event>(core: &Core, to: NodeId, event: E) -> Result<(), SendError<E>> {
+pub(crate) fn send_now<E: Event>(core: &Core, to: NodeId, event: E) -> Result<(), SendError<E>> {
     let result = core.call(to, &AnyEvent::new(&event), &mut Some(CallKind::Send(None)), Caller::Turn);
     result.map_err(|refused| SendError::new(refused, to, event))
 }

@@ -138,8 +138,8 @@ impl Cluster {
     /// guards.
     ///
     /// [`stop`](crate::NodeHandle::stop), [`stopped`](crate::NodeHandle::stopped) and
-    /// [`run_until`](crate::run_until) then return [`StopError::Failed`](crate::StopError::Failed). A `main`
-    /// that returns this error exits with a non-zero code, so that a supervisor sees the failure.
+    /// [`run_until`](crate::run_until) then return [`StopError::Failed`](crate::errors::StopError::Failed). A
+    /// `main` that returns this error exits with a non-zero code, so that a supervisor sees the failure.
     ///
     /// ```
     /// # struct Sensor;
@@ -159,6 +159,6 @@ impl Cluster {
         let text = format!("{error:#}");
         self.core.log_line(Level::Error, module_path!(), format_args!("is stopping after an error: {text}"));
         self.core.stop(Cause::Failed(text.clone()));
-        self.core.blame(Cause::Failed(text)); // a requested stop may already be in progress
+        self.core.set_stop_error(Cause::Failed(text)); // a requested stop may already be in progress
     }
 }

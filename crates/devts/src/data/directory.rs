@@ -2,20 +2,15 @@
 
 use super::format::{self, Content, Header, Identity, Owner};
 use super::manifest::{MANIFEST, Manifest};
-use super::reserve::RESERVE;
+use super::names::{
+    LOCK, NEW, README, README_TITLE, RESERVE, TAKE_OVER, is_unfinished, number, numbers, segment_name,
+    state_name,
+};
 use super::{DataError, Found, first_start};
 use devts_rt::{Disk, File, is_full};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-/// If a file with this name exists, the next node to start takes over the directory, regardless of its owner.
-pub(super) const TAKE_OVER: &str = "take-over";
-/// The running node holds a lock on this file.
-pub(super) const LOCK: &str = "lock";
-/// Explains the directory to operators.
-pub(super) const README: &str = "README";
-/// The first sentence of the README. It identifies the file as written by devts, so it must never change.
-pub(super) const README_TITLE: &str = "A node of devts keeps its data here.";
 const EXPLANATION: &str = "\
 It needs each file whose name begins with `log-` or `state-`.
 
@@ -23,8 +18,6 @@ It needs each file whose name begins with `log-` or `state-`.
 - To start the node without this data, stop it and move the directory away.
 - To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
 ";
-/// The suffix of a file that is still being written.
-pub(super) const NEW: &str = ".new";
 
 /// The checkpoint and the segments that make up a journal.
 pub(super) struct Chain {
@@ -142,38 +135,6 @@ fn read(disk: &dyn Disk, name: &str, number: u64) -> Result<Content, DataError> 
     format::read(name, number, bytes.into())
 }
 
-// ---- File names ----
-
-pub(super) fn segment_name(number: u64) -> String {
-    format!("log-{number}")
-}
-
-pub(super) fn state_name(number: u64) -> String {
-    format!("state-{number}")
-}
-
-/// Parses the number of a segment or checkpoint. Returns `None` for unrelated files, which are left alone.
-pub(super) fn number(name: &str) -> Option<u64> {
-    number_after(name, "state-").or_else(|| number_after(name, "log-"))
-}
-
-fn number_after(name: &str, prefix: &str) -> Option<u64> {
-    let number = name.strip_prefix(prefix)?.parse().ok()?;
-    (name == format!("{prefix}{number}")).then_some(number)
-}
-
-/// Returns whether `name` is a temporary segment or checkpoint file, left behind by an interrupted write.
-pub(super) fn is_unfinished(name: &str) -> bool {
-    name.strip_suffix(NEW).is_some_and(|name| number(name).is_some())
-}
-
-/// Returns the numbers of the files with this prefix, in ascending order.
-fn numbers(names: &[String], prefix: &str) -> Vec<u64> {
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_after(name, prefix)).collect();
-    numbers.sort_unstable();
-    numbers
-}
-
 // ---- Writing ----
 
 /// Atomically creates or replaces a file: writes a temporary file, fsyncs it and renames it. If the disk is
@@ -223,17 +184,6 @@ pub(super) fn rewrite(disk: &dyn Disk, name: &str, end: usize) -> io::Result<Box
         disk.sync()?; // the caller removes older files next
         Ok(file)
     })
-}
-
-/// Maps "too many open files" to a full disk, because both are handled alike: nothing has changed, and the
-/// journal can continue with the files that are already open.
-pub(super) fn emfile_as_disk_full(error: io::Error) -> io::Error {
-    const ENFILE: i32 = 23;
-    const EMFILE: i32 = 24;
-    match error.raw_os_error() {
-        Some(ENFILE | EMFILE) if cfg!(unix) => io::Error::new(ErrorKind::StorageFull, error),
-        _ => error,
-    }
 }
 
 /// Removes the take-over marker, so that it applies to one start only.

@@ -1,6 +1,6 @@
 //! Errors from opening a data directory.
 
-use super::directory::TAKE_OVER;
+use super::names::TAKE_OVER;
 use devts_rt::is_full;
 use std::error::Error as StdError;
 use std::fmt;
@@ -173,5 +173,16 @@ impl StdError for DataError {
             DataError::Io { source, .. } => Some(source),
             _ => None,
         }
+    }
+}
+
+/// Maps "too many open files" to a full disk, because both are handled alike: nothing has changed, and the
+/// journal can continue with the files that are already open.
+pub(super) fn emfile_as_disk_full(error: io::Error) -> io::Error {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    match error.raw_os_error() {
+        Some(ENFILE | EMFILE) if cfg!(unix) => io::Error::new(ErrorKind::StorageFull, error),
+        _ => error,
     }
 }

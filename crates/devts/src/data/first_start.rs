@@ -6,10 +6,9 @@
 //! that a log has existed.
 
 use super::DataError;
-use super::directory::{NEW, README, README_TITLE, is_unfinished, segment_name};
 use super::format;
 use super::manifest::{MANIFEST, Manifest};
-use super::reserve::RESERVE;
+use super::names::{NEW, README, README_TITLE, RESERVE, is_unfinished, segment_name};
 use devts_rt::Disk;
 
 /// Checks that a directory without segments has never held a log.

@@ -3,12 +3,11 @@
 
 mod set_aside;
 
-use super::directory::{
-    Chain, LOCK, TAKE_OVER, create, emfile_as_disk_full, end_take_over, explain, in_use, rewrite,
-    segment_name,
-};
+use super::directory::{Chain, create, end_take_over, explain, in_use, rewrite};
+use super::error::emfile_as_disk_full;
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
+use super::names::{LOCK, TAKE_OVER, segment_name};
 use super::reserve::Reserve;
 use super::{Checkpoint, DataError, first_start};
 use bytes::Bytes;

@@ -8,10 +8,12 @@ mod format;
 mod journal;
 pub(crate) mod log;
 mod manifest;
+mod names;
 pub(crate) mod record;
 mod recovered;
 mod reserve;
 mod unused;
+pub(crate) mod writer;
 
 pub use checkpoint::Checkpoint;
 pub use error::{Belongs, DataError};

@@ -1,13 +1,11 @@
 //! A placeholder file that reserves disk space. It is deleted when a commit finds the disk full.
 
-use super::directory::emfile_as_disk_full;
+use super::error::emfile_as_disk_full;
+use super::names::RESERVE;
 use devts_proto::rng::Rng;
 use devts_rt::Disk;
 use std::io;
 use std::sync::Arc;
-
-/// The name of the file.
-pub(super) const RESERVE: &str = "reserve";
 
 #[derive(Debug)]
 pub(super) struct Reserve {

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The progress of a snapshot that this node is receiving. See [`crate::Stats::snapshot`].
+/// The progress of a snapshot that this node is receiving. See [`crate::stats::Stats::snapshot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Arriving {

@@ -1,8 +1,8 @@
 //! Instrumentation hooks through which the simulator observes a node.
 
-use crate::Undeliverable;
 use crate::members::member::PeerEvent;
 use devts_proto::claim::Vector;
+use devts_proto::engine::Undeliverable;
 use devts_proto::{Life, NodeId};
 use std::fmt::Debug;
 

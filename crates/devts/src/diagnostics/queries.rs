@@ -1,7 +1,9 @@
 //! The built-in diagnostic queries that every member responds to, and their wire names.
 
 use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
-use crate::{Bytes, Codec, Event};
+use crate::message::bytes::Bytes;
+use crate::message::event::Event;
+use devts_codec::encode::Codec;
 use devts_proto::NodeId;
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
@@ -17,50 +19,50 @@ pub(crate) enum Topic {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AskNodes {}
+pub(crate) struct NodesQuery {}
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AskWhy {
+pub(crate) struct WhyQuery {
     #[serde(with = "id")]
     pub(crate) node: NodeId,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AskStats {}
+pub(crate) struct StatsQuery {}
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AskEvents {}
+pub(crate) struct EventsQuery {}
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AskEcho {
+pub(crate) struct EchoQuery {
     pub(crate) data: Bytes,
 }
 
-impl Event for AskNodes {
+impl Event for NodesQuery {
     const NAME: &'static str = "devts.nodes";
     const CODEC: Codec = Codec::Cbor;
     type Reply = Vec<KnownNode>;
 }
 
-impl Event for AskWhy {
+impl Event for WhyQuery {
     const NAME: &'static str = "devts.why";
     const CODEC: Codec = Codec::Cbor;
     type Reply = WhyFrom;
 }
 
-impl Event for AskStats {
+impl Event for StatsQuery {
     const NAME: &'static str = "devts.stats";
     const CODEC: Codec = Codec::Cbor;
     type Reply = StatsFrom;
 }
 
-impl Event for AskEvents {
+impl Event for EventsQuery {
     const NAME: &'static str = "devts.events";
     const CODEC: Codec = Codec::Cbor;
     type Reply = Vec<HandledEvent>;
 }
 
-impl Event for AskEcho {
+impl Event for EchoQuery {
     const NAME: &'static str = "devts.echo";
     const CODEC: Codec = Codec::Cbor;
     type Reply = ();
@@ -70,11 +72,11 @@ impl Topic {
     /// Returns the topic of the query with this wire name.
     pub(crate) fn of(name: &str) -> Option<Topic> {
         match name {
-            AskNodes::NAME => Some(Topic::Nodes),
-            AskWhy::NAME => Some(Topic::Why),
-            AskStats::NAME => Some(Topic::Stats),
-            AskEvents::NAME => Some(Topic::Events),
-            AskEcho::NAME => Some(Topic::Echo),
+            NodesQuery::NAME => Some(Topic::Nodes),
+            WhyQuery::NAME => Some(Topic::Why),
+            StatsQuery::NAME => Some(Topic::Stats),
+            EventsQuery::NAME => Some(Topic::Events),
+            EchoQuery::NAME => Some(Topic::Echo),
             _ => None,
         }
     }
@@ -83,11 +85,11 @@ impl Topic {
 /// Returns whether a type is a built-in query, which may use a reserved name.
 pub(crate) fn is_query(ty: TypeId) -> bool {
     let queries = [
-        TypeId::of::<AskNodes>(),
-        TypeId::of::<AskWhy>(),
-        TypeId::of::<AskStats>(),
-        TypeId::of::<AskEvents>(),
-        TypeId::of::<AskEcho>(),
+        TypeId::of::<NodesQuery>(),
+        TypeId::of::<WhyQuery>(),
+        TypeId::of::<StatsQuery>(),
+        TypeId::of::<EventsQuery>(),
+        TypeId::of::<EchoQuery>(),
     ];
     queries.contains(&ty)
 }

@@ -7,11 +7,11 @@
 
 pub use crate::diagnostics::names::{Name, Names};
 
-use crate::Codec;
 use crate::diagnostics::stats::{PeerStats, Queue, Stats, Unit, Way};
 use crate::diagnostics::why::{Cause, Fact, Standing, Why};
 use crate::members::member::Member;
 use crate::message::definitions::Definition;
+use devts_codec::encode::Codec;
 use devts_proto::NodeId;
 use devts_proto::claim::Claim;
 use serde::{Deserialize, Serialize};

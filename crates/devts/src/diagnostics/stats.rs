@@ -125,7 +125,7 @@ pub struct NodeCounters {
     pub expired: u64,
     /// Connections that were closed immediately because of a limit.
     pub connections_refused: u64,
-    /// How often a handler, hook or closure got [`crate::ChannelError::Full`].
+    /// How often a handler, hook or closure got [`crate::errors::ChannelError::Full`].
     pub channels_full: u64,
     /// Completed dials of seed addresses and members. A name with several addresses counts once.
     pub dials: u64,
@@ -166,7 +166,7 @@ impl NodeCounters {
 /// Lets the driver's watchdog see which handler dispatch is running. Dispatch only counts the executions
 /// (*turns*) and does not time them. The watchdog detects a slow one by a count that does not change.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
+pub(crate) struct TurnCounter {
     turns: AtomicU64,
     /// The name of the running handler, set once for consecutive events of one type.
     name: Mutex<Option<Cow<'static, str>>>,
@@ -174,7 +174,7 @@ pub(crate) struct Pulse {
     warned: AtomicU64,
 }
 
-impl Pulse {
+impl TurnCounter {
     /// Counts one execution of a handler, hook or closure. Only dispatch writes the counter, so no atomic
     /// increment is needed.
     #[inline]

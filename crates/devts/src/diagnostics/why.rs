@@ -188,7 +188,7 @@ impl Why {
 
     /// Formats a fact.
     pub(crate) fn words(&self, fact: &Fact) -> String {
-        Words(&fact.what, self.names).to_string()
+        DisplayFact(&fact.what, self.names).to_string()
     }
 
     /// Returns the likely explanation of the failure, and what to check next.
@@ -327,18 +327,18 @@ impl fmt::Display for Why {
             f.write_str("\n  no record of its failure: other members reported it")?;
         }
         self.facts.iter().try_for_each(|fact| {
-            write!(f, "\n  {:>12} ago  {}", Span(fact.ago).to_string(), Words(&fact.what, self.names))
+            write!(f, "\n  {:>12} ago  {}", Span(fact.ago).to_string(), DisplayFact(&fact.what, self.names))
         })?;
         self.advice().map_or(Ok(()), |advice| write!(f, "\n  {advice}"))
     }
 }
 
 /// Formats a fact with abbreviated node names.
-struct Words<'a>(&'a What, Names);
+struct DisplayFact<'a>(&'a What, Names);
 
-impl fmt::Display for Words<'_> {
+impl fmt::Display for DisplayFact<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Words(what, names) = *self;
+        let DisplayFact(what, names) = *self;
         match what {
             What::Saw { observer, sight, cause, .. } => {
                 let what = match sight {

@@ -1,17 +1,18 @@
 //! Erases the type of the user's node, so that dispatch is compiled once instead of once per node type.
 
-use crate::Result;
-use crate::api::context::{Context, Turn};
+use crate::api::context::Context;
 use crate::api::events::{Entry, Events, StateHooks};
-use crate::api::handle::{BoxTurn, Job, NodeHandle};
+use crate::api::handle::{Job, NodeHandle};
 use crate::api::node::Node;
+use crate::api::turn::{BoxTurn, Turn};
 use crate::diagnostics::monitor::Turns;
-use crate::encode::with_state;
+use crate::error::Result;
 use crate::event_set::Gap;
-use crate::joining::error::TableError;
 use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
 use crate::node_core::Core;
+use crate::node_core::join_error::TableError;
+use devts_codec::encode::with_state_depth;
 use devts_proto::Life;
 use std::any::Any;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ impl<N: Node> AnyNode for TypedNode<N> {
     fn snapshot(&mut self) -> Result<(Vec<u8>, String)> {
         let snapshot = self.events.snapshot.as_ref().expect("the caller has checked that the hook exists");
         let node = &mut self.node;
-        with_state(&mut || {
+        with_state_depth(&mut || {
             let node: &mut N = node; // a shared reference would need `N: Sync`
             snapshot(node)
         })
@@ -118,13 +119,13 @@ impl<N: Node> AnyNode for TypedNode<N> {
     fn restore(&mut self, state: &[u8]) -> Result {
         let restore = self.events.restore.as_ref().expect("the caller has checked that the hook exists");
         let node = &mut self.node;
-        with_state(&mut || restore(node, state))
+        with_state_depth(&mut || restore(node, state))
     }
 
     fn merge(&mut self, state: &[u8]) -> Result {
         let merge = self.events.merge.as_ref().expect("the caller has checked that the hook exists");
         let node = &mut self.node;
-        with_state(&mut || merge(node, state))
+        with_state_depth(&mut || merge(node, state))
     }
 
     fn turn(&mut self) -> &mut Turn {

@@ -81,7 +81,7 @@ impl Backlog {
     /// Updates the counters for an item that is about to enter `lane`, and returns that lane's queue.
     fn add_to(&mut self, lane: Lane, item: &Item) -> &mut VecDeque<(u64, Item)> {
         if lane == Lane::Events
-            && let Some(node) = concerns(item)
+            && let Some(node) = related_node(item)
         {
             *self.behind_events.entry(node).or_default() += 1;
         }
@@ -92,9 +92,11 @@ impl Backlog {
     fn lane(&self, item: &Item) -> Lane {
         match item {
             Item::Exchanged | Item::CaughtUp { .. } | Item::Stop => Lane::Events,
-            item if item.is_of_events() || item.is_end() => Lane::Events,
+            item if item.concerns_events() || item.is_end() => Lane::Events,
             item if item.is_own() => Lane::Own,
-            item if concerns(item).is_some_and(|node| self.behind_events.contains_key(&node)) => Lane::Events,
+            item if related_node(item).is_some_and(|node| self.behind_events.contains_key(&node)) => {
+                Lane::Events
+            }
             _ => Lane::Calls,
         }
     }
@@ -127,7 +129,7 @@ impl Backlog {
         let (_, item) = self.lanes[lane as usize].pop_front()?;
         self.bytes -= item.bytes();
         if lane == Lane::Events
-            && let Some(node) = concerns(&item)
+            && let Some(node) = related_node(&item)
             && let Some(count) = self.behind_events.get_mut(&node)
         {
             *count -= 1;
@@ -163,7 +165,7 @@ impl Backlog {
 }
 
 /// Returns the node that an item relates to. Returns `None` for events and gaps.
-fn concerns(item: &Item) -> Option<NodeId> {
+fn related_node(item: &Item) -> Option<NodeId> {
     item.life().map(|life| life.node).filter(|_| !matches!(item, Item::Events { .. } | Item::Gap { .. }))
 }
 

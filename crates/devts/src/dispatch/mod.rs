@@ -16,19 +16,19 @@ mod traces;
 mod transfer;
 mod unreadable;
 
-use crate::api::context::Turn;
 use crate::api::events::{Entry, StateHooks};
-use crate::api::handle::BoxTurn;
+use crate::api::turn::{BoxTurn, Turn};
+use crate::config::OnPanic;
 use crate::data::Recovered;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::PeerEvent;
-use crate::node_core::turn::{Guarded, Mark, yield_now};
+use crate::node_core::join_error::JoinError;
+use crate::node_core::turn::{Guarded, TurnMarker, yield_now};
 use crate::node_core::{Cause, Core};
 use crate::queues::command::{Command, Consumed};
 use crate::queues::mailbox::Item;
-use crate::queues::outbox::Own;
+use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
-use crate::{JoinError, OnPanic};
 use any_node::AnyNode;
 use backlog::Backlog;
 use devts_proto::{Life, NodeId};
@@ -184,7 +184,7 @@ impl Dispatch {
         }
         if let Some(cause) = self.ended.take() {
             self.core.stop(cause.clone());
-            self.core.blame(cause);
+            self.core.set_stop_error(cause);
         }
     }
 
@@ -274,7 +274,7 @@ impl Dispatch {
         }
         // Restoring a snapshot would overwrite any change that a handler makes now.
         let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
-        let completes_state = matches!(item, Item::Types { .. }) || item.is_of_events();
+        let completes_state = matches!(item, Item::Types { .. }) || item.concerns_events();
         !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
     }
 
@@ -331,7 +331,7 @@ impl Dispatch {
         }
     }
 
-    fn release_own(&mut self, own: Own) {
+    fn release_own(&mut self, own: HandledOwn) {
         let woken: Woken = self.core.outbox().release_own(own);
         woken.wake();
     }
@@ -349,9 +349,9 @@ impl Dispatch {
         let me = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
         *self.node.turn() = Turn::new(from.unwrap_or(me));
         self.persistence.may_change = true;
-        self.core.pulse.beat();
-        self.core.pulse.set(Some(name.into()));
-        let mark = Mark::new(&self.core);
+        self.core.turn_counter.beat();
+        self.core.turn_counter.set(Some(name.into()));
+        let mark = TurnMarker::new(&self.core);
         let future = turn(&mut *self.node);
         let result = Guarded::new(&self.core, &mut self.now, (name, mark), future).await;
         self.finish_turn(result)
@@ -360,7 +360,7 @@ impl Dispatch {
     /// Unwraps the result of a hook or closure. If it panicked, applies the node's panic policy and returns
     /// `None`.
     fn finish_turn<T>(&mut self, result: Result<T, String>) -> Option<T> {
-        self.core.pulse.set(None);
+        self.core.turn_counter.set(None);
         match result {
             Ok(value) => Some(value),
             Err(text) => {
@@ -382,12 +382,12 @@ impl Dispatch {
         self.turn(None, "hook `peer`", |node| node.peer(event)).await;
     }
 
-    /// Runs the `rejected` hook. `as_usual` marks an expected rejection that should not be logged as a
-    /// warning.
-    async fn rejected(&mut self, rejected: crate::Rejected, as_usual: bool) {
+    /// Runs the `rejected` hook. `is_expected_rejection` marks an expected rejection that should not be
+    /// logged as a warning.
+    async fn rejected(&mut self, rejected: crate::message::rejected::Rejected, is_expected_rejection: bool) {
         self.core.log_line(Level::Debug, "devts::node", &rejected);
         self.turn(None, "hook `rejected`", |node| {
-            node.turn().as_usual = as_usual;
+            node.turn().is_expected_rejection = is_expected_rejection;
             node.rejected(rejected)
         })
         .await;
@@ -412,7 +412,7 @@ impl Dispatch {
             }
             None => {
                 let text = "the `joined` hook panicked";
-                self.core.joined(Err(JoinError::Hook(crate::Error::msg(text))));
+                self.core.joined(Err(JoinError::Hook(crate::error::Error::msg(text))));
                 self.ended.get_or_insert(Cause::Requested);
             }
         }

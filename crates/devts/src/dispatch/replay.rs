@@ -4,10 +4,11 @@ use super::unreadable::Unreadable;
 use super::{Dispatch, YIELD_EVERY};
 use crate::data::Recovered;
 use crate::data::record::{Run, StoredState, TypeTables};
+use crate::error::Error;
 use crate::node_core::Cause;
-use crate::node_core::turn::{Mark, guard, timed};
-use crate::schema::{self, KEEP_TYPE};
-use crate::{Error, JoinError};
+use crate::node_core::join_error::JoinError;
+use crate::node_core::turn::{TurnMarker, guard, timed};
+use devts_codec::schema::{self, KEEP_TYPE_ADVICE};
 
 impl Dispatch {
     /// Replays the recovered data, and fails the join on an error. Returns whether dispatch can continue.
@@ -64,15 +65,15 @@ impl Dispatch {
 
     fn restore_state(&mut self, stored: &StoredState) -> Result<(), Error> {
         let schema = &stored.schema;
-        let expected = self.hooks.taken.as_deref().unwrap_or_default();
+        let expected = self.hooks.schema.as_deref().unwrap_or_default();
         if let Some(what) = schema::state_misread(schema, expected) {
             return Err(Error::msg(format!(
                 "the stored state is `{schema}`, but this binary restores `{expected}` ({what}): run the \
-                 previous version, or {KEEP_TYPE}"
+                 previous version, or {KEEP_TYPE_ADVICE}"
             )));
         }
         self.note_renamed(schema);
-        let mark = Mark::new(&self.core);
+        let mark = TurnMarker::new(&self.core);
         let result =
             timed(&self.core, &mut self.now, "restore", || guard(mark, || self.node.restore(&stored.bytes)));
         result.unwrap_or_else(|text| Err(Error::msg(format!("it panicked: {text}"))))
@@ -80,7 +81,7 @@ impl Dispatch {
 
     /// Registers the types of the stored events.
     fn learn_stored(&mut self, types: TypeTables) {
-        self.unreadable = Unreadable::among(&types, self.core.node, &self.targets.handlers);
+        self.unreadable = Unreadable::from_stored_types(&types, self.core.node, &self.targets.handlers);
         for (origin, types) in types {
             self.targets.learn((origin, 0), types);
         }

@@ -2,22 +2,23 @@
 //! (one *turn*), which avoids boxing a future for every event.
 
 use super::{Dispatch, YIELD_AFTER};
-use crate::api::context::Turn;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
+use crate::api::turn::Turn;
+use crate::config::OnPanic;
 use crate::data::record::skip;
 use crate::event_set::EventSet;
 use crate::message::rejected::Rejected;
-use crate::node_core::turn::{Guarded, Mark};
+use crate::node_core::turn::{Guarded, TurnMarker};
 use crate::queues::command::{Command, Replied};
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
-use crate::queues::outbox::Own;
+use crate::queues::outbox::HandledOwn;
 use crate::queues::subscribers::Delivery;
 use crate::sync::oneshot::Sender;
 use crate::traces::TRACEPARENT;
-use crate::{Codec, OnPanic};
 use bytes::Bytes;
+use devts_codec::encode::Codec;
 use devts_proto::claim::{TypeEntry, event_at};
 use devts_proto::engine::{ChannelEnd, Outcome};
 use devts_proto::{Life, NodeId};
@@ -103,7 +104,7 @@ impl Dispatch {
         let events = Bytes::from(events);
         let (end, handled) = self.run_turns(None, events.clone(), start).await;
         let next = first.max(known + 1) + u64::from(handled);
-        self.release_own(Own::Events { bytes: end, last: last.min(next - 1) });
+        self.release_own(HandledOwn::Events { bytes: end, last: last.min(next - 1) });
         if end < events.len() {
             self.backlog.push_front(Item::OwnEvents { first: next, last, events: events[end..].to_vec() });
         }
@@ -181,7 +182,7 @@ impl Dispatch {
             self.node.turn().reader = EventReader::single(body);
             self.run_turn(None, ty).await;
         }
-        self.release_own(Own::Call(len));
+        self.release_own(HandledOwn::Call(len));
     }
 
     /// Returns the codec that `origin` uses for this event type and its replies.
@@ -200,11 +201,11 @@ impl Dispatch {
             self.node.turn().set_reply(definition.reply);
         }
         let name = handler.name.clone();
-        let mark = Mark::new(&self.core);
-        self.core.pulse.set(Some(name.clone()));
+        let mark = TurnMarker::new(&self.core);
+        self.core.turn_counter.set(Some(name.clone()));
         let future = self.turn_scope(origin, &name).instrument(self.node.handle(index));
         let result = Guarded::new(&self.core, &mut self.now, (&name, mark), future).await;
-        self.core.pulse.set(None);
+        self.core.turn_counter.set(None);
         if let Some(why) = self.node.turn().undecodable.take()
             && let Some(target) = self.targets.get(origin, ty)
         {
@@ -221,12 +222,12 @@ impl Dispatch {
         }
         self.node.turn().end_call(&self.core);
         if unfollowed != self.core.subscribers.types() {
-            self.pass_on(origin, ty);
+            self.forward_to_subscribers(origin, ty);
         }
     }
 
     /// Forwards the events that were just handled to their subscribers.
-    fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
+    fn forward_to_subscribers(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
         let subscribers = &self.core.subscribers;
         let events = self.node.turn().reader.handled();
         let types = subscribers.types();
@@ -275,7 +276,7 @@ impl Dispatch {
         while self.node.turn().reader.body().is_some() {
             count += 1;
         }
-        let delivery = if is_event { self.pass_on(origin, ty) } else { Delivery::default() };
+        let delivery = if is_event { self.forward_to_subscribers(origin, ty) } else { Delivery::default() };
         if delivery.is_readable {
             return;
         }
@@ -300,8 +301,8 @@ impl Dispatch {
         }
         let name = target.ty.name.clone();
         let version = target.ty.version;
-        let as_usual = self.node.turn().reader.is_run() && self.is_in_other_namespace(&name);
-        self.reject_in_run(Rejected::Unknown { from, name, version }, as_usual).await;
+        let is_expected_rejection = self.node.turn().reader.is_run() && self.is_in_other_namespace(&name);
+        self.reject_in_run(Rejected::Unknown { from, name, version }, is_expected_rejection).await;
     }
 
     /// Returns whether this node has no handler and no subscriber for any event in the namespace of `name`.
@@ -314,10 +315,10 @@ impl Dispatch {
 
     /// Runs the `rejected` hook in the middle of a batch of events. The hook gets a fresh context, and the
     /// context of the batch is restored afterwards.
-    async fn reject_in_run(&mut self, rejected: Rejected, as_usual: bool) {
+    async fn reject_in_run(&mut self, rejected: Rejected, is_expected_rejection: bool) {
         let from = self.node.turn().from;
         let turn = std::mem::replace(self.node.turn(), Turn::new(from));
-        self.rejected(rejected, as_usual).await;
+        self.rejected(rejected, is_expected_rejection).await;
         *self.node.turn() = turn;
     }
 }

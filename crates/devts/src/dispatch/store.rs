@@ -10,10 +10,11 @@
 //! that the next process handles them during replay.
 
 use super::Dispatch;
-use crate::data::log::{Handles, Mode};
+use crate::data::log::{Mode, TurnKind};
 use crate::data::record::{Records, StoredState, TypeTables};
+use crate::data::writer::WriterHost;
 use crate::event_set::{EventSet, Gap};
-use crate::node_core::turn::{Mark, guard, timed};
+use crate::node_core::turn::{TurnMarker, guard, timed};
 use crate::queues::mailbox::Item;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -37,10 +38,10 @@ pub(super) struct Persistence {
     /// The checksum of the last persisted state and its version vector. `stored` is the time of that write.
     checksum: u32,
     stored: Option<Duration>,
-    /// The size of the last encoded state. `took` is the encoding time, and `next` the earliest time for
-    /// another comparison.
+    /// The size of the last encoded state. `encoding_time` is how long it took, and `next` the earliest time
+    /// for another comparison.
     len: usize,
-    took: Duration,
+    encoding_time: Duration,
     next: Duration,
     /// The checksum of the last encoded state, or `None` if events may have changed the state since.
     compared: Option<u32>,
@@ -95,16 +96,16 @@ impl Dispatch {
     /// that a handler emits are committed together with the event that triggered it.
     pub(super) fn begin_item(&mut self, item: &Item) {
         let handles = match item {
-            Item::Events { .. } => Handles::Others,
-            Item::OwnEvents { .. } => Handles::Own,
-            _ => Handles::NoEvents,
+            Item::Events { .. } => TurnKind::PeerEvents,
+            Item::OwnEvents { .. } => TurnKind::OwnEvents,
+            _ => TurnKind::Other,
         };
         let is_call = matches!(item, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. });
         let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
         let persistence = &self.persistence;
         // Checksum the state between event handlers and other code (calls, closures, hooks), so that it is
         // known which of the two made a change.
-        if (persistence.may_change && (is_other || handles != Handles::NoEvents))
+        if (persistence.may_change && (is_other || handles != TurnKind::Other))
             || (persistence.compared.is_none() && is_other)
         {
             self.compare();
@@ -133,7 +134,7 @@ impl Dispatch {
         if self.joined && self.persistence.may_change {
             self.plan_store();
         }
-        if self.joined && log.needs_state() {
+        if self.joined && log.needs_checkpoint() {
             self.checkpoint();
         }
         log.wait_for_capacity().await;
@@ -145,7 +146,7 @@ impl Dispatch {
         if !self.core.event_sourced.load(Relaxed) {
             let after = if self.persistence.len > SMALL_STATE { MEASURE_AFTER } else { STORE_AFTER };
             if !std::mem::replace(&mut self.persistence.planned, true) {
-                self.push_after(after.max(self.persistence.took * SHARE), Item::Store);
+                self.push_after(after.max(self.persistence.encoding_time * SHARE), Item::Store);
             }
         }
     }
@@ -155,7 +156,7 @@ impl Dispatch {
     pub(super) fn store_changes(&mut self) {
         self.persistence.planned = false;
         let Some(log) = self.core.log.clone() else { return };
-        if log.mode() == Mode::Full || log.needs_state() {
+        if log.mode() == Mode::Full || log.needs_checkpoint() {
             return; // a checkpoint follows at the end of this item, or once the disk has space
         }
         let persistence = &self.persistence;
@@ -184,7 +185,7 @@ impl Dispatch {
     /// because checkpoints would otherwise pile up on a slow disk.
     pub(super) fn checkpoint(&mut self) {
         if let Some(log) = &self.core.log
-            && (self.stopping || !log.defers_state())
+            && (self.stopping || !log.defer_checkpoint())
             && let Some(state) = self.take_state(true)
         {
             self.store(state, true);
@@ -207,12 +208,12 @@ impl Dispatch {
         if self.ended.is_some() {
             return None;
         }
-        let event_set = self.contained(is_checkpoint);
-        let mark = Mark::new(&self.core);
+        let event_set = self.applied_events(is_checkpoint);
+        let mark = TurnMarker::new(&self.core);
         let began = self.now;
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
-        self.persistence.took = self.now.saturating_sub(began);
-        self.persistence.next = self.now + self.persistence.took * SHARE;
+        self.persistence.encoding_time = self.now.saturating_sub(began);
+        self.persistence.next = self.now + self.persistence.encoding_time * SHARE;
         let why = match self.finish_turn(result) {
             Some(Ok((state, schema))) => {
                 self.persistence.len = state.len();
@@ -228,17 +229,17 @@ impl Dispatch {
             None if self.ended.is_some() => return None,
             None => "`snapshot` panicked".to_owned(),
         };
-        self.core.not_stored(&why);
+        self.core.checkpoint_failed(&why);
         if is_checkpoint {
             let core = self.core.clone();
-            self.core.tasks.spawn(async move { core.store_later().await });
+            self.core.tasks.spawn(async move { core.retry_checkpoint().await });
         }
         None
     }
 
     /// Returns the set of events that have been applied to the state. With `cuts_log`, also starts a
     /// checkpoint at the current end of the log.
-    fn contained(&self, cuts_log: bool) -> EventSet {
+    fn applied_events(&self, cuts_log: bool) -> EventSet {
         let mut listed = self.event_set.listed.clone();
         let mut gaps = self.event_set.gaps.clone();
         // Hold the lock until the checkpoint has been started. Otherwise an event that another task emits in

@@ -1,9 +1,9 @@
 //! Maps the event types of each origin to this node's handlers. Every origin assigns its own type indexes.
 
-use crate::Codec;
 use crate::members::member::Incompatible;
 use crate::message::definitions::{self, Definition};
-use crate::schema::{Fingerprint, TableReader};
+use devts_codec::encode::{Codec, codec_from_id};
+use devts_codec::schema::{Fingerprint, TableReader};
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use devts_proto::table::Table;
@@ -130,7 +130,7 @@ fn is_only_emitted(handlers: &[Handler], own: &Target) -> bool {
 /// Returns the conflict if a peer has a different schema for a type that this node emits.
 fn emit_conflict(own: &Target, origin: Life, theirs: &Target) -> Option<Incompatible> {
     let is_same_type = (&own.ty.name, own.ty.version) == (&theirs.ty.name, theirs.ty.version);
-    let differs = is_same_type && theirs.ty.shape != 0 && !own.fingerprint.reads(&theirs.fingerprint);
+    let differs = is_same_type && theirs.ty.shape != 0 && !own.fingerprint.can_decode(&theirs.fingerprint);
     differs.then(|| incompatible(&own.fingerprint, origin, theirs))
 }
 
@@ -148,21 +148,21 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
     };
     let typed = handlers.iter().position(same);
     let ours = typed.and_then(|index| handlers[index].typed);
-    let conflict = ours.map(|ours| ours.fingerprint).filter(|ours| !ours.reads(&fingerprint));
+    let conflict = ours.map(|ours| ours.fingerprint).filter(|ours| !ours.can_decode(&fingerprint));
     let named = || handlers.iter().position(|other| other.typed.is_none() && other.name == ty.name);
     let handler = typed.filter(|_| conflict.is_none()).or_else(named);
     // If this build does not support the codec, only raw handlers can accept the type. Raw handlers never
     // reply, so the fallback codec is never used.
-    let codec = Codec::of(ty.codec).unwrap_or(Codec::Postcard);
+    let codec = codec_from_id(ty.codec).unwrap_or(Codec::Postcard);
     (Target { ty, fingerprint, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Handler, Targets};
-    use crate::Codec;
     use crate::message::definitions::Definition;
-    use crate::schema::{Check, TableReader, read};
+    use devts_codec::encode::Codec;
+    use devts_codec::schema::{Check, TableReader, decodes_to_same};
     use devts_proto::claim::TypeEntry;
     use devts_proto::{Life, NodeId};
 
@@ -170,9 +170,9 @@ mod tests {
         let typed = typed.map(|(version, schema)| {
             let mut reader = TableReader::default();
             let ty = ty(name, version, schema);
-            reader.next(&TypeEntry { codec: 253, ..ty.clone() });
-            let fingerprint = reader.next(&ty).unwrap();
-            let reply = (read::<(), crate::encode::Postcard> as _, Check::Passed);
+            reader.read_entry(&TypeEntry { codec: 253, ..ty.clone() });
+            let fingerprint = reader.read_entry(&ty).unwrap();
+            let reply = (decodes_to_same::<(), devts_codec::encode::Postcard> as _, Check::Passed);
             Definition { version, fingerprint, codec: Codec::Postcard, reply }
         });
         Handler { name: name.into(), typed }

@@ -4,10 +4,10 @@
 //! them. Events that the previous process could not handle either never changed the state, and are skipped.
 
 use super::table::{Handler, Target};
-use crate::Error;
 use crate::data::record::TypeTables;
+use crate::error::Error;
 use crate::message::definitions;
-use crate::schema::Fingerprint;
+use devts_codec::schema::Fingerprint;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 
@@ -34,7 +34,7 @@ struct Handled {
 impl Unreadable {
     /// Determines which event types this node's previous process could handle, from the type table that it
     /// stored.
-    pub(super) fn among(stored: &TypeTables, node: NodeId, handlers: &[Handler]) -> Unreadable {
+    pub(super) fn from_stored_types(stored: &TypeTables, node: NodeId, handlers: &[Handler]) -> Unreadable {
         let mut own = stored.iter().filter(|(life, types)| life.node == node && !types.is_empty());
         let last = own.next_back().map_or(&[][..], |(_, types)| types.as_slice());
         let known = definitions::handled(last);
@@ -57,7 +57,8 @@ impl Unreadable {
 
     /// Notes a replayed event without a handler. Returns whether the previous process had a handler for it.
     pub(super) fn no_handler(&mut self, target: &Target) -> bool {
-        let is_known = self.known_as(&target.ty).any(|known| known.fingerprint.reads(&target.fingerprint));
+        let is_known =
+            self.known_as(&target.ty).any(|known| known.fingerprint.can_decode(&target.fingerprint));
         if is_known {
             self.found.get_or_insert((target.ty.name.clone(), target.ty.version, None));
         }
@@ -107,15 +108,15 @@ impl Unreadable {
 #[cfg(test)]
 mod tests {
     use super::{Handler, NodeId, TypeTables, Unreadable};
-    use crate::Event;
     use crate::dispatch::table::Targets;
     use crate::message::definitions::{Definition, EventType, entries};
-    use crate::schema::Picky;
+    use crate::message::event::Event;
+    use crate::message::fixtures::FixedLength;
     use devts_proto::Life;
     use serde::{Deserialize, Serialize};
 
     #[derive(Serialize, Deserialize)]
-    struct Sold<const VERSION: u16, T>(Picky<16>, T);
+    struct Sold<const VERSION: u16, T>(FixedLength<16>, T);
 
     impl<const VERSION: u16, T: Serialize + serde::de::DeserializeOwned + Send + 'static> Event
         for Sold<VERSION, T>
@@ -140,7 +141,8 @@ mod tests {
         assert_eq!([&types[&life(2)], &types[&life(3)]].map(Vec::len), [3, 2]);
         let later =
             Handler { name: "sold".into(), typed: Some(Definition::of(&EventType::of::<Sold<2, u32>>())) };
-        let mut unreadable = Unreadable::among(&types, life(1).node, std::slice::from_ref(&later));
+        let mut unreadable =
+            Unreadable::from_stored_types(&types, life(1).node, std::slice::from_ref(&later));
         let mut targets = Targets::new(vec![later]);
         let known = [1, 2, 3, 4, 5].map(|node| {
             let types = types[&life(node)].clone();

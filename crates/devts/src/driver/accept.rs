@@ -1,9 +1,9 @@
 //! Accepts connections and limits pending handshakes, so that a connection flood cannot lock out members.
 
 use super::{Driver, descriptors};
-use crate::address::canonical;
 use crate::node_core::Core;
 use crate::queues::report::Report;
+use crate::text::address::canonical;
 use devts_proto::{Instant, LinkId};
 use devts_rt::Listener;
 use log::Level;

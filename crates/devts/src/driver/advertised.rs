@@ -3,10 +3,11 @@
 //! The name can resolve to another address at any time: a DHCP lease changes, or DNS still points to the
 //! host that this one replaced.
 
-use super::listen::{best, is_link_local};
+use super::listen::best;
 use crate::node_core::Core;
 use crate::sync::oneshot::{Receiver, Sender, oneshot};
 use crate::sync::{lock, within};
+use crate::text::address::is_link_local;
 use log::Level;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

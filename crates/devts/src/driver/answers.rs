@@ -3,11 +3,10 @@
 
 use super::Driver;
 use super::accept::Budget;
-use crate::diagnostics::queries::{AskWhy, Topic};
+use crate::diagnostics::queries::{Topic, WhyQuery};
 use crate::diagnostics::remote::{KnownNode, StatsFrom, WhyFrom};
 use crate::diagnostics::why::{Why, standing};
-use crate::encode::In;
-use crate::{Codec, DecodeError};
+use devts_codec::encode::{Codec, DecodeError, WithCodec};
 use devts_proto::claim::{Claim, TypeEntry};
 use devts_proto::engine::{Call, Outcome};
 use devts_proto::{Instant, Life, NodeId};
@@ -69,8 +68,8 @@ impl Driver {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),
             Topic::Why => {
-                let query: Result<AskWhy, DecodeError> = Codec::Cbor.decode(body);
-                let AskWhy { node } = query.map_err(|error| format!("cannot decode the query: {error}"))?;
+                let query: Result<WhyQuery, DecodeError> = Codec::Cbor.decode(body);
+                let WhyQuery { node } = query.map_err(|error| format!("cannot decode the query: {error}"))?;
                 encoded(&WhyFrom::new(self.core.node, &self.why(now, node)))
             }
             Topic::Echo => encoded(&()),
@@ -98,5 +97,5 @@ impl Driver {
 }
 
 fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, String> {
-    In(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the response: {error}"))
+    WithCodec(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the response: {error}"))
 }

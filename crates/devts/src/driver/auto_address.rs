@@ -1,13 +1,13 @@
 //! Finds the address to advertise for `auto`: the local address from which this host reaches its seeds.
 
-use super::listen::{RETRY_AFTER, Resolver, is_link_local};
-use crate::JoinError;
-use crate::address::{can_be_dialled, canonical, parse};
+use super::resolver::{RETRY_AFTER, Resolver};
 use crate::config::ConfigError;
 use crate::error::line;
-use crate::joining::error::ONLY_READY_INSTANCES;
+use crate::node_core::join_error::JoinError;
 use crate::node_core::lookups::no_answer;
+use crate::node_core::seed_fault::ONLY_READY_INSTANCES;
 use crate::sync::within;
+use crate::text::address::{can_be_dialled, canonical, is_link_local, parse};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::io;
@@ -32,7 +32,8 @@ pub(super) async fn find(
     bound: IpAddr,
     resolver: &Resolver<'_>,
 ) -> Result<IpAddr, JoinError> {
-    let mut attempts: FuturesUnordered<_> = seeds.iter().map(|seed| towards(seed, bound, resolver)).collect();
+    let mut attempts: FuturesUnordered<_> =
+        seeds.iter().map(|seed| local_address_for(seed, bound, resolver)).collect();
     let mut loopback = None;
     let mut failure = None;
     while let Some(result) = attempts.next().await {
@@ -50,7 +51,7 @@ pub(super) async fn find(
 
 /// Returns the local address that leads to one seed. Retries until the deadline, because both the name and
 /// the route can appear after the process has started.
-async fn towards(seed: &str, bound: IpAddr, resolver: &Resolver<'_>) -> Result<IpAddr, JoinError> {
+async fn local_address_for(seed: &str, bound: IpAddr, resolver: &Resolver<'_>) -> Result<IpAddr, JoinError> {
     let Resolver { runtime, transport, until } = *resolver;
     let left = || until.saturating_sub(runtime.now());
     let mut failure: Option<io::Error> = None;

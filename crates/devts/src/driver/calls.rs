@@ -27,7 +27,7 @@ pub(super) struct Calls {
     /// outbox's limit.
     pub(super) accepted: Vec<(NodeId, usize)>,
     /// For each peer, the requests in flight, in the order in which they were sent.
-    requests: BTreeMap<NodeId, VecDeque<Awaited>>,
+    requests: BTreeMap<NodeId, VecDeque<PendingRequest>>,
     /// Sends that wait for an acknowledgement.
     receipts: BTreeMap<u64, Sender<Receipt>>,
     next_receipt: u64,
@@ -38,7 +38,7 @@ pub(super) struct Calls {
 
 /// A request in flight.
 #[derive(Debug)]
-struct Awaited {
+struct PendingRequest {
     id: RequestId,
     /// The call id, used for cancellation.
     call: u64,
@@ -204,7 +204,7 @@ impl Calls {
         match result {
             Ok(Ok(id)) => {
                 let Request { call, tx, .. } = request;
-                self.requests.entry(to).or_default().push_back(Awaited { id, call, tx });
+                self.requests.entry(to).or_default().push_back(PendingRequest { id, call, tx });
             }
             Ok(Err(CallError::Full)) => return Some(request),
             Ok(Err(CallError::Deadlock)) => request.tx.send(Err(RequestError::Deadlock)),
@@ -233,14 +233,18 @@ impl Calls {
     }
 
     pub(super) fn replied(&mut self, from: NodeId, request: RequestId, result: Replied) {
-        if let Some(Awaited { tx, .. }) = self.take_request(from, |awaited| awaited.id == request) {
+        if let Some(PendingRequest { tx, .. }) = self.take_request(from, |awaited| awaited.id == request) {
             tx.send(result);
         }
     }
 
     /// Removes the first matching request. It is usually at the front, since most replies arrive in request
     /// order.
-    fn take_request(&mut self, to: NodeId, matches: impl Fn(&Awaited) -> bool) -> Option<Awaited> {
+    fn take_request(
+        &mut self,
+        to: NodeId,
+        matches: impl Fn(&PendingRequest) -> bool,
+    ) -> Option<PendingRequest> {
         let requests = self.requests.get_mut(&to)?;
         let at = requests.iter().position(matches)?;
         let taken = if at == 0 { requests.pop_front() } else { requests.remove(at) };

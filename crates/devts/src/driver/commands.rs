@@ -140,7 +140,8 @@ impl Driver {
                 let stopping = Stopping::new(now, self.core.config.stop_timeout);
                 let stopping = self.stopping.get_or_insert(stopping);
                 stopping.drained = true;
-                let for_state = self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_state());
+                let for_state =
+                    self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_checkpoint());
                 stopping.deadline = stopping.deadline + for_state;
             }
         }

@@ -1,7 +1,7 @@
 //! Warns about the file descriptor limit, since every connection needs a descriptor. Each warning is logged
 //! once per process.
 
-use crate::Config;
+use crate::config::Config;
 use crate::node_core::Core;
 use log::Level;
 use std::io;

@@ -4,8 +4,7 @@ use crate::driver::descriptors;
 use crate::node_core::Core;
 use crate::node_core::lookups::resolve;
 use crate::queues::report::{Dialled, Report};
-use crate::sync::lock;
-use crate::sync::within;
+use crate::sync::{lock, within};
 use devts_proto::LinkId;
 use devts_proto::engine::DialFailure;
 use devts_rt::Stream;
@@ -53,10 +52,10 @@ pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: DialTarget) {
 
 async fn connect(core: &Core, goal: DialTarget) -> Result<Dialled, DialFailure> {
     match goal {
-        DialTarget::Address(address) => first_of(core, [address]).await,
+        DialTarget::Address(address) => dial_staggered(core, [address]).await,
         DialTarget::Seed { name, before, joined } => {
             let all = resolve(core, &name).await;
-            let mut others = others(core, &all, joined);
+            let mut others = addresses_to_dial(core, &all, joined);
             match all.is_empty() {
                 true if core.lookups.is_awaited(core, &name) => return Err(DialFailure::Unresolved),
                 false if others.is_empty() => return Err(DialFailure::Known),
@@ -64,8 +63,8 @@ async fn connect(core: &Core, goal: DialTarget) -> Result<Dialled, DialFailure> 
             }
             let first = first(before, others.len());
             others.rotate_left(first);
-            core.lookups.put_last(&name, &mut others);
-            let dialled = first_of(core, others.into_iter().take(MAX_ADDRESSES)).await?;
+            core.lookups.sort_untried_first(&name, &mut others);
+            let dialled = dial_staggered(core, others.into_iter().take(MAX_ADDRESSES)).await?;
             core.lookups.note_dialled(&name, dialled.to);
             Ok(dialled)
         }
@@ -83,7 +82,7 @@ fn first(before: usize, addresses: usize) -> usize {
 }
 
 /// Dials the addresses in parallel, each `STAGGER` after the previous one, and returns the first stream.
-async fn first_of(
+async fn dial_staggered(
     core: &Core,
     addresses: impl IntoIterator<Item = SocketAddr>,
 ) -> Result<Dialled, DialFailure> {
@@ -132,7 +131,7 @@ async fn open_stream(core: &Core, address: SocketAddr) -> io::Result<Box<dyn Str
 
 /// Filters the addresses of a seed name down to those worth dialling. Removes this node's own address and,
 /// after the join, those of members.
-fn others(core: &Core, addresses: &[SocketAddr], joined: bool) -> Vec<SocketAddr> {
+fn addresses_to_dial(core: &Core, addresses: &[SocketAddr], joined: bool) -> Vec<SocketAddr> {
     let view = core.views.view();
     let known = |address: &SocketAddr| joined && view.iter().any(|member| member.address == *address);
     let own = *lock(&core.address);

@@ -1,11 +1,12 @@
 //! Reports other processes that have this node's id.
 
 use super::Driver;
+use crate::api::handle::StopError;
 use crate::members::member::PeerEvent;
 use crate::node_core::Cause;
+use crate::node_core::join_error::JoinError;
 use crate::queues::mailbox::Item;
 use crate::sync::lock;
-use crate::{JoinError, StopError};
 use devts_proto::Life;
 use devts_proto::engine::Refusal;
 use log::Level;

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, VecDeque};
 /// The departed incarnations whose last events may still arrive, and the items that are queued behind those
 /// events.
 #[derive(Debug, Default)]
-pub(super) struct EndedLives(BTreeMap<Life, Waiting>);
+pub(super) struct EndedLives(BTreeMap<Life, HeldItems>);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct HeldItems {
     items: VecDeque<Item>,
     /// Whether the queue holds anything but events, such as the departure notification. All later items must
     /// then queue up behind it.
@@ -27,9 +27,9 @@ impl EndedLives {
     }
 }
 
-impl Waiting {
+impl HeldItems {
     fn push(&mut self, item: Item) {
-        self.has_notification |= !item.is_of_events();
+        self.has_notification |= !item.concerns_events();
         self.items.push_back(item);
     }
 }
@@ -49,7 +49,7 @@ impl Driver {
             self.ended_lives.0.range_mut(first..life).next_back()
         });
         match earlier {
-            Some((_, waiting)) if waiting.has_notification || item.is_of_events() || item.is_end() => {
+            Some((_, waiting)) if waiting.has_notification || item.concerns_events() || item.is_end() => {
                 // Return the item's flow control credit now. The outstanding events may have to arrive over
                 // the same link, and would be blocked without that credit.
                 if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {

@@ -2,10 +2,10 @@
 //! node that can reach only a minority of the cluster.
 
 use super::Driver;
-use crate::StopError;
+use crate::api::handle::StopError;
 use crate::config::OnMinority;
-use crate::joining::seed_fault::SeedFault;
 use crate::node_core::Cause;
+use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
 use devts_proto::Instant;
 use log::Level;

@@ -1,7 +1,7 @@
 //! The byte stream of a link, with its write buffer, its waker and its optional TLS session.
 
 use super::buffer::{Buffer, MAX_READ};
-use super::port::HelloReader;
+use super::hello::HelloReader;
 use crate::secure::{self, Fault, Secure, Tls};
 use crate::sync::lock;
 use bytes::Bytes;

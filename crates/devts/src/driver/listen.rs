@@ -2,19 +2,13 @@
 //! the join timeout.
 
 use super::auto_address;
-use crate::JoinError;
-use crate::address::{can_be_dialled, parse};
+use super::resolver::Resolver;
 use crate::config::NotLoopback;
-use crate::error::line;
-use crate::node_core::lookups::no_answer;
-use crate::sync::within;
-use devts_rt::{Listener, Runtime, Transport};
+use crate::node_core::join_error::JoinError;
+use crate::text::address::{can_be_dialled, is_link_local, parse};
+use devts_rt::Listener;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
-
-/// The retry delay for a name that does not resolve.
-pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
+use std::net::{Ipv4Addr, SocketAddr};
 
 /// The configured addresses, as `host:port`.
 pub(crate) struct ListenAddresses {
@@ -48,20 +42,13 @@ fn refused(what: &'static str, address: &str) -> JoinError {
     JoinError::Address { what, address: address.into(), source: None }
 }
 
-/// Resolves names until a deadline on the runtime's clock.
-pub(crate) struct Resolver<'a> {
-    pub(crate) runtime: &'a dyn Runtime,
-    pub(crate) transport: &'a dyn Transport,
-    pub(crate) until: Duration,
-}
-
 /// Binds the listener and then resolves the advertised name. The order matters, because some name services
 /// publish a name only once its port is open.
 pub(crate) async fn listen(
     addresses: ListenAddresses,
     resolver: Resolver<'_>,
 ) -> Result<(Box<dyn Listener>, SocketAddr), JoinError> {
-    let listener = resolver.bind(&addresses).await?;
+    let listener = bind(&resolver, &addresses).await?;
     let bound = listener.address();
     let Some(name) = &addresses.advertise else { return Ok((listener, bound)) };
     let address = match auto_address::port(name) {
@@ -104,12 +91,6 @@ pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> 
     all.iter().filter(|address| can_be_dialled(**address)).min_by_key(differs).copied()
 }
 
-/// Returns whether the address is link-local. Such an address needs an interface id, which other nodes cannot
-/// know.
-pub(super) fn is_link_local(ip: IpAddr) -> bool {
-    matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
-}
-
 /// Moves 127.0.0.1 ahead of other loopback addresses. `localhost` often resolves to `::1` first, but a seed
 /// address that is only a port means 127.0.0.1.
 fn prefer_ipv4_localhost(all: &mut [SocketAddr]) {
@@ -119,58 +100,30 @@ fn prefer_ipv4_localhost(all: &mut [SocketAddr]) {
     }
 }
 
-impl Resolver<'_> {
-    /// Binds the first address of the name that belongs to this machine.
-    async fn bind(&self, addresses: &ListenAddresses) -> Result<Box<dyn Listener>, JoinError> {
-        let mut all = self.resolve("bind", &addresses.bind).await?;
-        prefer_ipv4_localhost(&mut all);
-        let may_be_bound = |address: &SocketAddr| address.ip().is_loopback() || addresses.may_be_public;
-        let first = all[0];
-        if !may_be_bound(&first) {
-            return Err(JoinError::NotLoopback(NotLoopback { address: first }));
-        }
-        if addresses.advertise.is_none() && first.ip().is_unspecified() {
-            return Err(refused("advertise", &addresses.bind));
-        }
-        let mut failure = None;
-        for address in all.into_iter().filter(may_be_bound) {
-            match self.transport.listen(address).await {
-                Ok(listener) => return Ok(listener),
-                // Do not try the next address: another process may have been started with the same name.
-                Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
-                    return Err(JoinError::Bind { address, source });
-                }
-                Err(source) => failure = failure.or(Some(JoinError::Bind { address, source })),
-            }
-        }
-        Err(failure.expect("the first address was tried"))
+/// Binds the first address of the name that belongs to this machine.
+async fn bind(resolver: &Resolver<'_>, addresses: &ListenAddresses) -> Result<Box<dyn Listener>, JoinError> {
+    let mut all = resolver.resolve("bind", &addresses.bind).await?;
+    prefer_ipv4_localhost(&mut all);
+    let may_be_bound = |address: &SocketAddr| address.ip().is_loopback() || addresses.may_be_public;
+    let first = all[0];
+    if !may_be_bound(&first) {
+        return Err(JoinError::NotLoopback(NotLoopback { address: first }));
     }
-
-    /// Resolves `host:port` to at least one address.
-    async fn resolve(&self, what: &'static str, name: &str) -> Result<Vec<SocketAddr>, JoinError> {
-        let mut failure: Option<io::Error> = None;
-        loop {
-            let left = self.until.saturating_sub(self.runtime.now());
-            let answer = match left.is_zero() {
-                true => None,
-                false => within(self.runtime, left, self.transport.resolve(name.to_string())).await,
-            };
-            let error = match answer {
-                Some(Ok(all)) if !all.is_empty() => return Ok(all),
-                Some(Ok(_)) => io::Error::new(io::ErrorKind::NotFound, "the name has no address"),
-                Some(Err(error)) => error,
-                None => {
-                    let source = Some(failure.unwrap_or_else(no_answer));
-                    return Err(JoinError::Address { what, address: name.to_string(), source });
-                }
-            };
-            if failure.is_none() {
-                log::warn!(target: "devts", "cannot resolve `{what}` address `{name}`: {}; still trying", line(&error));
+    if addresses.advertise.is_none() && first.ip().is_unspecified() {
+        return Err(refused("advertise", &addresses.bind));
+    }
+    let mut failure = None;
+    for address in all.into_iter().filter(may_be_bound) {
+        match resolver.transport.listen(address).await {
+            Ok(listener) => return Ok(listener),
+            // Do not try the next address: another process may have been started with the same name.
+            Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
+                return Err(JoinError::Bind { address, source });
             }
-            failure = Some(error);
-            self.runtime.sleep(RETRY_AFTER.min(left)).await;
+            Err(source) => failure = failure.or(Some(JoinError::Bind { address, source })),
         }
     }
+    Err(failure.expect("the first address was tried"))
 }
 
 #[cfg(test)]

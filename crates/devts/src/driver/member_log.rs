@@ -5,12 +5,12 @@
 //! debug level. A node without a process logs those at the info level.
 
 use super::Driver;
-use super::outputs::one_line;
 use super::port::Registration;
 use crate::diagnostics::names::{Name, Names};
 use crate::diagnostics::why::Votes;
 use crate::members::member::{Member, PeerEvent};
 use crate::sync::lock;
+use crate::text::one_line;
 use devts_proto::engine::{ChangeKind, MemberChange};
 use devts_proto::{Instant, Life, NodeId};
 use log::Level;

@@ -4,8 +4,8 @@
 //! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
-use crate::View;
 use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
+use crate::members::views::View;
 use crate::node_core::Core;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;

@@ -15,6 +15,7 @@ pub(crate) mod descriptors;
 pub(crate) mod dial;
 mod duplicates;
 mod ends;
+mod hello;
 mod isolation;
 mod link;
 pub(crate) mod listen;
@@ -23,6 +24,7 @@ mod member_log;
 mod metrics;
 mod outputs;
 pub(crate) mod port;
+pub(crate) mod resolver;
 mod reunion;
 mod seeds;
 mod state_requests;
@@ -147,14 +149,14 @@ pub(crate) struct Driver {
 struct Stopping {
     deadline: Instant,
     /// The deadline for responding to accepted requests. The remaining time is left for the `stopping` hook.
-    answers_until: Instant,
+    reply_deadline: Instant,
     /// Whether `Item::Stop` has been sent to dispatch.
-    is_last_sent: bool,
+    is_stop_sent: bool,
     /// Whether dispatch has exited.
     drained: bool,
     /// Whether the events that no other member has received have been written back to the journal after the
     /// final checkpoint.
-    keeps_events: bool,
+    has_kept_events: bool,
     /// Whether the engine has left the cluster.
     left: bool,
 }
@@ -162,13 +164,13 @@ struct Stopping {
 impl Stopping {
     fn new(now: Instant, timeout: Duration) -> Stopping {
         let deadline = now + timeout;
-        let answers_until = now + timeout / 4 * 3;
+        let reply_deadline = now + timeout / 4 * 3;
         Stopping {
             deadline,
-            answers_until,
-            is_last_sent: false,
+            reply_deadline,
+            is_stop_sent: false,
             drained: false,
-            keeps_events: false,
+            has_kept_events: false,
             left: false,
         }
     }
@@ -177,7 +179,7 @@ impl Stopping {
     fn next(&self) -> Instant {
         match self {
             Stopping { left: true, .. } => Instant::NEVER,
-            Stopping { is_last_sent: false, drained: false, .. } => self.answers_until,
+            Stopping { is_stop_sent: false, drained: false, .. } => self.reply_deadline,
             _ => self.deadline,
         }
     }
@@ -255,7 +257,7 @@ impl Driver {
 
     /// Runs one iteration of the event loop. Returns whether more work is ready.
     fn round(&mut self, now: Instant) -> bool {
-        self.take_keys(now);
+        self.reload_credentials(now);
         self.take_reports(now);
         self.take_handovers(now);
         self.take_commands(now);
@@ -327,7 +329,7 @@ impl Driver {
 
     /// Logs a warning, once per execution, if a handler, hook or closure has been running for too long.
     fn watch_turn(&mut self, now: Instant) {
-        let Some((turn, name)) = self.core.pulse.read() else {
+        let Some((turn, name)) = self.core.turn_counter.read() else {
             self.watchdog.turn = None;
             return;
         };
@@ -335,7 +337,7 @@ impl Driver {
             self.watchdog = Watchdog { turn: Some(turn), since: now, warned: false };
         } else if now.since(self.watchdog.since) >= WATCHDOG_INTERVAL && !self.watchdog.warned {
             self.watchdog.warned = true;
-            self.core.pulse.warn();
+            self.core.turn_counter.warn();
             self.core.counted().slow_turns += 1;
             let long = now.since(self.watchdog.since);
             let text = format!("slow turn: `{name}` has run for {long:.1?} or more");
@@ -357,11 +359,11 @@ impl Driver {
     /// Signals dispatch to stop once all accepted requests have been answered, or the time allowed for that
     /// has passed.
     fn end_turns(&mut self, now: Instant) {
-        let is_waiting = |stopping: &&mut Stopping| !stopping.is_last_sent && !stopping.drained;
+        let is_waiting = |stopping: &&mut Stopping| !stopping.is_stop_sent && !stopping.drained;
         let Some(stopping) = self.stopping.as_mut().filter(is_waiting) else { return };
         let waits = self.engine.has_requests() || self.core.has_own_requests();
-        if !waits || now >= stopping.answers_until {
-            stopping.is_last_sent = true;
+        if !waits || now >= stopping.reply_deadline {
+            stopping.is_stop_sent = true;
             self.engine.refuse_calls(); // acknowledged calls run before the `stopping` hook
             self.core.mailbox.push(Item::Stop);
             if waits {
@@ -397,7 +399,7 @@ impl Driver {
         // The final checkpoint has replaced the event records. Write back those that no other member has, so
         // that the next process can still send them.
         if all_acknowledged
-            && !std::mem::replace(&mut stopping.keeps_events, true)
+            && !std::mem::replace(&mut stopping.has_kept_events, true)
             && let Some(log) = log
         {
             log.keep(self.engine.only_here());
@@ -410,7 +412,7 @@ impl Driver {
             self.dispatch.abort();
         }
         if !stopping.drained && log.is_none_or(|log| log.has_capacity()) {
-            self.core.blame(Cause::Overdue);
+            self.core.set_stop_error(Cause::Overdue);
         } else if let Some(log) = log.filter(|log| !log.is_idle()) {
             let limit = self.core.config.stop_timeout;
             let has_events = log.has_all_events() && log.has_handled_events();
@@ -427,7 +429,7 @@ impl Driver {
                     "devts",
                     format_args!("leaving, although the disk is not up to date: {text}"),
                 );
-                self.core.blame(Cause::Data(text));
+                self.core.set_stop_error(Cause::Data(text));
             }
         } else if overdue {
             self.core.log_line(

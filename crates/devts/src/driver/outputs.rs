@@ -1,6 +1,7 @@
 //! Executes the engine's outputs in order.
 
 use super::{Driver, seeds};
+use crate::api::handle::StopError;
 use crate::diagnostics::awaited::{GAPS, NO_STATE};
 use crate::driver::dial::{DialTarget, dial};
 use crate::members::member::{Member, PeerEvent};
@@ -8,11 +9,12 @@ use crate::members::picks::UNAVAILABLE;
 use crate::members::views::View;
 use crate::message::rejected::Rejected;
 use crate::node_core::Cause;
+use crate::node_core::join_error::JoinError;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
 use crate::sync::lock;
+use crate::text::one_line;
 use crate::traces::TRACEPARENT;
-use crate::{JoinError, StopError};
 use devts_proto::claim::Vector;
 use devts_proto::engine::{
     Call, ChangeKind, CloseReason, DialBack, MemberChange, Output, Refusal, Room, Target, Undeliverable,
@@ -168,14 +170,14 @@ impl Driver {
 
     fn dial(&mut self, link: LinkId, to: Target) {
         let goal = match to {
-            Target::Seed(index) => self.seed_goal(link, index),
+            Target::Seed(index) => self.start_seed_dial(link, index),
             Target::Address(address) => DialTarget::Address(address),
         };
         dial(&self.core, link, goal);
     }
 
     fn close(&mut self, id: LinkId, reason: &CloseReason, last: &[u8]) {
-        if let Some(why) = seeds::ending(reason) {
+        if let Some(why) = seeds::close_fault(reason) {
             self.note_seed(id, why);
         }
         let peer = self.links.get(&id).map(|link| link.peer);
@@ -390,9 +392,4 @@ impl Driver {
         self.core.log_problem(level, "devts::node", &rejected.kind(), &rejected);
         self.items.push_back(Item::Rejected(rejected));
     }
-}
-
-/// Replaces control characters in a peer's text, so that it cannot forge log lines.
-pub(super) fn one_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

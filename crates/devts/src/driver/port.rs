@@ -11,7 +11,7 @@ use super::link::LinkStream;
 use crate::node_core::Core;
 use crate::sync::lock;
 use bytes::Bytes;
-use devts_proto::wire::{Decoder, Frame};
+use devts_proto::wire::Frame;
 use devts_proto::{Instant, LinkId, NodeId};
 use devts_rt::Listener;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -148,20 +148,6 @@ impl Drop for Registration {
             // If the successor is stopping too, its task is aborted, and its own drop passes the job on.
             successor.start_accepting();
         }
-    }
-}
-
-/// Reads the first frame of an accepted connection, to learn which node the peer wants.
-#[derive(Debug)]
-pub(super) struct HelloReader {
-    decoder: Decoder,
-    /// The decoder fails on an oversized first frame, which bounds this buffer.
-    received: Vec<u8>,
-}
-
-impl HelloReader {
-    pub(super) fn new() -> HelloReader {
-        HelloReader { decoder: Decoder::new(crc32c::crc32c_append), received: Vec::new() }
     }
 }
 

@@ -59,7 +59,10 @@ impl Driver {
     /// Records the loss or the return of an instance.
     pub(super) fn note_reunion(&mut self, now: Instant, change: &MemberChange) {
         let address = change.member.address;
-        if !self.core.takes_states || !self.joined || self.just_joined || address == *lock(&self.core.address)
+        if !self.core.accepts_snapshots
+            || !self.joined
+            || self.just_joined
+            || address == *lock(&self.core.address)
         {
             return;
         }
@@ -95,7 +98,7 @@ impl Driver {
     /// Advances the current round, and queues its marker once all missed events have been passed to dispatch.
     pub(super) fn catch_up(&mut self, now: Instant) {
         // A process that was suspended has seen no member fail, and learns of its absence only this way.
-        if let Some(peer) = self.engine.take_removal().filter(|_| self.core.takes_states && self.joined)
+        if let Some(peer) = self.engine.take_removal().filter(|_| self.core.accepts_snapshots && self.joined)
             && let Some(address) = self.core.views.view().member(peer).map(|member| member.address)
         {
             self.forget_completed_reunion();

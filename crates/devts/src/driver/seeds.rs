@@ -3,9 +3,9 @@
 
 use super::Driver;
 use super::dial::DialTarget;
-use super::outputs::one_line;
-use crate::joining::seed_fault::SeedFault;
+use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
+use crate::text::one_line;
 use devts_proto::LinkId;
 use devts_proto::engine::{CloseReason, DialFailure, Refusal};
 
@@ -26,7 +26,7 @@ impl Seed {
 
 impl Driver {
     /// Starts a dial of the seed address at `index`, and returns its target.
-    pub(super) fn seed_goal(&mut self, link: LinkId, index: usize) -> DialTarget {
+    pub(super) fn start_seed_dial(&mut self, link: LinkId, index: usize) -> DialTarget {
         let seed = &mut self.seeds[index];
         (seed.dials, seed.link) = (seed.dials + 1, Some(link));
         DialTarget::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
@@ -51,7 +51,7 @@ pub(super) fn failure(why: DialFailure) -> SeedFault {
 
 /// Maps the reason for closing a connection to a seed fault. Returns `None` if the connection may have
 /// reached a member.
-pub(super) fn ending(reason: &CloseReason) -> Option<SeedFault> {
+pub(super) fn close_fault(reason: &CloseReason) -> Option<SeedFault> {
     let why = match reason {
         CloseReason::Refused(Refusal::SelfConnect) => return Some(SeedFault::Itself),
         CloseReason::Refused(Refusal::Leaving) => "a node that is joining or leaving".into(),

@@ -2,10 +2,10 @@
 
 use super::Driver;
 use super::buffer::MAX_READ;
+use super::hello::HelloReader;
 use super::link::{LinkStream, Read};
-use super::port::HelloReader;
 use super::seeds;
-use crate::joining::seed_fault::SeedFault;
+use crate::node_core::seed_fault::SeedFault;
 use crate::queues::report::{Dialled, Report};
 use crate::secure::Fault;
 use bytes::Bytes;

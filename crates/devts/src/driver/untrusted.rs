@@ -2,9 +2,9 @@
 //! rotation.
 
 use super::{Driver, LinkStream};
-use crate::JoinError;
-use crate::joining::seed_fault::SeedFault;
-use crate::secure::{self, Fault, Proof, Secure};
+use crate::node_core::join_error::JoinError;
+use crate::node_core::seed_fault::SeedFault;
+use crate::secure::{self, Fault, OwnCredential, Secure};
 use devts_proto::{Instant, LinkId};
 use log::Level;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Driver {
         let peer = link.peer;
         let accepted = link.accepted;
         let (stream, rest) = link.into_rest(&[]);
-        let proof = self.secure.as_ref().map_or(Proof::Key, Secure::proof);
+        let proof = self.secure.as_ref().map_or(OwnCredential::Key, Secure::proof);
         let answer = match fault {
             Fault::Tls => secure::ALERT.to_vec(),
             Fault::Plaintext => secure::refusal(proof),
@@ -64,7 +64,7 @@ impl Driver {
 
     /// Reloads changed keys or certificates, and closes the links that relied on a removed key or authority.
     /// The engine redials them.
-    pub(super) fn take_keys(&mut self, now: Instant) {
+    pub(super) fn reload_credentials(&mut self, now: Instant) {
         let Some(secure) = &mut self.secure else { return };
         let has_changed = secure.refresh().unwrap_or_else(|why| {
             secure::warn_of_unusable(&self.core, &why);
@@ -78,8 +78,8 @@ impl Driver {
         let outdated: Vec<LinkId> =
             self.links.iter().filter(|(_, link)| outdated(link)).map(|(id, _)| *id).collect();
         let what = match secure.proof() {
-            Proof::Key => "cluster keys",
-            Proof::Certificate(_) => "certificates",
+            OwnCredential::Key => "cluster keys",
+            OwnCredential::Certificate(_) => "certificates",
         };
         self.core.log_line(
             Level::Info,

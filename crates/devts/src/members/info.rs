@@ -1,11 +1,11 @@
 //! Encodes the metadata ("info") that a node publishes about itself, and checks its schema before it is
 //! decoded.
 
-use crate::encode::{self, CodecError, EncodeError};
 use crate::error;
-use crate::schema::{self, Layout};
 use crate::sync::lock;
 use bytes::Bytes;
+use devts_codec::encode::{self, CodecError, EncodeError};
+use devts_codec::schema::{self, Layout};
 use devts_proto::NodeId;
 use devts_proto::claim::Claim;
 use devts_proto::config::MAX_INFO;
@@ -34,7 +34,7 @@ pub(crate) struct Published {
 pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError> {
     let mut body = Vec::new();
     match encode::append(&mut body, [], info, MAX_INFO) {
-        Ok(_) => Ok(Published { info: body.into(), schema: schema::written(info).to_string() }),
+        Ok(_) => Ok(Published { info: body.into(), schema: Layout::of_value(info).to_string() }),
         Err(EncodeError::TooLarge { len, max }) => Err(InfoError::TooLarge { len, max }),
         Err(EncodeError::Serde(error)) => Err(InfoError::Encode(error)),
     }
@@ -55,7 +55,7 @@ struct Schemas {
 
 /// Evicts entries so that `key` can be inserted without exceeding [`MAX_ENTRIES`]. Entries that are no longer
 /// `needed` are evicted first.
-pub(crate) fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: impl Fn(&K) -> bool) {
+pub(crate) fn evict_for<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: impl Fn(&K) -> bool) {
     if map.len() < MAX_ENTRIES || map.contains_key(key) {
         return;
     }
@@ -70,7 +70,7 @@ impl Infos {
     /// node is a member or may rejoin.
     pub(crate) fn learn(&self, node: NodeId, info: u32, schema: String, is_known: impl Fn(&NodeId) -> bool) {
         let schemas = &mut lock(&self.0).schemas;
-        make_room(schemas, &node, is_known);
+        evict_for(schemas, &node, is_known);
         schemas.insert(node, (info, schema));
     }
 
@@ -82,8 +82,7 @@ impl Infos {
     /// Returns whether a member's info is the digest of a `Kv`, which changes with every write.
     ///
     /// Applications read that digest with `Member::info`, so it has to be published as info, and membership
-    /// records have no flag to mark it. It is recognised by the node's kind and the info's schema instead,
-    /// which also works for older releases.
+    /// records have no flag to mark it. It is recognised by the node's kind and the info's schema instead.
     pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
         let is_digest = |(checksum, schema): &(u32, String)| {
             schema == KV_DIGEST_SCHEMA && *checksum == crc32c::crc32c(&claim.info)
@@ -100,15 +99,15 @@ impl Infos {
             return misread.clone();
         }
         drop(known); // computing the schema runs the user's `Deserialize`
-        let misread = Layout::of(&key.0).misread_as(&Layout::of(&schema::of_taken::<T>()));
-        let misread = misread.filter(|misread| misread.is_sure).map(|misread| {
+        let misread = Layout::parse(&key.0).misread_as(&Layout::parse(&schema::of_decoded::<T>()));
+        let misread = misread.filter(|misread| misread.is_certain).map(|misread| {
             format!(
-                "{}: read the info as the type that the node published, or use `devts::Cbor`",
+                "{}: read the info as the type that the node published, or use `devts::codecs::Cbor`",
                 misread.what
             )
         });
         let known = &mut lock(&self.0).misread;
-        make_room(known, &key, |_| true);
+        evict_for(known, &key, |_| true);
         known.insert(key, misread.clone());
         misread
     }
@@ -164,7 +163,7 @@ impl std::error::Error for InfoError {
 
 #[cfg(test)]
 mod tests {
-    use super::{Infos, MAX_ENTRIES, encode_info, make_room};
+    use super::{Infos, MAX_ENTRIES, encode_info, evict_for};
     use devts_proto::NodeId;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
@@ -175,7 +174,7 @@ mod tests {
     fn entries_of_unknown_nodes_are_removed_first() {
         let mut map = BTreeMap::new();
         for node in 0..=MAX_ENTRIES {
-            make_room(&mut map, &node, |node| *node < 3);
+            evict_for(&mut map, &node, |node| *node < 3);
             map.insert(node, ());
         }
         assert_eq!(map.into_keys().collect::<Vec<_>>(), [0, 1, 2, MAX_ENTRIES]);

@@ -1,8 +1,8 @@
 //! Cluster members, and the events that report changes to them.
 
-use crate::encode::{CodecError, DecodeError, decode};
 use crate::members::info::Infos;
 use bytes::Bytes;
+use devts_codec::encode::{CodecError, DecodeError, decode};
 use devts_proto::claim::{Claim, GUEST};
 use devts_proto::engine::ChangeKind;
 use devts_proto::{Life, NodeId};

@@ -1,6 +1,6 @@
 //! Round-robin load balancing for [`Cluster::pick_node`](crate::Cluster::pick_node).
 
-use crate::members::info::make_room;
+use crate::members::info::evict_for;
 use crate::members::member::Member;
 use crate::sync::lock;
 use devts_proto::{Life, NodeId};
@@ -47,7 +47,7 @@ impl Picks {
         let unavailable = &mut lock(&self.0).unavailable;
         unavailable.retain(|node, (_, expiry)| *node != member.node && now < *expiry);
         if !hint.is_empty() {
-            make_room(unavailable, &member.node, |_| true);
+            evict_for(unavailable, &member.node, |_| true);
             unavailable.insert(member.node, (member.boot, now + HINT_TTL));
         }
     }

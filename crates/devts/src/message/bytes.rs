@@ -97,7 +97,7 @@ thread_local! {
 }
 
 /// Runs `decode`, letting large [`Bytes`] in the result share the memory of `source`.
-pub(crate) fn sharing<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T {
+pub(crate) fn with_shared_source<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T {
     /// Restores the previous source on drop, even if `decode` panics.
     struct RestoreSource(bytes::Bytes);
     impl Drop for RestoreSource {
@@ -159,7 +159,7 @@ impl<'de> Visitor<'de> for BytesVisitor {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, sharing};
+    use super::{Bytes, with_shared_source};
 
     #[test]
     fn bytes_are_encoded_with_length_prefix() {
@@ -172,9 +172,23 @@ mod tests {
     fn large_parts_of_a_buffer_are_not_copied() {
         let source = bytes::Bytes::from(postcard::to_allocvec(&(vec![7u8; 20], vec![8u8; 9])).unwrap());
         let decode = || postcard::from_bytes::<(Bytes, Bytes)>(&source).unwrap();
-        let (large, small) = sharing(&source, decode);
+        let (large, small) = with_shared_source(&source, decode);
         assert!(large.as_ptr() == source[1..].as_ptr() && large[..] == [7; 20]);
         assert!(!source.as_ptr_range().contains(&small.as_ptr()) && small[..] == [8; 9]);
         assert_ne!(decode().0.as_ptr(), large.as_ptr(), "memory is only shared inside `sharing`");
+    }
+
+    #[test]
+    fn both_codecs_accept_the_type() {
+        use devts_codec::encode::{Cbor, Codec, Postcard, WithCodec};
+        use devts_codec::schema::of_event;
+
+        assert_eq!(of_event::<Bytes, (), Postcard>().fault, None);
+        assert_eq!(of_event::<Bytes, (), Cbor>().fault, None);
+        let bytes = Bytes::from(vec![1, 200]);
+        let encoded = WithCodec(Codec::Cbor, &bytes).to_vec().unwrap();
+        assert_eq!(Codec::Cbor.decode(&encoded), Ok(bytes));
+        let announces_huge_length = [0x5b, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
+        assert!(Codec::Cbor.decode::<Bytes>(&announces_huge_length).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! [`Cbor`], which embeds a CBOR value in a postcard message.
 
-use crate::encode;
+use devts_codec::encode;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 
@@ -50,7 +50,7 @@ pub struct Cbor<T>(pub T);
 
 impl<T: Serialize> Serialize for Cbor<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let bytes = encode::inner(&self.0).map_err(S::Error::custom)?;
+        let bytes = encode::encode_nested(&self.0).map_err(S::Error::custom)?;
         serializer.serialize_bytes(&bytes)
     }
 }
@@ -58,6 +58,26 @@ impl<T: Serialize> Serialize for Cbor<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Cbor<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Cbor<T>, D::Error> {
         let bytes = bytes::Bytes::deserialize(deserializer)?;
-        encode::decode_inner(&bytes).map(Cbor).map_err(D::Error::custom)
+        encode::decode_nested(&bytes).map(Cbor).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Cbor;
+    use devts_codec::encode::{EncodeError, Postcard, append};
+    use devts_codec::schema::{self, Check};
+
+    #[test]
+    fn error_of_a_nested_cbor_value_is_preserved() {
+        let refused = append(&mut Vec::new(), [], &(1u8, Cbor(Some(None::<u8>))), 10);
+        let Err(EncodeError::Serde(error)) = refused else { panic!("{refused:?}") };
+        assert!(error.to_string().contains("`Some(None)`"), "{error}");
+    }
+
+    #[test]
+    fn values_with_nested_cbor_are_checked_individually() {
+        let schema = schema::of_event::<(u8, Vec<Cbor<u8>>), (), Postcard>();
+        assert_eq!((schema.fault, schema.checks[0]), (None, Check::EachValue));
     }
 }

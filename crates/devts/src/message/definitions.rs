@@ -1,9 +1,9 @@
 //! The node's table of event types, which assigns each type a short wire id and holds the definitions
 //! announced to peers.
 
-use crate::encode::{Cbor, Postcard};
-use crate::schema::{self, Check, Fingerprint, ReadBack, Schema, TableReader, read};
-use crate::{Codec, Event};
+use crate::message::event::{Event, schema_of};
+use devts_codec::encode::{Cbor, Codec, Postcard, codec_id, has_field_names};
+use devts_codec::schema::{self, Check, Fingerprint, RoundTripFn, Schema, TableReader, decodes_to_same};
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
 
@@ -16,7 +16,7 @@ pub(crate) struct EventType {
     pub(crate) codec: Codec,
     pub(crate) schema: fn() -> Schema,
     /// The functions that test-decode an event and a reply, in that order.
-    pub(crate) read: [ReadBack; 2],
+    pub(crate) read: [RoundTripFn; 2],
 }
 
 impl EventType {
@@ -26,11 +26,11 @@ impl EventType {
             name: E::NAME,
             version: E::VERSION,
             codec: E::CODEC,
-            schema: schema::of::<E>,
-            read: if const { E::CODEC.names_fields() } {
-                [read::<E, Cbor>, read::<E::Reply, Cbor>]
+            schema: schema_of::<E>,
+            read: if const { has_field_names(E::CODEC) } {
+                [decodes_to_same::<E, Cbor>, decodes_to_same::<E::Reply, Cbor>]
             } else {
-                [read::<E, Postcard>, read::<E::Reply, Postcard>]
+                [decodes_to_same::<E, Postcard>, decodes_to_same::<E::Reply, Postcard>]
             },
         }
     }
@@ -74,7 +74,7 @@ impl Types {
     /// Records that values of this type may omit a field in CBOR, and must be checked from now on.
     pub(crate) fn set_incomplete(&mut self, ty: TypeId) {
         if let Some((_, Some(Check::Passed))) = self.checked(ty) {
-            self.ids[self.last].2 = Some(Check::Incomplete);
+            self.ids[self.last].2 = Some(Check::SkippedFields);
         }
     }
 
@@ -110,7 +110,7 @@ impl Types {
         {
             return Some((*id, None));
         }
-        let entry = TypeEntry { name: name.into(), version, shape: 0, codec: codec.number() };
+        let entry = TypeEntry { name: name.into(), version, shape: 0, codec: codec_id(codec) };
         let id = self.push(entry.clone())?;
         self.named.push((name, version, id));
         Some((id, Some(entry)))
@@ -172,13 +172,13 @@ const UNDECODABLE: u8 = 251;
 /// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
 /// type itself.
 pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
-    schema::entries(ty.name, ty.version, &(ty.schema)().fingerprint)
+    schema::table_entries(ty.name, ty.version, &(ty.schema)().fingerprint)
 }
 
 /// Feeds the next table entry to `reader`. Returns the fingerprint, or `None` if the entry does not describe
 /// a type.
 pub(crate) fn next_type(reader: &mut TableReader, entry: &TypeEntry) -> Option<Fingerprint> {
-    if matches!(entry.codec, HANDLED | UNDECODABLE) { None } else { reader.next(entry) }
+    if matches!(entry.codec, HANDLED | UNDECODABLE) { None } else { reader.read_entry(entry) }
 }
 
 /// Iterates over the types in a table, with their fingerprints.
@@ -208,7 +208,7 @@ pub(crate) struct Definition {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) codec: Codec,
     /// The function that test-decodes a reply, and whether every reply must be checked before it is sent.
-    pub(crate) reply: (ReadBack, Check),
+    pub(crate) reply: (RoundTripFn, Check),
 }
 
 impl Definition {
@@ -221,8 +221,8 @@ impl Definition {
         let schema = (ty.schema)();
         if let Some(fault) = schema.fault {
             log::warn!(target: "devts::node", "event `{}` will not arrive: {fault}", ty.name);
-        } else if let Some(hidden) = schema.hidden {
-            log::warn!(target: "devts::node", "event `{}`: {hidden}", ty.name);
+        } else if let Some(uncovered) = schema.uncovered {
+            log::warn!(target: "devts::node", "event `{}`: {uncovered}", ty.name);
         }
         Definition {
             version: ty.version,
@@ -243,7 +243,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{EventType, Types, is_name};
-    use crate::schema::Check;
+    use devts_codec::schema::Check;
     use devts_proto::claim::TypeEntry;
     use std::any::TypeId;
 
@@ -252,16 +252,16 @@ mod tests {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct B;
 
-    impl crate::Event for A {
+    impl crate::message::event::Event for A {
         const NAME: &'static str = "a";
         type Reply = ();
     }
-    impl crate::Event for B {
+    impl crate::message::event::Event for B {
         const NAME: &'static str = "b";
         type Reply = ();
     }
 
-    fn entries<E: crate::Event>() -> Vec<TypeEntry> {
+    fn entries<E: crate::message::event::Event>() -> Vec<TypeEntry> {
         super::entries(&EventType::of::<E>())
     }
 

@@ -1,8 +1,12 @@
-//! Event type definitions on the wire, wrappers for payloads, and reports of rejected events.
+//! Events: the `Event` trait, type definitions on the wire, wrappers for payloads, and reports of rejected
+//! events.
 
 pub(crate) mod bytes;
 #[cfg(feature = "cbor")]
 pub(crate) mod cbor;
 pub(crate) mod definitions;
+pub(crate) mod event;
+#[cfg(test)]
+pub(crate) mod fixtures;
 pub(crate) mod named;
 pub(crate) mod rejected;

@@ -1,8 +1,10 @@
 //! `Named`: events whose name is known only at run time.
 
+use crate::error::{Error, Result};
 use crate::message::definitions;
+use crate::message::event::Event;
 use crate::sync::lock;
-use crate::{Codec, Error, Event, Result};
+use devts_codec::encode::Codec;
 use serde::de::{DeserializeOwned, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
 //! The reports that are passed to the `rejected` hook.
 
-use crate::encode::DecodeError;
-use crate::{Error, Undeliverable};
+use crate::error::Error;
+use devts_codec::encode::DecodeError;
+use devts_proto::engine::Undeliverable;
 use devts_proto::{Life, NodeId};
 use std::fmt;
 

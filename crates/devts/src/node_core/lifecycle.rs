@@ -2,9 +2,9 @@
 
 use super::Core;
 use super::grace::Grace;
-use crate::JoinError;
+use crate::node_core::join_error::JoinError;
 use crate::queues::command::{Command, Commands};
-use crate::queues::outbox::Shut;
+use crate::queues::outbox::ShutdownStage;
 use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
 use std::future::poll_fn;
@@ -63,15 +63,15 @@ impl Lifecycle {
 
 /// Why a node is not ready.
 #[derive(Clone, Debug)]
-pub(crate) struct Objection {
+pub(crate) struct NotReadyReason {
     pub(crate) reason: String,
     /// Whether the process can serve most requests anyway.
     pub(crate) can_serve: bool,
 }
 
-impl Objection {
-    pub(crate) fn cannot_serve(reason: impl Into<String>) -> Objection {
-        Objection { reason: reason.into(), can_serve: false }
+impl NotReadyReason {
+    pub(crate) fn cannot_serve(reason: impl Into<String>) -> NotReadyReason {
+        NotReadyReason { reason: reason.into(), can_serve: false }
     }
 }
 
@@ -104,22 +104,24 @@ impl Core {
     }
 
     /// Returns the reason why the node cannot serve requests, if there is one.
-    pub(crate) fn not_ready(&self) -> Option<Objection> {
+    pub(crate) fn not_ready(&self) -> Option<NotReadyReason> {
         if self.is_stopping() {
-            return Some(Objection::cannot_serve("it is stopping or has failed"));
+            return Some(NotReadyReason::cannot_serve("it is stopping or has failed"));
         }
         // Requesting a snapshot does not make the node unready, because the request is often refused at once.
         // Handlers are paused for long only while a snapshot is actually being transferred.
         if let Some(arriving) = self.awaited.get().filter(|arriving| arriving.len > 0) {
-            return Some(Objection::cannot_serve(format!("it is catching up, and has received {arriving}")));
+            return Some(NotReadyReason::cannot_serve(format!(
+                "it is catching up, and has received {arriving}"
+            )));
         }
         if self.catch_up.is_unready() {
-            return Some(Objection::cannot_serve(
+            return Some(NotReadyReason::cannot_serve(
                 "it is catching up on the events that it missed while it was cut off",
             ));
         }
         if self.is_disk_full() {
-            return Some(Objection::cannot_serve("its disk is full"));
+            return Some(NotReadyReason::cannot_serve("its disk is full"));
         }
         lock(&self.not_ready_reason).clone()
     }
@@ -136,7 +138,7 @@ impl Core {
         if !self.stopping(cause) {
             return;
         }
-        let woken = self.outbox().shut(Shut::Outside);
+        let woken = self.outbox().shut(ShutdownStage::ExternalRefused);
         woken.wake();
         self.command(Command::Stop);
         self.driver.wake(); // a handler that blocks its thread may be deferring an earlier wakeup
@@ -155,7 +157,7 @@ impl Core {
     }
 
     /// Replaces the cause of a requested stop with an error that occurred during the shutdown.
-    pub(crate) fn blame(&self, cause: Cause) {
+    pub(crate) fn set_stop_error(&self, cause: Cause) {
         let mut lifecycle = lock(&self.lifecycle);
         if let Stage::Stopping(known @ Cause::Requested) = &mut lifecycle.stage {
             *known = cause;
@@ -165,14 +167,14 @@ impl Core {
     /// Records that the runtime is dropping the node's tasks, so a graceful shutdown is impossible.
     pub(crate) fn abandoned(&self) {
         self.stopping(Cause::HostGone);
-        self.blame(Cause::HostGone);
+        self.set_stop_error(Cause::HostGone);
     }
 
     /// Records that dispatch has exited. No further messages are accepted.
     pub(crate) fn drained(&self) {
         self.mailbox.close();
         self.subscribers.close();
-        let woken = self.outbox().shut(Shut::All);
+        let woken = self.outbox().shut(ShutdownStage::DispatchExited);
         woken.wake();
         self.command(Command::Drained);
     }
@@ -188,7 +190,7 @@ impl Core {
         drop((joining, dialled_back, reports));
         let mut outbox = self.outbox();
         let mut queue = Commands::default();
-        let woken = outbox.shut(Shut::Dead);
+        let woken = outbox.shut(ShutdownStage::DriverExited);
         let more = outbox.swap(&mut queue, None);
         let urgent = outbox.take_urgent();
         drop(outbox);
@@ -216,7 +218,7 @@ impl Core {
     }
 
     pub(super) async fn wait_for<T>(&self, condition: impl Fn(&Lifecycle) -> Option<T>) -> T {
-        let mut waiting = Waiting { core: self, key: None };
+        let mut waiting = WaiterGuard { core: self, key: None };
         poll_fn(|cx| {
             let mut lifecycle = lock(&self.lifecycle);
             if let Some(result) = condition(&lifecycle) {
@@ -230,12 +232,12 @@ impl Core {
 }
 
 /// Deregisters a waker when its future is dropped.
-struct Waiting<'a> {
+struct WaiterGuard<'a> {
     core: &'a Core,
     key: Option<u64>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             lock(&self.core.lifecycle).waiters.remove(key);

@@ -1,8 +1,9 @@
-//! Logging on behalf of a node: lines start with the node's name and go through [`crate::logging`].
+//! Logging on behalf of a node: lines start with the node's name and go through
+//! [`crate::diagnostics::logging`].
 
 use super::Core;
+use crate::diagnostics::logging::problems::INTERVAL;
 use crate::diagnostics::why::{Fact, What};
-use crate::logging::problems::INTERVAL;
 use log::Level;
 use std::fmt::Display;
 use std::time::Duration;

@@ -3,8 +3,7 @@
 
 use crate::error;
 use crate::node_core::Core;
-use crate::sync::lock;
-use crate::sync::within;
+use crate::sync::{lock, within};
 use devts_rt::BoxFuture;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -29,13 +28,13 @@ type Lookup = Shared<BoxFuture<Answer>>;
 
 /// The lookup state of one host name.
 #[derive(Default)]
-struct Name {
+struct NameState {
     /// The time at which the name was first looked up, on the runtime's clock.
     since: Duration,
     /// The addresses from the last successful lookup. They are used while DNS is failing.
     known: Vec<SocketAddr>,
     /// The addresses that earlier dials connected to, most recent last.
-    led_to: Vec<SocketAddr>,
+    connected_to: Vec<SocketAddr>,
     pending: Option<Lookup>,
     /// The error of the last lookup.
     failure: Option<String>,
@@ -43,7 +42,7 @@ struct Name {
 
 /// The lookup state of all seed names.
 #[derive(Default)]
-pub(crate) struct Lookups(Mutex<BTreeMap<String, Name>>);
+pub(crate) struct Lookups(Mutex<BTreeMap<String, NameState>>);
 
 impl std::fmt::Debug for Lookups {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -62,7 +61,7 @@ impl Lookups {
         let mut names = lock(&self.0);
         let state = names
             .entry(name.to_string())
-            .or_insert_with(|| Name { since: core.runtime.now(), ..Name::default() });
+            .or_insert_with(|| NameState { since: core.runtime.now(), ..NameState::default() });
         let lookup = state.pending.get_or_insert_with(|| {
             let answer = core.transport.resolve(name.to_string());
             answer.map(|answer| answer.map_err(Arc::new)).boxed().shared()
@@ -74,25 +73,25 @@ impl Lookups {
     /// Records that a dial of `name` connected to `address`.
     pub(crate) fn note_dialled(&self, name: &str, address: SocketAddr) {
         if let Some(name) = lock(&self.0).get_mut(name) {
-            name.led_to.retain(|known| *known != address);
-            name.led_to.push(address);
-            let excess = name.led_to.len().saturating_sub(MAX_REMEMBERED);
-            name.led_to.drain(..excess);
+            name.connected_to.retain(|known| *known != address);
+            name.connected_to.push(address);
+            let excess = name.connected_to.len().saturating_sub(MAX_REMEMBERED);
+            name.connected_to.drain(..excess);
         }
     }
 
     /// Sorts the addresses so that those that were connected to most recently come last. Untried addresses
     /// get priority because the nodes that were already reached may be unable to admit this node.
-    pub(crate) fn put_last(&self, name: &str, addresses: &mut [SocketAddr]) {
+    pub(crate) fn sort_untried_first(&self, name: &str, addresses: &mut [SocketAddr]) {
         if let Some(name) = lock(&self.0).get(name) {
-            addresses.sort_by_key(|address| name.led_to.iter().position(|known| known == address));
+            addresses.sort_by_key(|address| name.connected_to.iter().position(|known| known == address));
         }
     }
 
     /// Returns whether `name` was first looked up so recently that it is still worth waiting for it to
     /// resolve.
     pub(crate) fn is_awaited(&self, core: &Core, name: &str) -> bool {
-        let age = |name: &Name| core.runtime.now().saturating_sub(name.since);
+        let age = |name: &NameState| core.runtime.now().saturating_sub(name.since);
         lock(&self.0).get(name).is_some_and(|name| age(name) < first_timeout(core))
     }
 

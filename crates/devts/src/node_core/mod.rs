@@ -4,36 +4,39 @@
 mod catch_up;
 mod driver_waker;
 pub(crate) mod grace;
+pub(crate) mod join_error;
+mod journal;
 mod lifecycle;
 mod logs;
 pub(crate) mod lookups;
 pub(crate) mod outgoing;
+pub(crate) mod seed_fault;
 mod stop_guards;
 pub(crate) mod tasks;
 pub(crate) mod turn;
 
-use crate::JoinError;
 use crate::config::{Config, OnMinority, OnPanic};
 use crate::data::log::{Log, Mode};
 use crate::diagnostics::awaited::Awaited;
+use crate::diagnostics::logging::lines::Lines;
+use crate::diagnostics::logging::problems::Problems;
 use crate::diagnostics::monitor::Observer;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
-use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, Pulse};
-use crate::joining::seed_fault::SeedFault;
-use crate::logging::lines::Lines;
-use crate::logging::problems::Problems;
+use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, TurnCounter};
 use crate::members::info::Infos;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
 use crate::node_core::catch_up::CatchUp;
 use crate::node_core::driver_waker::DriverWaker;
+use crate::node_core::join_error::JoinError;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
+use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Mailbox;
-use crate::queues::messages::Messages;
+use crate::queues::messages::MessageSchemas;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
 use crate::queues::report::Report;
 use crate::queues::subscribers::Subscribers;
@@ -49,7 +52,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-pub(crate) use lifecycle::{Cause, Objection};
+pub(crate) use lifecycle::{Cause, NotReadyReason};
 
 /// The extra outbox capacity for handlers, hooks and closures, which cannot wait for capacity and get `Full`
 /// instead.
@@ -68,7 +71,7 @@ pub(crate) struct Core {
     /// The local addresses of the node's port, once another node of the process shares it.
     pub(crate) shared_port: OnceLock<Vec<SocketAddr>>,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
-    pub(crate) not_ready_reason: Mutex<Option<Objection>>,
+    pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
@@ -78,7 +81,7 @@ pub(crate) struct Core {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_start_alone: bool,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
-    pub(crate) takes_states: bool,
+    pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) lookups: Lookups,
@@ -92,7 +95,7 @@ pub(crate) struct Core {
     /// The waker of the driver.
     pub(crate) driver: DriverWaker,
     pub(crate) views: Arc<Views>,
-    pub(crate) messages: Messages,
+    pub(crate) messages: MessageSchemas,
     pub(crate) subscribers: Subscribers,
     pub(crate) infos: Arc<Infos>,
     /// The events that this node handles.
@@ -100,7 +103,7 @@ pub(crate) struct Core {
     pub(crate) tasks: Tasks,
     pub(crate) problems: Problems,
     pub(crate) lines: Lines,
-    pub(crate) pulse: Pulse,
+    pub(crate) turn_counter: TurnCounter,
     pub(crate) awaited: Awaited,
     pub(crate) catch_up: CatchUp,
     pub(crate) monitor: Arc<dyn Observer>,
@@ -156,7 +159,7 @@ pub(crate) struct Parts {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_start_alone: bool,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
-    pub(crate) takes_states: bool,
+    pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) join: Sender<Result<(), JoinError>>,
@@ -190,7 +193,7 @@ impl Core {
             on_minority: parts.on_minority,
             may_bootstrap: parts.may_bootstrap,
             may_start_alone: parts.may_start_alone,
-            takes_states: parts.takes_states,
+            accepts_snapshots: parts.accepts_snapshots,
             transport: parts.transport,
             lookups: Lookups::default(),
             seed_faults: Mutex::default(),
@@ -199,14 +202,14 @@ impl Core {
             mailbox: Mailbox::default(),
             driver: DriverWaker::default(),
             views: Views::new(),
-            messages: Messages::default(),
+            messages: MessageSchemas::default(),
             subscribers: Subscribers::default(),
             infos: Arc::default(),
             handled: parts.handled,
             tasks: Tasks::new(parts.runtime.clone()),
             problems: Problems::default(),
             lines: Lines::default(),
-            pulse: Pulse::default(),
+            turn_counter: TurnCounter::default(),
             awaited: Awaited::default(),
             catch_up: CatchUp::default(),
             monitor: parts.monitor,

@@ -3,15 +3,15 @@
 use super::Core;
 use crate::data::log::Mode;
 use crate::diagnostics::queries::is_query;
-use crate::encode::{Codec, CodecError, Encode};
 use crate::message::definitions::{self, EventType};
+use crate::message::event::Event;
 use crate::queues::command::CallKind;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::{Caller, Outbox, Refused};
-use crate::schema::{AnyValue, Check, ToSend};
 use crate::traces::{self, TRACEPARENT, TraceContext};
-use crate::{Event, schema};
 use bytes::Bytes;
+use devts_codec::encode::{Codec, CodecError, Encode, has_field_names};
+use devts_codec::schema::{self, AnyValue, Check, ValueToSend};
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
@@ -39,18 +39,18 @@ impl<'a> AnyEvent<'a> {
 }
 
 /// The locked outbox, the index of the event's type, and the value to encode.
-type Accepted<'a, 'b> = (MutexGuard<'a, Outbox>, u16, ToSend<'b, dyn AnyValue + 'b>);
+type Accepted<'a, 'b> = (MutexGuard<'a, Outbox>, u16, ValueToSend<'b, dyn AnyValue + 'b>);
 
 impl Core {
     /// Locks the outbox for an event, registering and checking its type if necessary.
     fn outbox_for<'a>(&self, event: &AnyEvent<'a>) -> Result<Accepted<'_, 'a>, Refused> {
         let mut outbox = self.outbox();
         if let Some((ty, Some(Check::Passed))) = outbox.types.checked(event.ty.id) {
-            return Ok((outbox, ty, ToSend::InPlace(event.ty.codec, event.value)));
+            return Ok((outbox, ty, ValueToSend::Unencoded(event.ty.codec, event.value)));
         }
         drop(outbox);
         let (outbox, ty, bytes) = self.check(event)?;
-        Ok((outbox, ty, ToSend::Encoded(bytes)))
+        Ok((outbox, ty, ValueToSend::Encoded(bytes)))
     }
 
     /// The slow path of [`Self::outbox_for`], for a new type or one whose values must be checked
@@ -59,7 +59,7 @@ impl Core {
     fn check(&self, event: &AnyEvent<'_>) -> Result<(MutexGuard<'_, Outbox>, u16, Vec<u8>), Refused> {
         let AnyEvent { ty: event_type, named, value } = event;
         let check = if named.is_some() { Check::EachValue } else { self.check_type(event_type)? };
-        let bytes = schema::encoded(*value, event_type.codec, (event_type.read[0], check))
+        let bytes = schema::encode_checked(*value, event_type.codec, (event_type.read[0], check))
             .map_err(Refused::Encode)?;
         let mut outbox = self.outbox();
         let ty = match *named {
@@ -136,7 +136,7 @@ impl Core {
         mut caller: Caller<'_>,
         mut queue: impl FnMut(Caller<'_>) -> Result<(), Refused>,
     ) -> Result<(), Refused> {
-        if !ty.1.names_fields() {
+        if !has_field_names(ty.1) {
             return queue(caller);
         }
         match queue(caller.reborrow()) {
@@ -167,7 +167,8 @@ impl Core {
             drop(outbox);
             return self.emit_any(&AnyEvent::new(event), context, to_self, caller);
         };
-        let appended = self.append((&mut outbox, ty), &ToSend::InPlace(E::CODEC, event), to_self, caller)?;
+        let appended =
+            self.append((&mut outbox, ty), &ValueToSend::Unencoded(E::CODEC, event), to_self, caller)?;
         drop(outbox);
         self.emitted(appended);
         Ok(())
@@ -229,7 +230,7 @@ impl Core {
         &self,
         context: Option<Box<TraceContext>>,
         outbox: &mut Outbox,
-        mut queue: impl FnMut(&mut Outbox, u16, &ToSend<'_, dyn AnyValue>) -> Result<(), Refused>,
+        mut queue: impl FnMut(&mut Outbox, u16, &ValueToSend<'_, dyn AnyValue>) -> Result<(), Refused>,
     ) -> Result<(), Refused> {
         let Some(context) = context else { return Ok(()) };
         let Some((ty, added)) = outbox.types.named(TRACEPARENT, 1, Codec::Postcard) else { return Ok(()) };

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 #[derive(Debug, Default)]
-struct Live {
+struct TaskList {
     next: u64,
     handles: BTreeMap<u64, AbortHandle>,
     closed: bool,
@@ -20,16 +20,16 @@ struct Live {
 #[derive(Debug)]
 pub(crate) struct Tasks {
     runtime: Arc<dyn Runtime>,
-    live: Arc<Mutex<Live>>,
+    live: Arc<Mutex<TaskList>>,
 }
 
 /// Deregisters a task when it completes, is aborted, panics or is dropped by the runtime.
-struct Listed {
-    live: Arc<Mutex<Live>>,
+struct TaskGuard {
+    live: Arc<Mutex<TaskList>>,
     id: u64,
 }
 
-impl Drop for Listed {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         let waker = {
             let mut live = lock(&self.live);
@@ -67,7 +67,7 @@ impl Tasks {
             live.next += 1;
             let id = live.next;
             live.handles.insert(id, handle.clone());
-            Listed { live: self.live.clone(), id }
+            TaskGuard { live: self.live.clone(), id }
         };
         let future = Abortable::new(future(listed.id, handle.clone()), registration);
         self.runtime.spawn(Box::pin(async move {

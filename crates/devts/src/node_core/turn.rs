@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Identifies the turn or task that is running on the current thread.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct TurnMarker {
     /// The address of the node's core, which is unique while the node exists.
     core: usize,
     /// Whether this is a handler that runs concurrently with the node's other handlers.
@@ -25,31 +25,31 @@ pub(crate) struct Mark {
 }
 
 thread_local! {
-    static TURN: Cell<Option<Mark>> = const { Cell::new(None) };
+    static TURN: Cell<Option<TurnMarker>> = const { Cell::new(None) };
 }
 
-impl Mark {
-    pub(crate) fn new(core: &Core) -> Mark {
-        Mark { core: std::ptr::from_ref(core).addr(), concurrent: false, task: None }
+impl TurnMarker {
+    pub(crate) fn new(core: &Core) -> TurnMarker {
+        TurnMarker { core: std::ptr::from_ref(core).addr(), concurrent: false, task: None }
     }
 
     /// Returns the mark for a handler that runs concurrently with others. Like any handler, it must not wait
     /// for capacity. Unlike other handlers, it may send requests to its own node.
-    pub(crate) fn concurrent(core: &Core) -> Mark {
-        Mark { concurrent: true, ..Mark::new(core) }
+    pub(crate) fn concurrent(core: &Core) -> TurnMarker {
+        TurnMarker { concurrent: true, ..TurnMarker::new(core) }
     }
 }
 
 /// Returns the mark of the current thread, if it is running a handler, hook or closure of this node.
 #[inline]
-pub(crate) fn current(core: &Core) -> Option<Mark> {
+pub(crate) fn current(core: &Core) -> Option<TurnMarker> {
     on_thread(core).filter(|mark| mark.task.is_none())
 }
 
 /// Returns the mark of the current thread, if it is running a handler, hook, closure or spawned task of this
 /// node.
 #[inline]
-pub(crate) fn on_thread(core: &Core) -> Option<Mark> {
+pub(crate) fn on_thread(core: &Core) -> Option<TurnMarker> {
     TURN.get().filter(|mark| mark.core == std::ptr::from_ref(core).addr())
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn as_task(
     task: u64,
     future: BoxFuture<()>,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let mark = Mark { task: Some(task), ..Mark::new(&core) };
+    let mark = TurnMarker { task: Some(task), ..TurnMarker::new(&core) };
     let mut future = Scope::current().instrument(future);
     async move {
         // The task keeps `core` alive, so no other node can reuse the address in `mark`.
@@ -73,7 +73,7 @@ pub(crate) fn as_task(
 
 /// Restores the thread's previous mark on drop, even after a panic. There can be a previous mark because one
 /// node's handler can be polled inside another's.
-struct Enter(Option<Mark>);
+struct Enter(Option<TurnMarker>);
 
 impl Drop for Enter {
     fn drop(&mut self) {
@@ -83,13 +83,13 @@ impl Drop for Enter {
 
 /// Runs a closure with `mark` set on the current thread.
 #[inline]
-pub(crate) fn marked<T>(mark: Mark, part: impl FnOnce() -> T) -> T {
+pub(crate) fn marked<T>(mark: TurnMarker, part: impl FnOnce() -> T) -> T {
     let _before = Enter(TURN.replace(Some(mark)));
     part()
 }
 
 /// Like [`marked`], but catches a panic and returns its message.
-pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn guard<T>(mark: TurnMarker, part: impl FnOnce() -> T) -> Result<T, String> {
     marked(mark, || catch_unwind(AssertUnwindSafe(part)).map_err(|panic| text(&*panic)))
 }
 
@@ -128,11 +128,11 @@ const BLOCKED: Duration = Duration::from_secs(1);
 /// The driver's watchdog normally logs this warning, but cannot if it shares the blocked thread.
 #[inline]
 pub(crate) fn timed<T>(core: &Core, now: &mut Duration, name: &str, part: impl FnOnce() -> T) -> T {
-    let warnings = core.pulse.warnings();
+    let warnings = core.turn_counter.warnings();
     let result = part();
     let start = std::mem::replace(now, core.runtime.now());
     let long = now.saturating_sub(start);
-    if long >= BLOCKED && core.pulse.warnings() == warnings {
+    if long >= BLOCKED && core.turn_counter.warnings() == warnings {
         core.counted().slow_turns += 1;
         let text = format!(
             "slow turn: `{name}` blocked its thread for {long:.1?}; run such work with `Context::unblock`"
@@ -148,7 +148,7 @@ pub(crate) struct Guarded<'a, T> {
     /// The cached clock, updated around each poll.
     now: &'a mut Duration,
     name: &'a str,
-    mark: Mark,
+    mark: TurnMarker,
     future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
     /// Whether the future has been suspended, which makes `now` stale.
     has_waited: bool,
@@ -158,7 +158,7 @@ impl<'a, T> Guarded<'a, T> {
     pub(crate) fn new(
         core: &'a Core,
         now: &'a mut Duration,
-        (name, mark): (&'a str, Mark),
+        (name, mark): (&'a str, TurnMarker),
         future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
     ) -> Guarded<'a, T> {
         Guarded { core, now, name, mark, future, has_waited: false }

@@ -2,7 +2,7 @@
 
 use super::env::{self, EnvError};
 use super::{Process, Settings};
-use crate::Error;
+use crate::error::Error;
 use crate::sync::lock;
 use devts_rt::Disk;
 use std::io;
@@ -129,7 +129,7 @@ impl Process {
     /// # Errors
     ///
     /// Fails as [`Process::path`] does, or if the directory cannot be created.
-    pub fn disk(&self, name: impl AsRef<Path>) -> crate::Result<Arc<dyn Disk>> {
+    pub fn disk(&self, name: impl AsRef<Path>) -> crate::error::Result<Arc<dyn Disk>> {
         let path = self.path(name)?;
         let configured = lock(&self.0.state).settings.runtime.clone();
         let runtime = configured.or_else(|| Some(self.nodes().first()?.runtime.clone()));

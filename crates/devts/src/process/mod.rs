@@ -5,7 +5,7 @@
 
 mod data;
 mod env;
-mod joining;
+mod nodes;
 mod readiness;
 mod running;
 mod settings;
@@ -21,12 +21,12 @@ use crate::driver::port::Port;
 use crate::node_core::Core;
 use crate::runtimes::catch_lost_signal;
 use crate::start::builder::{Builder, join};
+use crate::start::inherited::Inherited;
 use crate::start::seeds::ToSeeds;
 use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use env::Variables;
-use joining::Inherited;
 pub(crate) use settings::Settings;
 use std::ffi::OsString;
 use std::fmt;
@@ -109,8 +109,8 @@ impl Process {
     ///
     /// No signal is lost before `run_until`. It normally terminates the program at once. In process 1 of a
     /// container, which the kernel protects from that, it makes the joins fail with
-    /// [`JoinError::Stopped`](crate::JoinError::Stopped), and `run_until` stop without running its server.
-    /// A program that has already called [`ctrl_c`](crate::ctrl_c) receives the signal there instead.
+    /// [`JoinError::Stopped`](crate::errors::JoinError::Stopped), and `run_until` stop without running its
+    /// server. A program that has already called [`ctrl_c`](crate::ctrl_c) receives the signal there instead.
     ///
     /// # Errors
     ///
@@ -208,9 +208,9 @@ impl Process {
     /// # Errors
     ///
     /// Awaiting the builder fails as [`join`] does. It also returns
-    /// [`JoinError::Config`](crate::JoinError::Config) if a later node sets an address, cluster name,
-    /// security or admission rule of its own, and [`JoinError::Stopped`](crate::JoinError::Stopped) if the
-    /// process is stopping. The nodes that have already joined keep running.
+    /// [`JoinError::Config`](crate::errors::JoinError::Config) if a later node sets an address, cluster name,
+    /// security or admission rule of its own, and [`JoinError::Stopped`](crate::errors::JoinError::Stopped)
+    /// if the process is stopping. The nodes that have already joined keep running.
     ///
     /// # Cancel safety
     ///

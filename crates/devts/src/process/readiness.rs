@@ -1,7 +1,7 @@
 //! Whether a process can serve requests, for load balancers and rolling deployments.
 
 use super::Process;
-use crate::node_core::Objection;
+use crate::node_core::NotReadyReason;
 use crate::sync::lock;
 use std::fmt;
 
@@ -90,7 +90,7 @@ impl Process {
         self.check(|_| true)
     }
 
-    fn check(&self, counts: fn(&Objection) -> bool) -> Result<(), NotReady> {
+    fn check(&self, counts: fn(&NotReadyReason) -> bool) -> Result<(), NotReady> {
         let whole_process = |reason| Err(NotReady(Reason::Process(reason)));
         let state = lock(&self.0.state);
         if state.is_stopping {

@@ -2,12 +2,13 @@
 
 use super::{Process, systemd};
 use crate::api::cluster::Cluster;
+use crate::api::handle::StopError;
 use crate::api::run::stop_all;
+use crate::error::{Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
-use crate::{Error, Result, StopError};
 use futures_util::future::{Either, select, select_all};
 use log::Level;
 use std::error::Error as StdError;

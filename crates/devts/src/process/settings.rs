@@ -4,12 +4,12 @@ use super::data::TemporaryDirectory;
 use super::env::{
     ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, Variables,
 };
-use crate::address;
 use crate::config::ConfigError;
 use crate::driver::auto_address;
-use crate::joining::error::JoinError;
+use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
-use crate::start::builder::Options;
+use crate::start::options::Options;
+use crate::text::address;
 use devts_proto::config::MAX_NAME;
 use devts_rt::Runtime;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};

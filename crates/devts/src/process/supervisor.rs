@@ -1,8 +1,8 @@
 //! Connects a process to its supervisor: reports readiness, and turns a stop signal into a drain.
 
 use super::{Process, systemd};
-use crate::joining::error::JoinError;
 use crate::node_core::Core;
+use crate::node_core::join_error::JoinError;
 use crate::runtimes::ctrl_c;
 use crate::sync::lock;
 use futures_util::future::{Either, select};

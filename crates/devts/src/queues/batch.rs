@@ -1,7 +1,7 @@
 //! Emitted events that the driver has not taken yet. They are encoded in wire format and divided into *runs*,
 //! which are size-limited groups of consecutive events.
 
-use crate::encode::{self, Encode, EncodeError};
+use devts_codec::encode::{self, Encode, EncodeError};
 use devts_proto::claim::{EVENT_HEADER, RunMark};
 use devts_proto::config::MAX_RUN;
 

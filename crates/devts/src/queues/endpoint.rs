@@ -1,8 +1,7 @@
 //! The local end of a channel, shared between the user's handle and the driver. It buffers unread incoming
 //! messages, and counts the outgoing bytes that the engine has not accepted yet.
 
-use crate::queues::command::Command;
-use crate::queues::messages::Messages;
+use crate::queues::messages::MessageSchemas;
 use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
 use bytes::Bytes;
@@ -42,13 +41,13 @@ struct State {
     reader: Option<Waker>,
     /// The outgoing bytes that the engine has not accepted yet.
     queued: usize,
-    early: Early,
+    early: PendingOps,
     writers: Waiters,
 }
 
 /// What the user did with the channel before it was open.
 #[derive(Debug, Default)]
-pub(crate) struct Early {
+pub(crate) struct PendingOps {
     pub(crate) messages: VecDeque<Bytes>,
     /// The close and drop operations, in order.
     pub(crate) ends: Vec<ChannelEnd>,
@@ -64,7 +63,7 @@ impl Opening {
     }
 
     /// Marks the channel as open. Returns the operations that were buffered until now.
-    pub(crate) fn opened(mut self, id: ChannelId) -> (Arc<Endpoint>, Early) {
+    pub(crate) fn opened(mut self, id: ChannelId) -> (Arc<Endpoint>, PendingOps) {
         let endpoint = self.0.take().expect("a channel is opened only once");
         let mut state = lock(&endpoint.state);
         state.id = Some(id);
@@ -102,19 +101,23 @@ impl Endpoint {
         self.event.get_or_init(|| event.to_owned());
     }
 
-    /// Returns the command that announces the schema of this end's messages, unless the peers already know
-    /// it.
-    pub(crate) fn schema_of<T: Serialize>(&self, messages: &Messages, message: &T) -> Option<Command> {
+    /// Returns the message kind and the schema to announce for this end's messages, unless the peers already
+    /// know them.
+    pub(crate) fn schema_of<T: Serialize>(
+        &self,
+        messages: &MessageSchemas,
+        message: &T,
+    ) -> Option<(String, String)> {
         if self.schema_sent.swap(true, Relaxed) {
             return None;
         }
         let kind = self.kind(self.is_opener)?;
-        messages.write(&kind, message).map(|schema| Command::Announce { key: kind, value: schema })
+        messages.write(&kind, message).map(|schema| (kind, schema))
     }
 
     /// Returns a description of the schema mismatch, if decoding the peer's messages as `T` would give wrong
     /// results. The check runs on every call until the peer's schema is known and has been found compatible.
-    pub(crate) fn misread<T: DeserializeOwned>(&self, messages: &Messages) -> Option<String> {
+    pub(crate) fn misread<T: DeserializeOwned>(&self, messages: &MessageSchemas) -> Option<String> {
         if self.compared.load(Relaxed) {
             return None;
         }
@@ -136,7 +139,7 @@ impl Endpoint {
     // ---- Called by the driver ----
 
     /// Buffers an operation until the channel is open.
-    pub(crate) fn before_open(&self, act: impl FnOnce(&mut Early)) {
+    pub(crate) fn before_open(&self, act: impl FnOnce(&mut PendingOps)) {
         act(&mut lock(&self.state).early);
     }
 
@@ -254,7 +257,7 @@ fn wake_reader(reader: Option<Waker>) {
 #[cfg(test)]
 mod tests {
     use super::Endpoint;
-    use crate::queues::messages::Messages;
+    use crate::queues::messages::MessageSchemas;
     use bytes::Bytes;
     use devts_proto::engine::ChannelEnd;
     use devts_proto::{Life, NodeId};
@@ -279,12 +282,12 @@ mod tests {
         assert!(endpoint.is_over());
     }
 
-    /// Older releases may send the first message before its schema.
+    /// The schema is announced separately, and a message that arrives without it is not checked.
     #[test]
     fn messages_are_checked_once_their_schema_is_known() {
         let life = Life { node: NodeId::new(1).unwrap(), boot: 1 };
-        let here = Messages::default();
-        let there = Messages::default();
+        let here = MessageSchemas::default();
+        let there = MessageSchemas::default();
         let endpoint = Endpoint::new(life, None);
         endpoint.opened_by("numbers");
         assert_eq!(endpoint.misread::<i64>(&here), None);

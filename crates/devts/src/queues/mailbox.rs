@@ -115,7 +115,7 @@ impl Item {
     }
 
     /// Returns whether the item is part of an origin's ordered event stream.
-    pub(crate) fn is_of_events(&self) -> bool {
+    pub(crate) fn concerns_events(&self) -> bool {
         matches!(self, Item::Events { .. } | Item::Gap { .. } | Item::Forgotten { .. })
     }
 
@@ -143,7 +143,7 @@ impl Item {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct MailboxState {
     items: VecDeque<Item>,
     /// The total size of the items that dispatch had taken but not yet handled, as of its last call to
     /// `swap`.
@@ -154,7 +154,7 @@ struct Waiting {
 /// The queue to dispatch.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<MailboxState>,
     dispatch: AtomicWaker,
     /// Whether the mailbox holds items other than peer events.
     others: AtomicBool,

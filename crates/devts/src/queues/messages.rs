@@ -4,9 +4,9 @@
 //! Each end announces the schema of the messages that it sends, and the other end compares it with the type
 //! that it decodes.
 
-use crate::members::info::make_room;
-use crate::schema::{self, Layout};
+use crate::members::info::evict_for;
 use crate::sync::lock;
+use devts_codec::schema::{self, Layout};
 use devts_proto::{Life, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
@@ -23,7 +23,7 @@ type Kinds = BTreeMap<String, Vec<Layout>>;
 
 /// The known message schemas. A *message kind* is the event that opened the channel, plus a direction.
 #[derive(Debug, Default)]
-pub(crate) struct Messages {
+pub(crate) struct MessageSchemas {
     /// The types that this node sends, inferred from its messages. One event may open channels of several
     /// types.
     written: Mutex<Kinds>,
@@ -33,11 +33,11 @@ pub(crate) struct Messages {
     peers: Mutex<BTreeMap<NodeId, (u64, Kinds)>>,
 }
 
-impl Messages {
+impl MessageSchemas {
     /// Records the type of an outgoing message. If this changes the set of schemas for `kind`, returns the
     /// new set for announcing to peers, one schema per line.
     pub(crate) fn write<T: Serialize>(&self, kind: &str, message: &T) -> Option<String> {
-        let layout = schema::written(message);
+        let layout = Layout::of_value(message);
         let mut written = lock(&self.written);
         let types = written.entry(kind.to_owned()).or_default();
         let before = text(types);
@@ -60,12 +60,12 @@ impl Messages {
     /// evicted.
     pub(crate) fn learn(&self, peer: Life, kind: String, schema: &str, is_known: impl Fn(&NodeId) -> bool) {
         let mut peers = lock(&self.peers);
-        make_room(&mut peers, &peer.node, is_known);
+        evict_for(&mut peers, &peer.node, is_known);
         let (boot, schemas) = peers.entry(peer.node).or_default();
         if *boot != peer.boot || schemas.len() >= MAX_ENTRIES {
             (*boot, *schemas) = (peer.boot, BTreeMap::new());
         }
-        schemas.insert(kind, schema.lines().map(Layout::of).collect());
+        schemas.insert(kind, schema.lines().map(Layout::parse).collect());
     }
 
     /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
@@ -77,12 +77,14 @@ impl Messages {
         drop(peers);
         let key = (kind.to_owned(), type_name::<T>());
         let known = lock(&self.read).get(&key).cloned();
-        let read = known.unwrap_or_else(|| Layout::of(&schema::of_taken::<T>()));
-        let misread = |layout: &Layout| layout.misread_as(&read).filter(|misread| misread.is_sure);
+        let read = known.unwrap_or_else(|| Layout::parse(&schema::of_decoded::<T>()));
+        let misread = |layout: &Layout| layout.misread_as(&read).filter(|misread| misread.is_certain);
         let misreads: Option<Vec<_>> = written.iter().map(misread).collect();
         lock(&self.read).insert(key, read);
         Some(match misreads.unwrap_or_default().first() {
-            Some(misread) => Err(format!("{}: use one type at both ends, or `devts::Cbor`", misread.what)),
+            Some(misread) => {
+                Err(format!("{}: use one type at both ends, or `devts::codecs::Cbor`", misread.what))
+            }
             None => Ok(()),
         })
     }
@@ -94,13 +96,13 @@ fn text(types: &[Layout]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Messages;
+    use super::MessageSchemas;
     use devts_proto::{Life, NodeId};
 
     #[test]
     fn mismatched_message_type_is_detected() {
-        let here = Messages::default();
-        let there = Messages::default();
+        let here = MessageSchemas::default();
+        let there = MessageSchemas::default();
         let life = |boot| Life { node: NodeId::new(1).unwrap(), boot };
         let schema = there.write("a", &None::<u32>).unwrap();
         here.learn(life(1), "a".into(), &schema, |_| true);

@@ -6,11 +6,11 @@
 //! other's credit would deadlock.
 
 use crate::diagnostics::stats::{self, Unit};
-use crate::encode::{self, CodecError, Encode, EncodeError};
 use crate::message::definitions::Types;
 use crate::queues::batch::{Batch, Buffer};
 use crate::queues::command::{CallKind, Command, Commands, Consumed, Queued};
 use crate::sync::waiters::{Waiters, Woken};
+use devts_codec::encode::{self, CodecError, Encode, EncodeError};
 use devts_proto::NodeId;
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -65,20 +65,20 @@ pub(crate) struct Bounds {
 /// The shutdown stage, which determines who may still submit messages. Each stage includes the restrictions
 /// of the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Shut {
-    No,
+pub(crate) enum ShutdownStage {
+    Running,
     /// The node is stopping. Only its own handlers, hooks and closures, and the tasks that they have spawned,
     /// may submit messages.
-    Outside,
+    ExternalRefused,
     /// Requests to this node itself are refused, because the shutdown would have to wait for their replies.
-    OwnRequests,
+    OwnRequestsRefused,
     /// All messages to this node itself are refused, so that its queue can drain. Events that are addressed
     /// to peers too are still accepted.
-    Itself,
+    OwnMessagesRefused,
     /// Dispatch has exited.
-    All,
+    DispatchExited,
     /// The driver has exited and accepts no more commands.
-    Dead,
+    DriverExited,
 }
 
 /// A queue with its own limit.
@@ -103,7 +103,7 @@ pub(crate) enum Gate {
 
 /// The size of self-addressed messages that dispatch has handled.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Own {
+pub(crate) enum HandledOwn {
     /// Emitted events, up to sequence number `last`.
     Events { bytes: usize, last: u64 },
     /// A send or a request, without its [`OVERHEAD`].
@@ -141,7 +141,7 @@ pub(crate) struct Outbox {
     urgent: Vec<Command>,
     pub(crate) types: Types,
     bounds: Bounds,
-    shut: Shut,
+    shut: ShutdownStage,
     /// Which gates are closed, indexed by [`Gate`].
     gates: [bool; 2],
     /// The bytes for each peer that the engine has not accepted yet.
@@ -165,7 +165,7 @@ impl Outbox {
             urgent: Vec::new(),
             types: Types::default(),
             bounds,
-            shut: Shut::No,
+            shut: ShutdownStage::Running,
             gates: [false; 2],
             queued: Queued::default(),
             own: 0,
@@ -226,7 +226,7 @@ impl Outbox {
         is_request: bool,
         caller: Caller<'_>,
     ) -> Result<Vec<u8>, Refused> {
-        if is_request && self.shut >= Shut::OwnRequests {
+        if is_request && self.shut >= ShutdownStage::OwnRequestsRefused {
             return Err(Refused::Stopped);
         }
         self.admit(QueueKind::Own, self.own, caller)?;
@@ -247,12 +247,17 @@ impl Outbox {
     #[inline]
     fn admit(&mut self, queue: QueueKind, waiting: usize, caller: Caller<'_>) -> Result<(), Refused> {
         let gate = matches!(queue, QueueKind::Events) && self.gates != [false; 2];
-        if self.shut == Shut::No && !gate && waiting < self.bounds.soft {
+        if self.shut == ShutdownStage::Running && !gate && waiting < self.bounds.soft {
             return Ok(());
         }
         match caller {
             Caller::Turn | Caller::Task { .. }
-                if self.shut >= if matches!(queue, QueueKind::Own) { Shut::Itself } else { Shut::All } =>
+                if self.shut
+                    >= if matches!(queue, QueueKind::Own) {
+                        ShutdownStage::OwnMessagesRefused
+                    } else {
+                        ShutdownStage::DispatchExited
+                    } =>
             {
                 Err(Refused::Stopped)
             }
@@ -261,7 +266,7 @@ impl Outbox {
                 Err(Refused::Full)
             }
             Caller::Turn => Ok(()),
-            Caller::Outside { .. } if self.shut > Shut::No => Err(Refused::Stopped),
+            Caller::Outside { .. } if self.shut > ShutdownStage::Running => Err(Refused::Stopped),
             Caller::Outside { key, waker } | Caller::Task { key, waker }
                 if gate || waiting >= self.bounds.soft =>
             {
@@ -274,7 +279,7 @@ impl Outbox {
 
     /// Appends a command. Returns whether to wake the driver.
     pub(crate) fn push(&mut self, command: Command) -> bool {
-        if self.shut == Shut::Dead {
+        if self.shut == ShutdownStage::DriverExited {
             return false;
         }
         let list = if command.is_urgent() { &mut self.urgent } else { &mut self.queue.list };
@@ -328,10 +333,10 @@ impl Outbox {
     }
 
     /// Releases the capacity of self-addressed messages that dispatch has handled.
-    pub(crate) fn release_own(&mut self, own: Own) -> Woken {
+    pub(crate) fn release_own(&mut self, own: HandledOwn) -> Woken {
         match own {
-            Own::Call(body) => self.own -= body + OVERHEAD,
-            Own::Events { bytes, last: handled } => {
+            HandledOwn::Call(body) => self.own -= body + OVERHEAD,
+            HandledOwn::Events { bytes, last: handled } => {
                 self.own -= bytes;
                 while let Some((first, last)) =
                     self.own_events.front_mut().filter(|(first, _)| *first <= handled)
@@ -355,21 +360,21 @@ impl Outbox {
     }
 
     /// Restricts who may submit messages.
-    pub(crate) fn shut(&mut self, shut: Shut) -> Woken {
+    pub(crate) fn shut(&mut self, shut: ShutdownStage) -> Woken {
         self.shut = self.shut.max(shut);
         self.waiters.take()
     }
 
     /// Refuses further requests from this node to itself.
     pub(crate) fn refuse_own_requests(&mut self) {
-        self.shut = self.shut.max(Shut::OwnRequests);
+        self.shut = self.shut.max(ShutdownStage::OwnRequestsRefused);
     }
 
     /// Starts refusing self-addressed messages, once none is queued. With `at_once`, refuses them even if
     /// some are still queued. Returns whether any are still queued.
     pub(crate) fn refuse_own(&mut self, at_once: bool) -> bool {
         if at_once || self.own == 0 {
-            self.shut = self.shut.max(Shut::Itself);
+            self.shut = self.shut.max(ShutdownStage::OwnMessagesRefused);
         }
         self.own > 0
     }

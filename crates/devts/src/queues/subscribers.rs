@@ -1,13 +1,13 @@
 //! The subscribers created by `follow`. Dispatch forwards each event to them after its handler has run.
 
 use crate::diagnostics::stats::{Queue, Unit};
-use crate::event::{Event, Older};
 use crate::message::definitions::{Definition, EventType};
+use crate::message::event::{Event, Older};
 use crate::queues::outbox::OVERHEAD;
-use crate::schema::Fingerprint;
 use crate::sync::lock;
 use crate::sync::ring::{FeedRing, RingReader};
 use bytes::Bytes;
+use devts_codec::schema::Fingerprint;
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
 use std::iter::repeat_n;
@@ -74,7 +74,7 @@ struct Type {
 
 impl Type {
     fn reads(&self, ty: &TypeEntry, theirs: &Fingerprint) -> bool {
-        let reads = |entry: &Definition| entry.version == ty.version && entry.fingerprint.reads(theirs);
+        let reads = |entry: &Definition| entry.version == ty.version && entry.fingerprint.can_decode(theirs);
         self.versions.iter().any(reads)
     }
 }

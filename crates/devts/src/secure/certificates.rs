@@ -3,9 +3,9 @@
 
 use super::authorities::{Authorities, common_name, names};
 use super::verify::Credentials;
-use crate::date::format_utc;
 use crate::sync::lock;
 use crate::text;
+use crate::text::date::format_utc;
 use devts_proto::NodeId;
 use devts_proto::id::{NODE_URN, bound_ids, covers};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -284,7 +284,7 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
         source: Some(source),
         ..CertificateError::new(path, "it cannot be read")
     })?;
-    let bytes = text::decode(&bytes).map_or(bytes, String::into_bytes);
+    let bytes = text::file::decode(&bytes).map_or(bytes, String::into_bytes);
     Ok(bytes.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n'))
 }
 

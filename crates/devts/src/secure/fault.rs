@@ -1,12 +1,12 @@
 //! Classifies TLS and authentication failures, and formats them for logs and errors.
 
-use crate::date::format_utc;
+use crate::text::date::format_utc;
 use std::time::Duration;
 
 /// The credential with which this node authenticates itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "all links are plaintext"))]
-pub(crate) enum Proof {
+pub(crate) enum OwnCredential {
     /// The shared cluster key.
     Key,
     /// A certificate that expires at this wall-clock time.
@@ -48,17 +48,17 @@ impl Fault {
 
     /// Describes the fault, as a clause that follows the peer's address in a message. `now` is the wall-clock
     /// time.
-    pub(crate) fn why(&self, proof: Proof, now: Duration) -> String {
+    pub(crate) fn why(&self, proof: OwnCredential, now: Duration) -> String {
         let needed = match proof {
-            Proof::Key => "a cluster key",
-            Proof::Certificate(_) => "a certificate",
+            OwnCredential::Key => "a cluster key",
+            OwnCredential::Certificate(_) => "a certificate",
         };
         let why = match (self, proof) {
-            (Fault::Stranger, Proof::Key) => "it has another cluster key",
+            (Fault::Stranger, OwnCredential::Key) => "it has another cluster key",
             (Fault::Stranger, _) => "its certificate is from an authority (CA) that this node does not know",
-            (Fault::UntrustedByPeer, Proof::Key) => "it refuses this node's cluster key",
+            (Fault::UntrustedByPeer, OwnCredential::Key) => "it refuses this node's cluster key",
             (Fault::UntrustedByPeer, _) => "it does not know the authority (CA) of this node's certificate",
-            (Fault::CredentialMismatch, Proof::Key) => {
+            (Fault::CredentialMismatch, OwnCredential::Key) => {
                 "it needs certificates, and this node has a cluster key"
             }
             (Fault::CredentialMismatch, _) => "it needs a cluster key, and this node has a certificate",
@@ -66,7 +66,7 @@ impl Fault {
                 "it dialled with TLS, and this node has no cluster key: is `.security(..)` missing here?"
             }
             (Fault::Invalid(why), _) => return format!("its certificate {why}"),
-            (Fault::PeerReportsExpired, Proof::Certificate(until)) => {
+            (Fault::PeerReportsExpired, OwnCredential::Certificate(until)) => {
                 return format!(
                     "it refuses this node's certificate as expired or not valid yet. The certificate expires at {}, and this \
                      node's clock shows {}",
@@ -74,7 +74,7 @@ impl Fault {
                     format_utc(now)
                 );
             }
-            (Fault::PeerReportsExpired, Proof::Key) => "it refuses this node as expired",
+            (Fault::PeerReportsExpired, OwnCredential::Key) => "it refuses this node as expired",
             (Fault::PeerReportsInvalid(why), _) => {
                 return format!("it refuses this node's certificate ({why}); its log has the reason");
             }

@@ -1,7 +1,9 @@
 //! Cluster keys: their text format, loading from files and environment variables, and rotation at run time.
 
 use crate::sync::lock;
-use crate::{address, text};
+use crate::text;
+use crate::text::address;
+use rustls::crypto::aws_lc_rs::default_provider;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -147,7 +149,7 @@ impl Keyring {
     /// Fails if the system's random number generator is unavailable.
     pub fn generate() -> io::Result<String> {
         let mut key = Key([0; 32]);
-        super::settings::fill_random(&mut key.0)?;
+        fill_random(&mut key.0)?;
         Ok(key.to_string())
     }
 
@@ -210,7 +212,7 @@ fn read(path: &Path) -> Result<Vec<Key>, KeyError> {
     let from = || format!("the key file {}", path.display());
     let bytes = std::fs::read(path)
         .map_err(|source| KeyError { source: Some(source), ..KeyError::new(from(), "it cannot be read") })?;
-    let text = text::decode(&bytes).ok_or_else(|| KeyError::new(from(), "save it as UTF-8"))?;
+    let text = text::file::decode(&bytes).ok_or_else(|| KeyError::new(from(), "save it as UTF-8"))?;
     parse(&text, from)
 }
 
@@ -267,6 +269,12 @@ impl std::error::Error for KeyError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.source.as_ref().map(|source| source as _)
     }
+}
+
+/// Fills `bytes` from the cryptographically secure random number generator.
+fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
+    let filled = default_provider().secure_random.fill(bytes);
+    filled.map_err(|_| io::Error::other("the system's random number generator failed"))
 }
 
 #[cfg(test)]

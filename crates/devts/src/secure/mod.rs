@@ -22,7 +22,7 @@ mod verify;
 
 #[cfg(feature = "tls")]
 pub use certificates::{CertificateError, Certificates};
-pub(crate) use fault::{Fault, Proof};
+pub(crate) use fault::{Fault, OwnCredential};
 #[cfg(feature = "tls")]
 pub use keys::{KeyError, Keyring};
 #[cfg(not(feature = "tls"))]
@@ -163,10 +163,10 @@ pub(crate) fn may_be_tls(first: &[u8]) -> bool {
 }
 
 /// Encodes the plaintext frame with which a secured node rejects a peer that connects without TLS.
-pub(crate) fn refusal(proof: Proof) -> Vec<u8> {
+pub(crate) fn refusal(proof: OwnCredential) -> Vec<u8> {
     let needed = match proof {
-        Proof::Key => "a key (`.security(Keyring::from_file(..)?)`)",
-        Proof::Certificate(_) => "certificates (`.security(Certificates::from_files(..)?)`)",
+        OwnCredential::Key => "a key (`.security(Keyring::from_file(..)?)`)",
+        OwnCredential::Certificate(_) => "certificates (`.security(Certificates::from_files(..)?)`)",
     };
     let refuse = Frame::Refuse {
         reason: Refusal::NotThatNode,

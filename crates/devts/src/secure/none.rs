@@ -1,13 +1,13 @@
 //! Stubs for builds without the `tls` feature. The types are uninhabited, because all links are plaintext.
 
-use super::{Fault, Proof};
+use super::{Fault, OwnCredential};
 use std::time::Duration;
 
 #[derive(Debug)]
 pub(crate) enum Secure {}
 
 impl Secure {
-    pub(crate) fn proof(&self) -> Proof {
+    pub(crate) fn proof(&self) -> OwnCredential {
         match *self {}
     }
 

@@ -2,12 +2,12 @@
 
 use super::authorities::TrustedAuthorities;
 use super::certificates::{Certificates, Loaded};
-use super::fault::Proof;
+use super::fault::OwnCredential;
 use super::identity::{Pair, TrustedKeys};
 use super::keys::Keyring;
 use super::tls::{Connection, Start, Tls};
 use super::verify::{Credentials, Trust, Verifier};
-use crate::date::format_utc;
+use crate::text::date::format_utc;
 use devts_proto::NodeId;
 use devts_rt::Runtime;
 use rustls::client::{ResolvesClientCert, Resumption, UnbufferedClientConnection};
@@ -18,7 +18,6 @@ use rustls::server::{NoServerSessionStorage, ResolvesServerCert, UnbufferedServe
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig};
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +28,6 @@ const PROTOCOL: &[u8] = b"devts/1";
 /// How long before its certificate expires a node starts to warn. For short-lived certificates, this is
 /// capped at a quarter of the validity period.
 const WARN_BEFORE: Duration = Duration::from_secs(7 * 86_400);
-
-/// Fills `bytes` from the cryptographically secure random number generator.
-pub(super) fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
-    let filled = default_provider().secure_random.fill(bytes);
-    filled.map_err(|_| io::Error::other("the system's random number generator failed"))
-}
 
 /// The TLS settings of a node.
 #[derive(Debug)]
@@ -86,11 +79,11 @@ impl Secure {
     }
 
     /// Returns the credential with which this node authenticates itself.
-    pub(crate) fn proof(&self) -> Proof {
+    pub(crate) fn proof(&self) -> OwnCredential {
         match &self.source {
-            Source::Keys { .. } => Proof::Key,
+            Source::Keys { .. } => OwnCredential::Key,
             Source::Certificates { used, clock, .. } => {
-                Proof::Certificate(used.first_expiry(clock.wall()).1.end)
+                OwnCredential::Certificate(used.first_expiry(clock.wall()).1.end)
             }
         }
     }

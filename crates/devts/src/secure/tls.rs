@@ -6,7 +6,7 @@
 
 use super::Fault;
 use super::authorities::names;
-use crate::date::format_utc;
+use crate::text::date::format_utc;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::UnbufferedServerConnection;

@@ -58,13 +58,13 @@ impl Deref for Peer {
     }
 }
 
-type Judge = dyn Fn(&Peer) -> Result<(), String> + Send;
+type Rule = dyn Fn(&Peer) -> Result<(), String> + Send;
 
 /// The admission rule of a node.
 ///
 /// The nodes of a process share one rule, which need not be `Sync`.
 #[derive(Clone)]
-pub(crate) struct Admission(Arc<Mutex<Box<Judge>>>);
+pub(crate) struct Admission(Arc<Mutex<Box<Rule>>>);
 
 impl fmt::Debug for Admission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,15 +73,15 @@ impl fmt::Debug for Admission {
 }
 
 impl Admission {
-    pub(crate) fn new(judge: impl Fn(&Peer) -> Result<(), String> + Send + 'static) -> Admission {
-        Admission(Arc::new(Mutex::new(Box::new(judge))))
+    pub(crate) fn new(evaluate: impl Fn(&Peer) -> Result<(), String> + Send + 'static) -> Admission {
+        Admission(Arc::new(Mutex::new(Box::new(evaluate))))
     }
 
     /// Applies the rule, and returns the reason if the peer is refused.
     ///
     /// The holder of a certificate chooses among its derived ids freely, so a rule that refuses the
     /// certificate's own id must refuse them all.
-    pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
+    pub(crate) fn evaluate(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
         let mut ids = derived_from(claim.life.node, names);
         ids.push(claim.life.node);
         ids.into_iter().try_for_each(|id| {
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn panicking_admission_rule_refuses_peer() {
         let rule = Admission::new(|peer| if peer.kind == "store" { panic!("no") } else { Ok(()) });
-        assert!(rule.judge(&claim(), &[]).unwrap_err().contains("failed"));
-        assert_eq!(rule.judge(&Claim { kind: "other".into(), ..claim() }, &[]), Ok(()));
+        assert!(rule.evaluate(&claim(), &[]).unwrap_err().contains("failed"));
+        assert_eq!(rule.evaluate(&Claim { kind: "other".into(), ..claim() }, &[]), Ok(()));
     }
 }

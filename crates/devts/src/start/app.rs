@@ -2,19 +2,21 @@
 //! node.
 
 use crate::api::cluster::Cluster;
-use crate::api::context::{Context, Task};
+use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
 use crate::api::events::{Entry, Events, Failure, Runner, reject, settle};
-use crate::api::handle::BoxTurn;
 use crate::api::node::{IntoReply, Node};
-use crate::encode::DecodeError;
+use crate::api::task::Task;
+use crate::api::turn::BoxTurn;
+use crate::config::OnPanic;
 use crate::message::bytes::Bytes;
-use crate::node_core::turn::{Guarded, Mark, guard};
+use crate::message::event::{Event, Older};
+use crate::node_core::turn::{Guarded, TurnMarker, guard};
 use crate::node_core::{Cause, Core};
 use crate::start::builder::Builder;
 use crate::start::seeds::ToSeeds;
 use crate::start::state_slot::{Permit, State, StateSlot};
-use crate::{Codec, Event, Older, OnPanic};
+use devts_codec::encode::{Codec, DecodeError};
 use devts_proto::engine::Outcome;
 use devts_proto::{Life, NodeId};
 use serde::Serialize;
@@ -104,7 +106,7 @@ impl<S: Send + 'static> App<S> {
         T: Future<Output: IntoReply<E::Reply>> + Send + 'static,
     {
         let mut closure = Closure { events: &mut self.events, handler: Arc::new(handler) };
-        closure.takes::<E, E, T>(EventReader::next::<E>);
+        closure.register::<E, E, T>(EventReader::next::<E>);
         E::older(&mut closure);
         self
     }
@@ -120,7 +122,7 @@ impl<S: Send + 'static> App<S> {
         let name: Cow<'static, str> = Cow::Owned(name.into());
         let next = |reader: &mut EventReader| reader.shared().map(|body| Ok(Bytes::from(body)));
         let handler = Arc::new(handler);
-        let on = On { name: name.clone(), next, handler, reply: PhantomData::<fn(())> };
+        let on = ClosureRunner { name: name.clone(), next, handler, reply: PhantomData::<fn(())> };
         self.events.add(Entry { name, typed: None, ty: None }, Box::new(on));
         self
     }
@@ -243,7 +245,7 @@ struct Closure<'a, S, F> {
 
 impl<S, F> Closure<'_, S, F> {
     /// Registers the closure for events of type `O`, converted to `E`.
-    fn takes<E, O, T>(&mut self, next: Next<E>)
+    fn register<E, O, T>(&mut self, next: NextEvent<E>)
     where
         S: Send + 'static,
         E: Event,
@@ -253,7 +255,12 @@ impl<S, F> Closure<'_, S, F> {
     {
         let name = Cow::Borrowed(O::NAME);
         let handler = self.handler.clone();
-        self.events.typed::<O>(Box::new(On { name, next, handler, reply: PhantomData::<fn(E::Reply)> }));
+        self.events.typed::<O>(Box::new(ClosureRunner {
+            name,
+            next,
+            handler,
+            reply: PhantomData::<fn(E::Reply)>,
+        }));
     }
 }
 
@@ -268,21 +275,21 @@ where
     where
         E: From<O>,
     {
-        self.takes::<E, O, T>(|reader| reader.next::<O>().map(|old| old.map(E::from)));
+        self.register::<E, O, T>(|reader| reader.next::<O>().map(|old| old.map(E::from)));
     }
 }
 
-type Next<E> = fn(&mut EventReader) -> Option<std::result::Result<E, DecodeError>>;
+type NextEvent<E> = fn(&mut EventReader) -> Option<std::result::Result<E, DecodeError>>;
 
 /// The runner for one closure: it decodes each event, calls the closure and sends the reply.
-struct On<E, F, R> {
+struct ClosureRunner<E, F, R> {
     name: Cow<'static, str>,
-    next: Next<E>,
+    next: NextEvent<E>,
     handler: Arc<F>,
     reply: PhantomData<R>,
 }
 
-impl<S, E, F, T, R> Runner<AppNode<S>> for On<E, F, fn(R)>
+impl<S, E, F, T, R> Runner<AppNode<S>> for ClosureRunner<E, F, fn(R)>
 where
     S: Send + 'static,
     E: Send + 'static,
@@ -293,7 +300,7 @@ where
     fn run<'a>(&'a self, node: &'a mut AppNode<S>, cx: &'a mut Context<AppNode<S>>) -> BoxTurn<'a> {
         Box::pin(async move {
             while let Some(event) = cx.next(self.next) {
-                cx.core().pulse.beat();
+                cx.core().turn_counter.beat();
                 let result = match event {
                     Ok(event) => self.handle(node, cx, event).await,
                     Err(error) => settle::<_, R>(Err(Failure::Decode(error)), cx),
@@ -309,7 +316,7 @@ where
     }
 }
 
-impl<E, F, R> On<E, F, fn(R)> {
+impl<E, F, R> ClosureRunner<E, F, fn(R)> {
     async fn handle<S, T>(
         &self,
         node: &mut AppNode<S>,
@@ -347,7 +354,7 @@ where
     let replier = cx.turn.replier.take();
     cx.turn.deferred = replier.as_ref().and_then(crate::api::reply::Replier::request);
     let core = cx.core().clone();
-    let mark = Mark::concurrent(&core);
+    let mark = TurnMarker::concurrent(&core);
     cx.spawn(async move {
         let _permit = permit;
         // Send the reply right away instead of holding it across an await, because it need not be `Sync`.

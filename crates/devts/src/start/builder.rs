@@ -4,15 +4,15 @@ use crate::api::events::Events;
 use crate::api::handle::NodeHandle;
 use crate::api::node::Node;
 use crate::config::{Config, OnMinority, OnPanic, Profile};
-use crate::diagnostics::monitor::{NoopObserver, Observer, Turns};
+use crate::diagnostics::monitor::{NoopObserver, Turns};
 use crate::dispatch::any_node::NewNode;
-use crate::driver::port::Port;
-use crate::joining::error::JoinError;
-use crate::members::info::{InfoError, Published, encode_info};
+use crate::members::info::{Published, encode_info};
 use crate::node_core::Core;
+use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
 use crate::start;
 use crate::start::admission::{Admission, Peer};
+use crate::start::options::Options;
 use crate::start::seeds::ToSeeds;
 use devts_proto::NodeId;
 use devts_proto::claim::GUEST;
@@ -103,37 +103,6 @@ pub struct Builder<N> {
 
 /// Starts a node from its options. A `Process` uses its own, which fills in the shared settings.
 pub(crate) type Starter = Box<dyn FnOnce(Options, NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> + Send>;
-
-/// The part of a [`Builder`] that does not depend on the node's type.
-pub(crate) struct Options {
-    pub(crate) kind: String,
-    pub(crate) seeds: Vec<String>,
-    pub(crate) must_join: bool,
-    pub(crate) cluster: Option<String>,
-    pub(crate) expect: Option<usize>,
-    pub(crate) bootstrap: Option<bool>,
-    pub(crate) start_alone: Option<bool>,
-    pub(crate) remove_after: Option<Duration>,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) on_minority: OnMinority,
-    pub(crate) id: Option<NodeId>,
-    /// `None` for a free port on loopback.
-    pub(crate) bind: Option<String>,
-    pub(crate) advertise: Option<String>,
-    /// The port that the node shares with the other nodes of its `Process`.
-    pub(crate) port: Option<Arc<Port>>,
-    pub(crate) config: Config,
-    /// Whether the user has replaced `config`, so that it is not inherited within a `Process`.
-    pub(crate) has_own_config: bool,
-    pub(crate) runtime: Option<Arc<dyn Runtime>>,
-    pub(crate) transport: Option<Arc<dyn Transport>>,
-    pub(crate) security: Option<Protection>,
-    pub(crate) rule: Option<Admission>,
-    pub(crate) info: Result<Published, InfoError>,
-    pub(crate) on_panic: OnPanic,
-    pub(crate) data: Option<PathBuf>,
-    pub(crate) monitor: Arc<dyn Observer>,
-}
 
 impl Options {
     fn new(seeds: Vec<String>, kind: String) -> Options {

@@ -1,11 +1,11 @@
 //! Opens a node's data directory and loads the recovered events into the engine. `dispatch::replay` later
 //! replays their turns.
 
-use crate::JoinError;
 use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
-use crate::date::format_utc;
+use crate::node_core::join_error::JoinError;
+use crate::text::date::format_utc;
 use devts_proto::NodeId;
 use devts_proto::engine::Engine;
 use devts_rt::Runtime;
@@ -21,7 +21,7 @@ pub(super) async fn open(
     owner: Owner,
     lock_timeout: Duration,
 ) -> Result<(Journal, Recovered), JoinError> {
-    let random = || super::random(&**runtime);
+    let random = || super::identity::random(&**runtime);
     let new =
         Identity { node: NodeId::new(random()?.max(1)).expect("the value is nonzero"), disk: random()? };
     let directory = path.to_path_buf();
@@ -48,7 +48,7 @@ pub(super) async fn open(
 /// This process holds the directory's lock, so the other one must have read the id from another copy. The
 /// resulting error is not retryable: a clone that keeps retrying would take the id as soon as the original
 /// restarts, and lock the original out.
-pub(super) fn blame_copy(error: JoinError, directory: Option<PathBuf>) -> JoinError {
+pub(super) fn explain_copied_directory(error: JoinError, directory: Option<PathBuf>) -> JoinError {
     match (error, directory) {
         (JoinError::IdInUse { address, .. }, Some(directory)) => {
             JoinError::Data { directory, source: DataError::Copied { address } }

@@ -1,6 +1,6 @@
 //! Conversion of ports, `host:port` strings and lists into the seed addresses for `join`.
 
-use crate::address::{parse, split};
+use crate::text::address::{parse, split};
 use std::net::SocketAddr;
 
 /// A value that can be used as the seed addresses of [`join`](crate::join).

@@ -23,12 +23,12 @@ pub enum FeedItem<T> {
 /// feeds, use a [`FeedRing`](crate::toolkit::FeedRing).
 #[derive(Debug)]
 pub struct FeedQueue<T> {
-    waiting: Mutex<Waiting<T>>,
+    waiting: Mutex<QueueState<T>>,
     bound: usize,
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct QueueState<T> {
     /// The number of entries that have left the queue.
     before: u64,
     /// Each item with its size in bytes.
@@ -38,7 +38,7 @@ struct Waiting<T> {
     waker: Option<Waker>,
 }
 
-impl<T> Waiting<T> {
+impl<T> QueueState<T> {
     fn pop(&mut self) -> Option<FeedItem<T>> {
         let (entry, bytes) = self.entries.pop_front()?;
         self.bytes -= bytes;
@@ -50,7 +50,8 @@ impl<T> Waiting<T> {
 impl<T> FeedQueue<T> {
     /// Creates a queue with a capacity of `bound` bytes. A single larger item is still accepted.
     pub fn new(bound: usize) -> FeedQueue<T> {
-        let waiting = Waiting { before: 0, entries: VecDeque::new(), bytes: 0, closed: false, waker: None };
+        let waiting =
+            QueueState { before: 0, entries: VecDeque::new(), bytes: 0, closed: false, waker: None };
         FeedQueue { waiting: Mutex::new(waiting), bound }
     }
 
@@ -125,7 +126,7 @@ impl<T> FeedQueue<T> {
 }
 
 /// Wakes the subscriber after releasing the lock, because a waker may run it immediately.
-fn wake<T>(mut waiting: MutexGuard<'_, Waiting<T>>) {
+fn wake<T>(mut waiting: MutexGuard<'_, QueueState<T>>) {
     let waker = waiting.waker.take();
     drop(waiting);
     waker.into_iter().for_each(Waker::wake);

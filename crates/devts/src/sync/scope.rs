@@ -24,7 +24,7 @@ thread_local! {
 /// # async fn refresh_cache_forever() {}
 /// # fn main() -> devts::Result { devts::block_on(async {
 /// let node = devts::join((), Quiet).await?;
-/// devts::untraced(|| node.spawn(refresh_cache_forever()));
+/// devts::traces::untraced(|| node.spawn(refresh_cache_forever()));
 /// # Ok(node.stop().await?) }) }
 /// ```
 pub fn untraced<T>(work: impl FnOnce() -> T) -> T {

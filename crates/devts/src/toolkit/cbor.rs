@@ -1,8 +1,8 @@
 //! CBOR with the checks that devts applies to events, for nodes that store or replicate a user's values.
 
-use crate::encode::{self, Cbor, Decoder, In, Notes};
-use crate::schema::{self, Check};
-use crate::{Codec, CodecError, DecodeError, Error};
+use crate::error::Error;
+use devts_codec::encode::{self, Cbor, CborNotes, Codec, CodecError, DecodeError, Decoder, WithCodec};
+use devts_codec::schema::{self, Check};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 
@@ -24,7 +24,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed};
 /// # devts::Result::Ok(())
 /// ```
 pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, CodecError> {
-    schema::encoded(value, Codec::Cbor, (schema::read::<T, Cbor>, Check::EachValue))
+    schema::encode_checked(value, Codec::Cbor, (schema::decodes_to_same::<T, Cbor>, Check::EachValue))
 }
 
 /// Encodes a value in CBOR without the round trip of [`to_cbor`], which is expensive for a large state.
@@ -44,14 +44,14 @@ pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Co
 /// # devts::Result::Ok(())
 /// ```
 pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
-    let write = || In(Codec::Cbor, value).to_vec().map_err(Error::from);
-    let read = |bytes: &[u8], notes: Notes| {
-        if notes.is_special {
+    let write = || WithCodec(Codec::Cbor, value).to_vec().map_err(Error::from);
+    let read = |bytes: &[u8], notes: CborNotes| {
+        if notes.is_format_sensitive {
             Cbor::decode::<T>(bytes)?;
         }
         Ok(())
     };
-    encode::readable(write, read)
+    encode::encode_verified(write, read)
 }
 
 /// Decodes one CBOR value with a [`DeserializeSeed`]. Pass `PhantomData::<T>` to decode a plain `T`.
@@ -74,8 +74,5 @@ pub fn from_cbor_seed<'de, S: DeserializeSeed<'de>>(
     bytes: &'de [u8],
     seed: S,
 ) -> Result<S::Value, DecodeError> {
-    match encode::cbor::decode_seed(bytes, seed).map_err(DecodeError::Serde)? {
-        (value, 0) => Ok(value),
-        (_, trailing) => Err(DecodeError::Trailing(trailing)),
-    }
+    encode::decode_cbor_seed(bytes, seed)
 }

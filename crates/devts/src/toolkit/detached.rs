@@ -1,7 +1,7 @@
 //! Starts work in a handler that another task then awaits.
 
-use crate::Cluster;
-use crate::node_core::turn::{self, Mark};
+use crate::api::cluster::Cluster;
+use crate::node_core::turn::{self, TurnMarker};
 use futures_util::FutureExt;
 
 /// Polls a future once, on behalf of a handler that does not wait for it. Returns its output if it completes.
@@ -29,5 +29,5 @@ use futures_util::FutureExt;
 /// }
 /// ```
 pub fn poll_detached<F: Future + Unpin>(cluster: &Cluster, future: &mut F) -> Option<F::Output> {
-    turn::marked(Mark::concurrent(&cluster.core), || future.now_or_never())
+    turn::marked(TurnMarker::concurrent(&cluster.core), || future.now_or_never())
 }

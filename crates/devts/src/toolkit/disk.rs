@@ -1,6 +1,6 @@
 //! Disk I/O that does not block the node's handlers.
 
-use crate::Cluster;
+use crate::api::cluster::Cluster;
 use crate::data::DataError;
 use devts_rt::Disk;
 use std::io;

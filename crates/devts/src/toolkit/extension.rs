@@ -1,6 +1,6 @@
 //! Values that a node shares with all of its handles, outside of turns.
 
-use crate::Cluster;
+use crate::api::cluster::Cluster;
 use crate::sync::lock;
 use std::any::TypeId;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Feeds for items that a node produces itself, such as changes to its state.
 
 use super::{FeedQueue, FeedRing};
-use crate::{Cluster, Feed};
+use crate::api::cluster::Cluster;
+use crate::api::feed::Feed;
 use std::sync::{Arc, OnceLock};
 
 /// Creates the [`Feed`] that reads from `queue`. Use one queue for each feed.
@@ -36,7 +37,7 @@ pub fn feed_from_queue<T: Send + 'static>(
     queue: Arc<FeedQueue<T>>,
     durable_on: Arc<OnceLock<Cluster>>,
 ) -> Feed<T> {
-    Feed::of_queue(queue, durable_on)
+    Feed::from_queue(queue, durable_on)
 }
 
 /// Subscribes to `ring`. The [`Feed`] starts with the next item, and clones each item as it is read.
@@ -69,5 +70,5 @@ pub fn feed_from_ring<T: Clone + Send + Sync + 'static>(
     ring: &Arc<FeedRing<T>>,
     durable_on: Arc<OnceLock<Cluster>>,
 ) -> Feed<T> {
-    Feed::of_ring(ring, durable_on)
+    Feed::from_ring(ring, durable_on)
 }

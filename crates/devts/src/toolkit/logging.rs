@@ -1,6 +1,6 @@
 //! Logging that never blocks the node.
 
-use crate::Cluster;
+use crate::api::cluster::Cluster;
 use log::Level;
 use std::fmt::Display;
 

@@ -32,9 +32,9 @@ mod seeds;
 mod shared_state;
 mod standby;
 
-pub use crate::date::format_utc;
 pub use crate::sync::feed::FeedQueue;
 pub use crate::sync::ring::FeedRing;
+pub use crate::text::date::format_utc;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 pub use detached::poll_detached;

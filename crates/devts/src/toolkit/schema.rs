@@ -16,5 +16,5 @@ use serde::de::DeserializeOwned;
 /// assert_ne!(schema_of::<Vec<u32>>(), schema_of::<Vec<String>>());
 /// ```
 pub fn schema_of<T: DeserializeOwned>() -> String {
-    crate::schema::of_taken::<T>()
+    devts_codec::schema::of_decoded::<T>()
 }

@@ -1,6 +1,6 @@
 //! Validation of seed addresses, for command lines and configuration files.
 
-use crate::ToSeeds;
+use crate::start::seeds::ToSeeds;
 use std::fmt;
 
 /// Checks the syntax of a list of seed addresses as [`join`](crate::join) does, without resolving names.
@@ -19,7 +19,7 @@ use std::fmt;
 /// ```
 pub fn validate_seeds(seeds: &str) -> Result<(), InvalidSeed> {
     for address in seeds.to_seeds() {
-        if let Err(reason) = crate::address::seed(&address) {
+        if let Err(reason) = crate::text::address::seed(&address) {
             return Err(InvalidSeed { address, reason });
         }
     }

@@ -5,8 +5,9 @@
 //! `Arc` is then unique, so nothing is copied, and the write lock is held only for that exchange.
 
 use super::extension::extension;
+use crate::api::cluster::Cluster;
+use crate::api::context::Context;
 use crate::node_core::turn::yield_now;
-use crate::{Cluster, Context};
 use std::any::type_name;
 use std::fmt;
 use std::ops::{Deref, DerefMut};

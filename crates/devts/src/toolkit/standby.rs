@@ -1,7 +1,8 @@
 //! Keeps a stopping node up for the sake of other processes, after its own process has finished its work.
 
+use crate::api::cluster::Cluster;
+use crate::api::shutdown::StopGuard;
 use crate::node_core::grace::{Phase, Purpose};
-use crate::{Cluster, StopGuard};
 use std::time::Duration;
 
 /// Like [`Cluster::delay_stop`], for a node that other processes may still need when its own is done.

@@ -2,7 +2,9 @@
 
 use crate::common::pki::{Authority, node};
 use crate::common::{ArcRuntime, Note, ledger, stop};
-use devts::{JoinError, Keyring, NodeId, Peer, Refusal};
+use devts::NodeId;
+use devts::errors::{JoinError, Refusal};
+use devts::security::{Keyring, Peer};
 use devts_proto::id::derived_id;
 use rcgen::SanType;
 

@@ -1,7 +1,9 @@
-//! Tests nodes that are built from closures with `devts::app`.
+//! Tests nodes that are built from closures with `devts::closures::app`.
 
 use crate::common::{ArcRuntime, Fail, Note, ledger, stop, until};
-use devts::{Bytes, Cx, Event, NodeHandle, RequestError, State};
+use devts::closures::{Cx, State};
+use devts::errors::RequestError;
+use devts::{Bytes, Event, NodeHandle};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ on_every_runtime!(
 struct Add(u64);
 
 async fn an_app_handles_events_and_requests(runtime: ArcRuntime) {
-    let app = devts::app("sum")
+    let app = devts::closures::app("sum")
         .state(0u64)
         .on(async |mut sum: State<u64>, Add(number): Add, _: Cx| {
             *sum += number;
@@ -50,7 +52,7 @@ async fn an_app_handles_events_and_requests(runtime: ArcRuntime) {
 async fn an_app_handles_events_by_name(runtime: ArcRuntime) {
     let seen = Arc::new(AtomicU64::new(0));
     let count = seen.clone();
-    let app = devts::app("names")
+    let app = devts::closures::app("names")
         .state(())
         .on_named("test.note", move |_: State<()>, bytes: Bytes, cx: Cx| {
             let count = count.clone();
@@ -74,7 +76,7 @@ async fn an_app_handles_events_by_name(runtime: ArcRuntime) {
 /// The three turns wait for each other, so they would deadlock if they ran one at a time.
 async fn an_app_runs_concurrent_turns(runtime: ArcRuntime) {
     let arrived = Arc::new(AtomicU64::new(0));
-    let app = devts::app("meeting")
+    let app = devts::closures::app("meeting")
         .state(arrived)
         .on({
             let runtime = runtime.clone();
@@ -102,7 +104,14 @@ async fn an_app_runs_concurrent_turns(runtime: ArcRuntime) {
 
 async fn failed_concurrent_turns_are_counted(runtime: ArcRuntime) {
     let fail = async |_: State<()>, _: Fail, _: Cx| -> devts::Result<u64> { Err(devts::Error::msg("no")) };
-    let app = devts::app("failing").state(()).on(fail).concurrent(2).join(()).runtime(runtime).await.unwrap();
+    let app = devts::closures::app("failing")
+        .state(())
+        .on(fail)
+        .concurrent(2)
+        .join(())
+        .runtime(runtime)
+        .await
+        .unwrap();
     app.request(app.id(), Fail { panic: false }).await.unwrap_err();
     assert_eq!(app.counted().failed, 1);
     app.stop().await.unwrap();

@@ -1,8 +1,10 @@
 //! Tests `advertise("auto")`: the local address that leads to the seed addresses.
 
 use crate::common::{ArcRuntime, Ledger, ledger, stop};
+use devts::Builder;
+use devts::errors::JoinError;
 use devts::security::NoSecurity;
-use devts::{Builder, JoinError, ToSeeds};
+use devts::settings::ToSeeds;
 use devts_sim::World;
 use futures_util::future::join;
 use std::future::IntoFuture;

@@ -5,7 +5,10 @@
 
 #![allow(dead_code, reason = "the functions only have to compile")]
 
-use devts::{data, remote, stats, why, *};
+use devts::stats::{NodeCounters, Stats, StatsError};
+use devts::why::{Why, WhyError};
+use devts::{closures::*, codecs::*, errors::*, handlers::*, membership::*, operations::*};
+use devts::{data, remote, security::*, settings::*, stats, why, *};
 use serde::{Deserialize, Serialize};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
@@ -28,10 +31,11 @@ macro_rules! assert_types {
 }
 
 assert_types! { is_plain:
-    Answer<u8>, AppNode<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError, Counted,
-    DecodeError, Deferred<u8>, EmitError<Ping>, Fed<u8>, Gap, Incompatible, InfoError, Member, Membership,
+    Answer<u8>, AppNode<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError,
+    DecodeError, Deferred<u8>, EmitError<Ping>, FeedItem<u8>, Gap, Incompatible, InfoError, Member,
+    Membership, NodeCounters,
     MembershipEvent, Named<u8>, NewApp, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
-    Security, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
+    NoSecurity, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
     View, Why, WhyError,
     data::Belongs, data::Found, data::Identity, data::Owner,
     remote::FactText, remote::HandledEvent, remote::KnownNode, remote::Name, remote::Names, remote::NodeState,
@@ -79,13 +83,4 @@ fn futures_of_a_turn(cx: &Context<Quiet>, app: &Cx, channel: &Channel<u8, u8>) {
     send(app.unblock(|| 1));
     send_sync(channel.send(1));
     send_sync(channel.recv());
-}
-
-/// The previous names of renamed types still work in paths, patterns and glob imports.
-fn previous_names_are_the_same_types(item: FeedItem<u8>, counters: stats::NodeCounters) {
-    use devts::Fed::*;
-
-    let (Item(_) | Fed::Lagged(_)) = item;
-    let _: [Counted; 2] = [counters, stats::Counted::default()];
-    let _: security::NoSecurity = Security::plaintext_i_accept_the_risk();
 }

@@ -4,7 +4,8 @@
 use crate::common::{ArcRuntime, until};
 use crate::data::{Book, Booked, Ledger};
 use devts::data::{DataError, Identity, Journal, Owner};
-use devts::{Builder, Error, JoinError, Node, NodeHandle, NodeId};
+use devts::errors::JoinError;
+use devts::{Builder, Error, Node, NodeHandle, NodeId};
 use devts_sim::World;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,10 +1,10 @@
 //! Tests `send` and `request`: ordering, responses and errors.
 
 use crate::common::{ArcRuntime, Count, Fail, Note, ledger, ledgers, life, stop, until};
-use devts::{
-    Answer, ChannelError, Context, Deferred, Event, Events, Feed, FeedItem, Handler, Node, NodeHandle,
-    NodeId, OnPanic, Reply, RequestError, SendError, TurnError,
-};
+use devts::errors::{ChannelError, RequestError, SendError, TurnError};
+use devts::handlers::{Answer, Deferred, Events, Handler, Reply};
+use devts::settings::OnPanic;
+use devts::{Context, Event, Feed, FeedItem, Node, NodeHandle, NodeId};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize, Serializer};
 use std::time::Duration;

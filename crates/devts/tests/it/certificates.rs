@@ -2,9 +2,10 @@
 
 use crate::common::pki::{Authority, Files, expired, new_key, node};
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, tokio, until};
-use devts::security::NoSecurity;
+use devts::NodeId;
+use devts::errors::{JoinError, Refusal};
+use devts::security::{Keyring, NoSecurity};
 use devts::sim::{SimCluster, World};
-use devts::{JoinError, Keyring, NodeId, Refusal};
 use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256,
     date_time_ymd,
@@ -257,7 +258,8 @@ fn unusable_files_are_refused_with_their_cause() {
         let secret = key.lines().nth(1).unwrap();
         assert!(!error.contains(secret), "the key is in {error}");
     }
-    let missing = devts::Certificates::from_files("/no/ca.pem", "node.pem", "node.key").unwrap_err();
+    let missing =
+        devts::security::Certificates::from_files("/no/ca.pem", "node.pem", "node.key").unwrap_err();
     assert!(missing.to_string().contains("/no/ca.pem: it cannot be read"), "{missing}");
 }
 

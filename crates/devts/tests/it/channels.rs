@@ -1,7 +1,8 @@
 //! Tests channels: bidirectional messages, backpressure and closing.
 
 use crate::common::{ArcRuntime, Ledger, ledger, until};
-use devts::{Channel, ChannelError, Config, Context, Event, Node, NodeHandle};
+use devts::errors::ChannelError;
+use devts::{Channel, Config, Context, Event, Node, NodeHandle};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -3,10 +3,12 @@
 #![allow(clippy::needless_update, reason = "only one of the generated reply types has more fields")]
 
 use crate::common::{ArcRuntime, stop, until};
-use devts::{
-    Cbor, Channel, Context, Cx, Event, JoinError, Node, NodeHandle, NodeId, PeerEvent, Rejected,
-    RequestError, State,
-};
+use devts::closures::{Cx, State};
+use devts::codecs::Cbor;
+use devts::errors::{JoinError, RequestError};
+use devts::handlers::Rejected;
+use devts::membership::PeerEvent;
+use devts::{Channel, Context, Event, Node, NodeHandle, NodeId};
 use futures_util::FutureExt;
 use serde::de::IntoDeserializer;
 use serde::de::value::Error;
@@ -153,8 +155,13 @@ async fn a_newer_version_may_have_another_codec(runtime: ArcRuntime) {
         all.push(number);
         (number, format!("{:?}", *all))
     };
-    let app =
-        devts::app("notes").state(Vec::new()).on(notes).join(()).runtime(runtime.clone()).await.unwrap();
+    let app = devts::closures::app("notes")
+        .state(Vec::new())
+        .on(notes)
+        .join(())
+        .runtime(runtime.clone())
+        .await
+        .unwrap();
     let other =
         devts::join(app.address(), Old::default()).runtime(runtime.clone()).must_join().await.unwrap();
     assert_eq!(other.request(app.id(), Note1(1)).await.unwrap(), (1, "[1]".into()));
@@ -262,7 +269,8 @@ struct Area {
 
 /// The sender must get an error, because the receivers would otherwise decode a different value.
 async fn events_that_do_not_round_trip_are_not_sent(runtime: ArcRuntime) {
-    let steps = devts::app("steps").state(0u8).on(async |mut steps: State<u8>, _: Step, _: Cx| *steps += 1);
+    let steps =
+        devts::closures::app("steps").state(0u8).on(async |mut steps: State<u8>, _: Step, _: Cx| *steps += 1);
     let steps = steps.join(()).runtime(runtime.clone()).await.unwrap();
     let other =
         devts::join(steps.address(), Old::default()).runtime(runtime.clone()).must_join().await.unwrap();
@@ -414,7 +422,7 @@ mod skipping {
 }
 
 async fn values_that_omit_a_required_field_are_not_sent(runtime: ArcRuntime) {
-    let lines = devts::app("lines")
+    let lines = devts::closures::app("lines")
         .state(())
         .on(async |_: State<()>, line: Line, _: Cx| Line { note: line.note.replace('x', ""), ..line });
     let lines = lines.join(()).runtime(runtime.clone()).await.unwrap();

@@ -1,8 +1,9 @@
 //! Tests nodes that persist their state with `.data(..)`. Runs in virtual time.
 
 use crate::restarts::worker;
+use devts::errors::{EmitError, StopError, TurnError};
 use devts::sim::{Fault, Faults, MachineId, Run, Sim, SimCluster, World};
-use devts::{Bytes, Context, EmitError, Event, Node, NodeHandle, NodeId, Result, StopError, TurnError};
+use devts::{Bytes, Context, Event, Node, NodeHandle, NodeId, Result};
 use futures_util::future::join3;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -2,8 +2,9 @@
 
 use crate::bad_data::{Other, book, directory, files, ledger, lines, path};
 use crate::common::ArcRuntime;
+use devts::NodeId;
 use devts::data::{DataError, Identity, Journal, Owner};
-use devts::{JoinError, NodeId};
+use devts::errors::JoinError;
 use devts_sim::{Rng, World};
 use std::path::Path;
 use std::sync::Arc;

@@ -2,7 +2,9 @@
 
 use crate::common::{ArcRuntime, stop};
 use anyhow::Context as _;
-use devts::{Context, Deferred, Event, Node, RequestError};
+use devts::errors::RequestError;
+use devts::handlers::Deferred;
+use devts::{Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 

@@ -1,7 +1,9 @@
 //! Tests `emit`: delivery, ordering and errors.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledgers, life, stop, until};
-use devts::{Bytes, Context, EmitError, Event, Events, Node, Rejected};
+use devts::errors::EmitError;
+use devts::handlers::{Events, Rejected};
+use devts::{Bytes, Context, Event, Node};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 

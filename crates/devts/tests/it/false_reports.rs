@@ -2,7 +2,7 @@
 
 use crate::common::{ArcRuntime, ledger};
 use crate::local_node::{encoded, handshake_frames};
-use devts::StopError;
+use devts::errors::StopError;
 use devts_proto::checksum::crc32c;
 use devts_proto::claim::Claim;
 use devts_proto::wire::{Decoder, Frame};

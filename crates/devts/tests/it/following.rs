@@ -1,7 +1,8 @@
 //! Tests `follow`, which subscribes a task to a stream of events.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, ledgers, stop, until};
-use devts::{Context, Event, Feed, FeedItem, Node, NodeHandle, Rejected};
+use devts::handlers::Rejected;
+use devts::{Context, Event, Feed, FeedItem, Node, NodeHandle};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 

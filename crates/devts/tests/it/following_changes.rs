@@ -1,8 +1,10 @@
 //! Tests `follow` across schema changes: a node with subscribers gets the same reports as one with handlers.
 //! Runs in virtual time.
 
+use devts::handlers::Rejected;
+use devts::membership::PeerEvent;
 use devts::sim::World;
-use devts::{Context, Event, Feed, FeedItem, Node, PeerEvent, Rejected};
+use devts::{Context, Event, Feed, FeedItem, Node};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! The body of the fuzz target `files` in `fuzz/`, and regression inputs on which it once failed.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
 
+use devts::security::Keyring;
 use devts::testing::assert_events_locked;
-use devts::{Event, Keyring, Node};
+use devts::{Event, Node};
 use serde::{Deserialize, Serialize};
 use std::panic;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Tests a node that is excluded as a slow receiver: it either restores a snapshot or reports gaps.
 
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, stop, until};
-use devts::{Config, Context, Event, Feed, FeedItem, Gap, Node, NodeHandle};
+use devts::handlers::Gap;
+use devts::{Config, Context, Event, Feed, FeedItem, Node, NodeHandle};
 use futures_util::FutureExt;
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};

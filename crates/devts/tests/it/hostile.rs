@@ -1,8 +1,11 @@
 //! Tests faults that scenario scripts cannot express: corrupted bytes, connections from clients that are not
 //! nodes, and unknown events.
 
+use devts::errors::RequestError;
+use devts::handlers::Rejected;
+use devts::membership::PeerEvent;
 use devts::rt::{Accepted, BoxFuture, Listener, Runtime, Stream, Transport};
-use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, PeerEvent, Rejected, RequestError};
+use devts::{Builder, Context, Event, Node, NodeHandle, NodeId};
 use devts_sim::{Fault, Machine, MachineId, Rng, World};
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use serde::{Deserialize, Serialize};

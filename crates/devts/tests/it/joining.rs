@@ -1,9 +1,12 @@
 //! Tests joining: founding a cluster, seed addresses, node ids, and errors for invalid settings.
 
 use crate::common::{ArcRuntime, Ledger, free_address, ledger, ledgers, stop, until};
+use devts::errors::{JoinError, Refusal, StopError};
+use devts::handlers::Events;
 use devts::security::NoSecurity;
+use devts::settings::Profile;
 use devts::sim::{Fault, MachineId};
-use devts::{Config, Events, JoinError, Node, NodeId, Profile, Refusal, StopError};
+use devts::{Config, Node, NodeId};
 use devts_sim::World;
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -135,12 +138,12 @@ impl Node for Twice {
     }
 }
 
-impl devts::Handler<crate::common::Note> for Twice {
+impl devts::handlers::Handler<crate::common::Note> for Twice {
     async fn handle(
         &mut self,
         _: crate::common::Note,
         _: &mut devts::Context<Self>,
-    ) -> devts::Result<devts::Answer<()>> {
+    ) -> devts::Result<devts::handlers::Answer<()>> {
         Ok(().into())
     }
 }

@@ -1,21 +1,16 @@
-//! Enforces the module layering of `devts/src`: a file may only import from its own layer and lower ones.
+//! Enforces the module layering of `devts/src`: a file may only import from its own layer and lower ones,
+//! and must name the module that defines an item instead of a re-export of the crate root.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 31] = [
-    "macros",
-    "address",
+const LAYERS: [&str; 23] = [
     "text",
-    "date",
     "sync",
     "event_set",
     "data",
-    "encode",
-    "event",
-    "schema",
     "error",
     "runtimes",
     "config",
@@ -23,20 +18,18 @@ const LAYERS: [&str; 31] = [
     "message",
     "members",
     "diagnostics",
-    "joining",
-    "logging",
     "queues",
     "node_core",
     "secure",
     "api",
     "driver",
     "dispatch",
-    "journal_writer",
     "start",
     "process",
     "toolkit",
     "testing",
     "sim",
+    "compat",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
@@ -52,7 +45,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
 /// Returns the source of a file without comments and unit tests.
 fn code(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap();
-    let code = text.split("#[cfg(test)]").next().unwrap();
+    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
     code.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n")
 }
 
@@ -73,16 +66,8 @@ fn names_after<'a>(code: &'a str, path: &str) -> Vec<&'a str> {
 #[test]
 fn no_file_uses_a_layer_above_it() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let root = code(&src.join("lib.rs"));
     let mut files = Vec::new();
-    // Files also import through the crate root, so map each name that `lib.rs` re-exports to its layer.
-    let mut layers: BTreeMap<&str, usize> = LAYERS.iter().enumerate().map(|(at, name)| (*name, at)).collect();
-    for export in root.split("pub use ").skip(1) {
-        let path = export.split(';').next().unwrap();
-        let Some(layer) = layers.get(first_word(path)).copied() else { continue };
-        let names = path.rsplit_once("::").unwrap().1.trim_matches(['{', '}', '\n', ' ']);
-        names.split(',').map(first_word).for_each(|name| _ = layers.entry(name).or_insert(layer));
-    }
+    let layers: BTreeMap<&str, usize> = LAYERS.iter().enumerate().map(|(at, name)| (*name, at)).collect();
     sources(&src, &mut files);
     let mut seen = 0;
     for path in files.iter().filter(|path| !path.ends_with("src/lib.rs")) {
@@ -91,14 +76,11 @@ fn no_file_uses_a_layer_above_it() {
         let own_layer =
             *layers.get(own_layer).unwrap_or_else(|| panic!("`{own_layer}` has no place in `LAYERS`"));
         for name in names_after(&code(path), "crate::") {
-            let Some(layer) = layers.get(name) else { continue };
+            let layer = layers
+                .get(name)
+                .unwrap_or_else(|| panic!("{} imports `{name}` through the crate root", file.display()));
             seen += 1;
-            assert!(
-                *layer <= own_layer,
-                "{} uses `{name}` of `{}`, which is above it",
-                file.display(),
-                LAYERS[*layer]
-            );
+            assert!(*layer <= own_layer, "{} uses `{name}`, which is above it", file.display());
         }
     }
     assert!(seen > 300, "the imports were not found");

@@ -3,8 +3,9 @@
 
 use crate::common::with_day;
 use crate::restarts::worker;
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Context, Event, Gap, Node, NodeHandle};
+use devts::{Context, Event, Node, NodeHandle};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

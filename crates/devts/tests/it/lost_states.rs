@@ -4,8 +4,9 @@
 use crate::common::with_day;
 use crate::data::{Booked, Ledger};
 use crate::restarts::{SEEDS, book, later_worker, lines, stop, worker, worker_with};
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Context, Gap, Node};
+use devts::{Context, Node};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
 //! Tests macro input that the documentation examples do not cover.
 
-use devts::{Context, Deferred, Event, Handler, Node, PeerEvent, Result};
+use devts::handlers::{Deferred, Handler};
+use devts::membership::PeerEvent;
+use devts::{Context, Event, Node, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -44,6 +44,7 @@ mod membership;
 mod messages_to_self;
 mod metrics;
 mod multiple_nodes;
+mod old_names;
 mod partition;
 mod picking;
 mod process;

@@ -3,9 +3,11 @@
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, ledger, ledgers, stop, until};
 use crate::restarts::Worker;
+use devts::errors::InfoError;
+use devts::membership::{MembershipEvent, PeerEvent};
 use devts::sim::{Fault, World};
-use devts::why::{Standing, What};
-use devts::{InfoError, Member, MembershipEvent, NodeHandle, NodeId, PeerEvent, WhyError};
+use devts::why::{Standing, What, WhyError};
+use devts::{Member, NodeHandle, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 

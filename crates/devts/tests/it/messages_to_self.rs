@@ -1,7 +1,8 @@
 //! Tests handlers that send messages to their own node.
 
 use crate::common::{ArcRuntime, Count, stop, until};
-use devts::{Context, Cx, Event, Node, State};
+use devts::closures::{Cx, State};
+use devts::{Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -69,7 +70,7 @@ struct More(Vec<u8>);
 
 async fn concurrent_turns_get_an_error_instead_of_waiting_for_capacity(runtime: ArcRuntime) {
     let refused = Arc::new(AtomicUsize::new(0));
-    let app = devts::app("more")
+    let app = devts::closures::app("more")
         .state(refused.clone())
         .on(async |refused: State<Arc<AtomicUsize>>, More(body): More, cx: Cx| {
             // The number of messages doubles until the buffer is full and refuses them.

@@ -2,7 +2,8 @@
 //! the manual's list of metrics.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger};
-use devts::{JoinError, NodeId, Process};
+use devts::errors::JoinError;
+use devts::{NodeId, Process};
 use devts_sim::World;
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit, with_local_recorder,

@@ -3,8 +3,10 @@
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, until};
 use crate::gaps::gate;
+use devts::errors::RequestError;
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Context, Gap, Node, NodeHandle, NodeId, RequestError};
+use devts::{Config, Context, Node, NodeHandle, NodeId};
 use futures_util::future::{Either, join, join_all, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -229,7 +231,7 @@ async fn undeliverable_calls_to_failed_members_are_reported(runtime: ArcRuntime)
     let confirmed = first.send(to, Note(2)).delivered();
     let response = first.request(to, crate::common::Count).timeout(Duration::from_secs(20));
     let (confirmed, response) = futures_util::future::join(confirmed, response).await;
-    assert!(matches!(confirmed, Err(devts::SendError::Undeliverable { .. })), "{confirmed:?}");
+    assert!(matches!(confirmed, Err(devts::errors::SendError::Undeliverable { .. })), "{confirmed:?}");
     assert_eq!(response, Err(RequestError::PeerDown { to }));
     separated(&runtime, [&first, &second]).await;
     until(&runtime, async || {

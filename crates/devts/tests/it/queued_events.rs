@@ -1,8 +1,9 @@
 //! Tests that events queued on a node are not lost when it restores a snapshot that is missing them. Runs in
 //! virtual time.
 
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, World};
-use devts::{Bytes, Config, Context, Event, Gap, Node, NodeHandle};
+use devts::{Bytes, Config, Context, Event, Node, NodeHandle};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

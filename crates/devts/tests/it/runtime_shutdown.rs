@@ -2,10 +2,10 @@
 //! instead of hanging.
 
 use crate::common::ArcRuntime;
-use devts::{
-    Answer, Channel, ChannelError, Context, Event, Events, Handler, JoinError, Node, NodeHandle, NodeId,
-    Profile, RequestError, Smol, StopError, Tokio, TurnError,
-};
+use devts::errors::{ChannelError, JoinError, RequestError, StopError, TurnError};
+use devts::handlers::{Answer, Events, Handler};
+use devts::settings::Profile;
+use devts::{Channel, Context, Event, Node, NodeHandle, NodeId, Smol, Tokio};
 use devts_sim::{Fault, MachineId, World};
 use futures_util::future::{Either, join_all, poll_immediate, select};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ struct Ask(Vec<u8>);
 struct Silent {
     alive: Arc<()>,
     channels: Vec<Channel<u64, u64>>,
-    pending: Vec<devts::Reply<u64>>,
+    pending: Vec<devts::handlers::Reply<u64>>,
 }
 
 impl Node for Silent {
@@ -110,7 +110,7 @@ fn expected_errors(to: NodeId) -> Vec<String> {
         line("channel's writer", &()),
         line("request", &request),
         line("own request", &request),
-        line("delivered", &Err::<(), _>(devts::SendError::<Ask>::Unacknowledged { to })),
+        line("delivered", &Err::<(), _>(devts::errors::SendError::<Ask>::Unacknowledged { to })),
         line("emit", &()),
         line("send", &()),
         line("own send", &()),

@@ -2,9 +2,10 @@
 //! time.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, until};
-use devts::security::NoSecurity;
+use devts::NodeHandle;
+use devts::errors::{JoinError, Refusal};
+use devts::security::{Keyring, NoSecurity};
 use devts::sim::{SimCluster, World};
-use devts::{JoinError, Keyring, NodeHandle, Refusal};
 use std::net::SocketAddr;
 use std::time::Duration;
 

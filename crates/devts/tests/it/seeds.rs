@@ -2,7 +2,7 @@
 //! virtual time.
 
 use crate::common::{ArcRuntime, ledger, stop, until};
-use devts::JoinError;
+use devts::errors::JoinError;
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
 use devts_sim::{Mode, Settings, World};
 use std::io;

@@ -1,8 +1,9 @@
 //! Tests of `toolkit::SharedState`. The tests of `Kv` cover reading it.
 
+use devts::errors::JoinError;
 use devts::sim::World;
 use devts::toolkit::{SharedState, share_state};
-use devts::{Context, JoinError, Node, Result};
+use devts::{Context, Node, Result};
 
 #[derive(Default)]
 struct Counters {

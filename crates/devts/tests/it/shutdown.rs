@@ -1,7 +1,8 @@
 //! Tests stop guards, and the propagation of errors to `main`.
 
 use crate::common::{ArcRuntime, ledger};
-use devts::{StopError, run_until, try_run_until};
+use devts::errors::StopError;
+use devts::{run_until, try_run_until};
 use futures_util::future::join;
 use std::future::{pending, ready};
 use std::io;

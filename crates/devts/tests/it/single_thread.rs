@@ -1,8 +1,9 @@
 //! Tests that CPU-bound handlers yield on a single-threaded runtime, where the driver and its heartbeats
 //! share their thread. Runs in virtual time, which each handler advances.
 
-use devts::rt::{BoxFuture, Transport};
-use devts::{Cx, Event, Runtime, State};
+use devts::Event;
+use devts::closures::{Cx, State};
+use devts::rt::{BoxFuture, Runtime, Transport};
 use devts_sim::{Machine, World};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
@@ -70,9 +71,15 @@ fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
         let handle = async |busy: State<Busy>, Work(time, _): Work, _: Cx| {
             busy.worked.fetch_add(time.into(), SeqCst);
         };
-        let node =
-            devts::app("busy").state(busy.clone()).on(handle).join(()).runtime(busy.clone()).await.unwrap();
-        let emitter = devts::app("emitter").state(()).join(node.address()).must_join().runtime(machine);
+        let node = devts::closures::app("busy")
+            .state(busy.clone())
+            .on(handle)
+            .join(())
+            .runtime(busy.clone())
+            .await
+            .unwrap();
+        let emitter =
+            devts::closures::app("emitter").state(()).join(node.address()).must_join().runtime(machine);
         let emitter = emitter.await.unwrap();
         for time in times {
             match to_itself {
@@ -95,7 +102,7 @@ fn driver_detects_slow_turns_even_if_its_timer_never_fires() {
     let outcome = world.block_on(async {
         let machine = world.machine("n1");
         let busy = Busy { machine, worked: Arc::default(), longest: Arc::default() };
-        let node = devts::app("busy").state(()).join(()).runtime(busy.clone()).await.unwrap();
+        let node = devts::closures::app("busy").state(()).join(()).runtime(busy.clone()).await.unwrap();
         let turn = async { node.call(|_, _| Box::pin(pending::<()>())).await };
         let checks = async {
             let end = world.now() + Duration::from_millis(500);

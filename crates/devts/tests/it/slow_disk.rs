@@ -2,8 +2,9 @@
 
 use crate::data::{Book, Booked, Ledger, Scanned};
 use crate::restarts::{later_worker, next_worker, worker};
+use devts::errors::{EmitError, RequestError, StopError};
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Bytes, Context, EmitError, Node, NodeHandle, RequestError, StopError};
+use devts::{Bytes, Context, Node, NodeHandle};
 use futures_util::future::{Either, select};
 use std::collections::BTreeSet;
 use std::pin::pin;

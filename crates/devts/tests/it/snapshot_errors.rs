@@ -2,7 +2,9 @@
 
 use crate::bad_data::path;
 use crate::common::ArcRuntime;
-use devts::{Builder, JoinError, Node, NodeHandle, OnPanic};
+use devts::errors::JoinError;
+use devts::settings::OnPanic;
+use devts::{Builder, Node, NodeHandle};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::SocketAddr;

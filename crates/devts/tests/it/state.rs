@@ -3,8 +3,10 @@
 
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, Note, free_address, ledger, ledgers, life, stop, until};
+use devts::errors::{JoinError, TurnError};
+use devts::settings::OnPanic;
 use devts::sim::{Fault, MachineId};
-use devts::{Config, JoinError, Node, NodeHandle, NodeId, OnPanic, TurnError};
+use devts::{Config, Node, NodeHandle, NodeId};
 use devts_sim::World;
 use futures_util::future::{AbortHandle, Abortable, join, join_all, join3, join4, pending};
 use std::collections::BTreeMap;
@@ -235,9 +237,14 @@ fn simultaneous_first_joiners_do_not_wait_for_each_other() {
     let machines = ["n1", "n2", "n3", "n4"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let far = |to, millis| Fault::slow(MachineId(2), MachineId(to), Duration::from_millis(millis));
     let joined = world.block_on(async {
-        let first = devts::app("other").state(()).join(()).runtime(machines[0].clone()).await.unwrap();
-        let second =
-            devts::app("other").state(()).join(first.address()).runtime(machines[1].clone()).await.unwrap();
+        let first =
+            devts::closures::app("other").state(()).join(()).runtime(machines[0].clone()).await.unwrap();
+        let second = devts::closures::app("other")
+            .state(())
+            .join(first.address())
+            .runtime(machines[1].clone())
+            .await
+            .unwrap();
         first.emit(Note(1)).await.unwrap();
         world.apply(&far(0, 100)).unwrap();
         world.apply(&far(1, 300)).unwrap();

@@ -4,8 +4,9 @@
 use crate::common::with_day;
 use crate::data::{Booked, Scanned};
 use crate::restarts::{SEEDS, next_worker, worker, worker_with};
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Context, Gap, Node, NodeHandle};
+use devts::{Config, Context, Node, NodeHandle};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

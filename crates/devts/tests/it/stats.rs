@@ -2,8 +2,10 @@
 //! afterwards.
 
 use crate::common::{ArcRuntime, Note, ledger, stop, until};
-use devts::stats::{Lag, Stats, Way};
-use devts::{Channel, ChannelError, Config, Context, Event, Node, NodeHandle, NodeId, Profile, StatsError};
+use devts::errors::ChannelError;
+use devts::settings::Profile;
+use devts::stats::{Lag, Stats, StatsError, Way};
+use devts::{Channel, Config, Context, Event, Node, NodeHandle, NodeId};
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable, join, join_all, join3, pending};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

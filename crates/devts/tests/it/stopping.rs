@@ -1,11 +1,11 @@
 //! Tests stopping a node: queued turns still run, later calls fail, and no task is left behind.
 
 use crate::common::{ArcRuntime, Count, Ledger, Note, ledger, ledgers, stop, until};
-use devts::rt::{BoxFuture, Transport};
-use devts::{
-    Config, Context, Cx, Deferred, Event, Node, NodeHandle, NodeId, Reply, RequestError, Runtime, SendError,
-    State, StopError, TurnError,
-};
+use devts::closures::{Cx, State};
+use devts::errors::{RequestError, SendError, StopError, TurnError};
+use devts::handlers::{Deferred, Reply};
+use devts::rt::{BoxFuture, Runtime, Transport};
+use devts::{Config, Context, Event, Node, NodeHandle, NodeId};
 use futures_util::future::{join, join_all, join3};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -117,7 +117,7 @@ async fn calls_after_a_stop_return_an_error(runtime: ArcRuntime) {
     node.stop().await.unwrap();
     node.stop().await.unwrap();
     node.stopped().await.unwrap();
-    assert!(matches!(node.emit(Note(1)).await, Err(devts::EmitError::Stopped(_))));
+    assert!(matches!(node.emit(Note(1)).await, Err(devts::errors::EmitError::Stopped(_))));
     assert!(matches!(
         node.send(other, Note(1)).await,
         Err(SendError::Stopped(_) | SendError::NotMember { .. })
@@ -125,7 +125,7 @@ async fn calls_after_a_stop_return_an_error(runtime: ArcRuntime) {
     let error = node.request(other, Count).await.unwrap_err();
     assert!(matches!(error, RequestError::Stopped | RequestError::NotMember { .. }), "{error}");
     assert_eq!(node.with(|_, _| ()).await, Err(TurnError::Stopped));
-    assert_eq!(node.set_info(&1), Err(devts::InfoError::Stopped));
+    assert_eq!(node.set_info(&1), Err(devts::errors::InfoError::Stopped));
     nodes[1].stop().await.unwrap();
 }
 
@@ -209,7 +209,7 @@ async fn run_until_stops_the_node_when_its_future_completes(runtime: ArcRuntime)
 async fn a_stop_waits_for_concurrent_turns(runtime: ArcRuntime) {
     let other = ledger(&runtime, ()).await.unwrap();
     let begun = Arc::new(AtomicUsize::new(0));
-    let app = devts::app("slow")
+    let app = devts::closures::app("slow")
         .state((runtime.clone(), begun.clone()))
         .on(async |state: State<(ArcRuntime, Arc<AtomicUsize>)>, _: Count, cx: Cx| {
             state.1.fetch_add(1, SeqCst);

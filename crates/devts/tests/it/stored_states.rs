@@ -1,8 +1,10 @@
 //! Tests checkpoints: a persisted state is always consistent with its version vector, and changes are
 //! persisted promptly. Runs in virtual time.
 
+use devts::errors::StopError;
+use devts::settings::OnPanic;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Bytes, Context, Event, Node, NodeHandle, OnPanic, Result, StopError};
+use devts::{Bytes, Context, Event, Node, NodeHandle, Result};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

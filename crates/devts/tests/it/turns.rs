@@ -1,7 +1,11 @@
 //! Tests turns: `with` and `call`, periodic turns, blocking work and panics.
 
 use crate::common::{ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until};
-use devts::{Context, Cx, OnPanic, RequestError, State, StopError, Task, TurnError};
+use devts::Context;
+use devts::closures::{Cx, State};
+use devts::errors::{RequestError, StopError, TurnError};
+use devts::operations::Task;
+use devts::settings::OnPanic;
 use devts_sim::World;
 use futures_util::FutureExt;
 use futures_util::future::join;
@@ -31,7 +35,7 @@ type Handled = State<(ArcRuntime, Vec<u64>)>;
 async fn overloaded_node_still_answers_requests(runtime: ArcRuntime) {
     const EVENTS: u64 = 10_000;
     let emitter = ledger(&runtime, ()).await.unwrap();
-    let slow = devts::app("slow")
+    let slow = devts::closures::app("slow")
         .state((runtime.clone(), Vec::new()))
         .on(async |mut handled: Handled, Note(number): Note, _: Cx| {
             handled.0.sleep(Duration::from_millis(1)).await;

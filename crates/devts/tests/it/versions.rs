@@ -1,7 +1,10 @@
 //! Tests two versions of an application in one cluster.
 
 use crate::common::{ArcRuntime, Uuid, stop, until};
-use devts::{Cx, Event, Node, Rejected, RequestError, State};
+use devts::closures::{Cx, State};
+use devts::errors::RequestError;
+use devts::handlers::Rejected;
+use devts::{Event, Node};
 use serde::{Deserialize, Serialize};
 
 on_every_runtime!(
@@ -83,7 +86,7 @@ async fn a_node_accepts_the_previous_version(runtime: ArcRuntime) {
 
 async fn an_app_accepts_the_previous_version(runtime: ArcRuntime) {
     let before = devts::join((), Before::default()).runtime(runtime.clone()).await.unwrap();
-    let app = devts::app("greeter").state(Vec::new()).on(
+    let app = devts::closures::app("greeter").state(Vec::new()).on(
         async |mut all: State<Vec<Greeting>>, greeting: Greeting, _: Cx| {
             all.push(greeting);
             all.len()

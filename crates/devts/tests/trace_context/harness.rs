@@ -1,7 +1,8 @@
 //! Runs a test in a simulated world, with a subscriber that records the exported spans.
 
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::World;
-use devts::{Result, Runtime};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{TraceId, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -59,7 +60,7 @@ pub(crate) fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>;
     // time.
     static SERIAL: Mutex<()> = Mutex::new(());
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
-    devts::propagate_trace_context(
+    devts::traces::propagate_trace_context(
         |span, headers| TraceContextPropagator::new().inject_context(&span.context(), headers),
         |span, headers| span.set_parent(TraceContextPropagator::new().extract(headers)).unwrap(),
     );

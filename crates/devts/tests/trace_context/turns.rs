@@ -1,7 +1,9 @@
 //! Tests that trace context follows messages between nodes and work within a node.
 
 use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
-use devts::{Context, Deferred, Event, Node, NodeHandle, Reply, Result, Runtime};
+use devts::handlers::{Deferred, Reply};
+use devts::rt::Runtime;
+use devts::{Context, Event, Node, NodeHandle, Result};
 use opentelemetry_sdk::trace::SpanData;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -159,7 +161,7 @@ fn timers_and_untraced_tasks_neither_join_a_trace_nor_keep_it_open() {
                 node.emit(mark("task")).await.unwrap();
                 std::future::pending().await
             };
-            devts::untraced(|| {
+            devts::traces::untraced(|| {
                 cx.spawn(forever);
                 cx.emit(mark("event"))
             })

@@ -3,9 +3,9 @@
 //! That takes several renames, and a directory with only some of its files is refused as incomplete. So the
 //! decision is a marker file, and whichever process opens the directory next performs the renames.
 
-use crate::data::directory::{README, README_TITLE, create, is_unfinished, number};
+use crate::data::directory::create;
 use crate::data::manifest::MANIFEST;
-use crate::data::reserve::RESERVE;
+use crate::data::names::{README, README_TITLE, RESERVE, is_unfinished, number};
 use devts_rt::Disk;
 use std::io;
 

@@ -1,6 +1,7 @@
 //! Tests of the steps that the log passes to the journal writer.
 
-use super::{Log, MAX_BUFFERED, Step};
+use super::buffer::MAX_BUFFERED;
+use super::{Log, Step};
 use crate::data::record::{Records, StoredState};
 use crate::data::{Found, Recovered};
 use bytes::Bytes;

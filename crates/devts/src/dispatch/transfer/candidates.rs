@@ -4,7 +4,7 @@
 //! A member's *gap rank* is a number that grows with the number of events missing from its state.
 
 use crate::event_set::EventSet;
-use crate::members::info::make_room;
+use crate::members::info::evict_for;
 use crate::members::member::Member;
 use crate::members::views::View;
 use crate::node_core::Core;
@@ -94,7 +94,7 @@ impl Candidates {
 
     /// Records the gap rank that a member has announced.
     pub(super) fn set_rank(&mut self, node: NodeId, rank: u64) {
-        make_room(&mut self.ranks, &node, |node| self.core.views.view().member(*node).is_some());
+        evict_for(&mut self.ranks, &node, |node| self.core.views.view().member(*node).is_some());
         self.ranks.insert(node, rank);
     }
 

@@ -6,7 +6,7 @@
 
 use crate::diagnostics::awaited::NO_STATE;
 use crate::dispatch::Dispatch;
-use crate::node_core::turn::{Mark, guard, timed};
+use crate::node_core::turn::{TurnMarker, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -98,7 +98,7 @@ impl Dispatch {
         let to = request.from;
         let request_id = request.request_id;
         self.core.command(Command::SnapshotStarted { to, request_id });
-        let mark = Mark::new(&self.core);
+        let mark = TurnMarker::new(&self.core);
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
         let why = match self.finish_turn(result) {
             Some(Ok((mut state, schema))) => {

@@ -94,8 +94,8 @@ impl Dispatch {
     /// the background, because a merged state need not be up to date.
     pub(in crate::dispatch) fn try_fill_gaps(&mut self) {
         let Some(gap) = self.event_set.gaps.iter().next() else { return };
-        let takes_states = self.hooks.restore || self.hooks.merge;
-        if !takes_states || !self.joined || self.stopping || self.transfer.search.is_some() {
+        let accepts_snapshots = self.hooks.restore || self.hooks.merge;
+        if !accepts_snapshots || !self.joined || self.stopping || self.transfer.search.is_some() {
             return;
         }
         let donors = self.transfer.candidates.with_fewer_gaps(&self.core.views.view(), &self.event_set);

@@ -14,8 +14,8 @@
 //!
 //! A joiner with a recovered state needs no order. It is ready from the start, and its search always ends.
 //!
-//! Earlier releases follow only the second rule. They use the same order, so two joiners never both stop
-//! waiting for each other.
+//! The previous release follows only the second rule. It uses the same order, so two joiners never both
+//! stop waiting for each other.
 
 use super::search::Search;
 use crate::dispatch::Dispatch;

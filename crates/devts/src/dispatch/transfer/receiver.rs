@@ -13,16 +13,17 @@ use super::search::Search;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
+use crate::error::Error;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::Member;
 use crate::members::picks::UNAVAILABLE;
 use crate::members::views::View;
-use crate::node_core::turn::{Mark, guard, timed};
+use crate::node_core::join_error::JoinError;
+use crate::node_core::turn::{TurnMarker, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
 use crate::sync::lock;
-use crate::{Error, JoinError};
 use bytes::Bytes;
 use devts_proto::claim::Vector;
 use devts_proto::engine::StateRefusal;
@@ -367,7 +368,7 @@ impl Dispatch {
 
     /// Passes a state to the `merge` or `restore` hook. Returns `None` if it panicked.
     pub(super) fn call_state_hook(&mut self, merging: bool, state: &Bytes) -> Option<Result<(), Error>> {
-        let mark = Mark::new(&self.core);
+        let mark = TurnMarker::new(&self.core);
         let hook = || if merging { self.node.merge(state) } else { self.node.restore(state) };
         let result = timed(&self.core, &mut self.now, "restore or merge", || guard(mark, hook));
         self.finish_turn(result)

@@ -1,6 +1,6 @@
 //! Tests of the outbox's limits, and of how it tracks which of the node's own events have been applied.
 
-use super::{Bounds, CREDIT, Caller, Gate, OVERHEAD, Outbox, Own, Refused, Shut};
+use super::{Bounds, CREDIT, Caller, Gate, HandledOwn, OVERHEAD, Outbox, Refused, ShutdownStage};
 use crate::queues::command::{CallKind, Command, Commands, Consumed};
 use devts_proto::NodeId;
 use std::task::Waker;
@@ -60,7 +60,7 @@ fn position_tracks_which_own_events_are_applied() {
     let bytes = emit(&mut outbox, true);
     emit(&mut outbox, true);
     assert_eq!((outbox.least_position(), outbox.exact_position()), (0, Some(0)));
-    outbox.release_own(Own::Events { bytes, last: 1 });
+    outbox.release_own(HandledOwn::Events { bytes, last: 1 });
     assert_eq!((outbox.least_position(), outbox.exact_position()), (1, Some(1)));
     emit(&mut outbox, false);
     assert_eq!(
@@ -68,7 +68,7 @@ fn position_tracks_which_own_events_are_applied() {
         (1, None),
         "event 3 is applied, but event 2 is not"
     );
-    outbox.release_own(Own::Events { bytes, last: 2 });
+    outbox.release_own(HandledOwn::Events { bytes, last: 2 });
     assert_eq!((outbox.least_position(), outbox.exact_position()), (3, Some(3)));
 }
 
@@ -105,10 +105,10 @@ fn a_gate_blocks_outside_callers_until_the_node_stops() {
     outbox.set_gate(Gate::Restoring, true);
     assert!(matches!(outbox.emit(0, &1u8, false, outside(&mut key)), Err(Refused::Wait)));
     assert!(outbox.emit(0, &1u8, false, Caller::Turn).is_ok());
-    outbox.shut(Shut::Outside);
+    outbox.shut(ShutdownStage::ExternalRefused);
     assert!(matches!(outbox.emit(0, &1u8, false, outside(&mut key)), Err(Refused::Stopped)));
     assert!(outbox.emit(0, &1u8, false, Caller::Turn).is_ok());
-    outbox.shut(Shut::All);
+    outbox.shut(ShutdownStage::DispatchExited);
     assert!(matches!(outbox.emit(0, &1u8, false, Caller::Turn), Err(Refused::Stopped)));
 }
 
@@ -120,7 +120,7 @@ fn messages_to_this_node_itself_are_bounded() {
     assert!(matches!(outbox.call_self(&1u8, false, outside(&mut key)), Err(Refused::Wait)));
     assert!(matches!(outbox.emit(0, &1u8, true, outside(&mut key)), Err(Refused::Wait)));
     assert_eq!(outbox.exact_position(), Some(0), "a call to this node itself has no sequence number");
-    outbox.release_own(Own::Call(body.len()));
+    outbox.release_own(HandledOwn::Call(body.len()));
     assert!(outbox.emit(0, &1u8, false, outside(&mut key)).is_ok());
     assert!(outbox.emit(0, &1u8, true, outside(&mut key)).is_ok());
     assert_eq!((outbox.count(), outbox.exact_position(), outbox.least_position()), (2, Some(1), 1));

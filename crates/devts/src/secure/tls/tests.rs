@@ -1,8 +1,7 @@
 //! Tests of two TLS endpoints connected in memory, with fragmented or corrupted input.
 
 use super::Tls;
-use crate::Certificates;
-use crate::secure::{Fault, Proof, Secure};
+use crate::secure::{Certificates, Fault, OwnCredential, Secure};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +37,7 @@ fn certified() -> Secure {
 }
 
 fn ends() -> [Tls; 2] {
-    let secure = Secure::with_keys(crate::Keyring::generate().unwrap().parse().unwrap());
+    let secure = Secure::with_keys(crate::secure::Keyring::generate().unwrap().parse().unwrap());
     [secure.dial(), secure.accept()]
 }
 
@@ -111,7 +110,8 @@ fn corrupted_handshake_fails_without_panic() {
         rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (rng_state >> 33) as usize % below
     };
-    let secure = [Secure::with_keys(crate::Keyring::generate().unwrap().parse().unwrap()), certified()];
+    let secure =
+        [Secure::with_keys(crate::secure::Keyring::generate().unwrap().parse().unwrap()), certified()];
     for round in 0..600 {
         let mut sender = secure[random_below(2)].dial();
         let mut receiver = secure[random_below(2)].accept();
@@ -210,7 +210,7 @@ fn removed_ca_is_distrusted_at_any_point_of_handshake() {
 #[test]
 fn a_node_warns_before_its_certificate_expires() {
     let (directory, files) = certificates("expiring");
-    let Proof::Certificate(end) = secured(&files).proof() else { panic!("expected a certificate") };
+    let OwnCredential::Certificate(end) = secured(&files).proof() else { panic!("expected a certificate") };
     let day = Duration::from_secs(86_400);
     let warning = |now| secured(&files).expiry(now).unwrap_or_default();
     assert_eq!(warning(end - 8 * day), "");

@@ -2,7 +2,7 @@
 
 #![allow(unreachable_pub, reason = "a shared test module")]
 
-use devts::{CertificateError, Certificates};
+use devts::security::{CertificateError, Certificates};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519,
     SanType, date_time_ymd,

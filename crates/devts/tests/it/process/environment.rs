@@ -2,7 +2,8 @@
 
 use super::Cache;
 use crate::common::ArcRuntime;
-use devts::{Keyring, Process};
+use devts::Process;
+use devts::security::Keyring;
 use std::path::Path;
 
 in_virtual_time!(

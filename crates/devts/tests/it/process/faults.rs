@@ -2,7 +2,8 @@
 
 use super::{Chat, Instance, until_fully_linked};
 use crate::common::{ArcRuntime, seeds};
-use devts::{Cluster, Keyring, Process};
+use devts::security::Keyring;
+use devts::{Cluster, Process};
 use devts_sim::{Fault, Machine, World};
 use futures_util::future::join_all;
 use std::sync::Arc;

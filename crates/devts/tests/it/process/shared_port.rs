@@ -3,9 +3,10 @@
 use super::{Cache, Chat, Instance, until_fully_linked};
 use crate::common::pki::{Authority, node};
 use crate::common::{ArcRuntime, Count, Ledger, Note, ledger, until};
+use devts::errors::JoinError;
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
-use devts::security::NoSecurity;
-use devts::{Builder, JoinError, Keyring, NodeId, Process, Protection};
+use devts::security::{Keyring, NoSecurity, Protection};
+use devts::{Builder, NodeId, Process};
 use futures_util::{AsyncRead, AsyncWrite};
 use std::io;
 use std::net::SocketAddr;
@@ -125,7 +126,8 @@ async fn nodes_of_a_process_link_although_its_advertised_address_is_unreachable(
 
 async fn admission_rule_applies_to_every_node(runtime: ArcRuntime) {
     let intruder = NodeId::new(13).unwrap();
-    let rule = move |peer: &devts::Peer| if peer.id == intruder { Err("not 13".into()) } else { Ok(()) };
+    let rule =
+        move |peer: &devts::security::Peer| if peer.id == intruder { Err("not 13".into()) } else { Ok(()) };
     let instance =
         Instance::start(Process::new(()), |first| first.runtime(runtime.clone()).admit(rule)).await;
     instance.cache.stop().await.unwrap();

@@ -2,7 +2,8 @@
 
 use super::{Cache, Chat, Instance};
 use crate::common::{ArcRuntime, Count, Fail, Ledger};
-use devts::{Context, JoinError, Node, Process};
+use devts::errors::JoinError;
+use devts::{Context, Node, Process};
 use futures_util::FutureExt;
 use futures_util::future::join;
 use std::future::{pending, ready};

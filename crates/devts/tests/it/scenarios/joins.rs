@@ -31,7 +31,7 @@ fn a_full_cluster_is_not_disturbed_by_a_refused_joiner() {
         let fifth = Reader(Probe::new(&s.log, 5, 5));
         let machine = s.run.cluster().world().machine("n5");
         let joined = devts::join("n1:4000", fifth).node_id(node::id(5)).runtime(machine).await;
-        assert!(matches!(joined, Err(devts::JoinError::Refused { .. })), "{joined:?}");
+        assert!(matches!(joined, Err(devts::errors::JoinError::Refused { .. })), "{joined:?}");
         s.at("15s").await.together(1..=4);
         s.at("2m").await.together(1..=4);
     });

@@ -1,8 +1,10 @@
 //! Defines the node that scenarios run, and the shared log of what each node observed.
 
+use devts::handlers::Gap;
+use devts::membership::{Life, MembershipEvent, PeerEvent};
 use devts::sim::host::check::{LifeId, calls::Calls};
 use devts::sim::{Shared, World};
-use devts::{Bytes, Cluster, Context, Event, Gap, Life, MembershipEvent, Node, NodeId, PeerEvent};
+use devts::{Bytes, Cluster, Context, Event, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,9 +2,11 @@
 
 use super::node::{CHANGES, Fact, Limit, Log, Message, Note, Request, Seen, Stall, id};
 use super::{ALL, QUIET, time};
+use devts::errors::RequestError;
+use devts::membership::Life;
 use devts::sim::host::check::calls::Answer;
 use devts::sim::{Plan, Run, Shared};
-use devts::{Cluster, Life, Member, Node, NodeHandle, RequestError};
+use devts::{Cluster, Member, Node, NodeHandle};
 use std::collections::BTreeSet;
 use std::panic::Location;
 use std::time::Duration;

@@ -4,8 +4,9 @@
 
 use crate::common::{seeds, with_day};
 use crate::restarts::{SEEDS, Worker};
+use devts::handlers::{Answer, Events, Gap, Handler};
 use devts::sim::{Fault, Machine, MachineId, SimCluster, World};
-use devts::{Answer, Config, Context, Event, Events, Gap, Handler, Node, NodeHandle};
+use devts::{Config, Context, Event, Node, NodeHandle};
 use devts_proto::rng::Rng;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,7 +1,8 @@
 //! Tests that nodes which emitted in separate clusters have all events after the clusters merge.
 
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Bytes, Config, Context, Event, Gap, Node};
+use devts::{Bytes, Config, Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

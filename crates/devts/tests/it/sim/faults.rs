@@ -1,7 +1,8 @@
 //! Tests explicit faults: fault plans, workloads that kill nodes, and disks that survive both.
 
+use devts::handlers::Deferred;
 use devts::sim::{Fault, Faults, Place, Plan, Run, Sim, seeds};
-use devts::{Context, Deferred, Event, Node};
+use devts::{Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -184,7 +185,7 @@ struct Store(Vec<u8>);
 struct Server {
     starts: u64,
     answered: Arc<AtomicU64>,
-    pending: Vec<devts::Reply<u64>>,
+    pending: Vec<devts::handlers::Reply<u64>>,
 }
 
 #[devts::node("server")]

@@ -2,8 +2,11 @@
 //! side keeps running after a partition.
 
 use crate::common::pki;
+use devts::errors::JoinError;
+use devts::security::Keyring;
+use devts::settings::OnMinority;
 use devts::sim::{Fault, MachineId, Place, Shared, SimCluster, World};
-use devts::{Builder, Config, JoinError, Keyring, Node, OnMinority};
+use devts::{Builder, Config, Node};
 use std::future::IntoFuture;
 use std::time::Duration;
 

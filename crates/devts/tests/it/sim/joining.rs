@@ -1,8 +1,9 @@
 //! Tests events that are in flight while a node joins: some are also in its snapshot, and some are evicted
 //! before it reads its welcome message.
 
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Context, Event, Gap, Node};
+use devts::{Config, Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Tests that a member's last events are delivered before the notification that it has failed or left.
 
+use devts::membership::PeerEvent;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Bytes, Config, Context, Event, Node, PeerEvent};
+use devts::{Bytes, Config, Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

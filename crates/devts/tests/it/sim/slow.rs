@@ -1,7 +1,8 @@
 //! Tests a receiver with slower handlers than its peers while another node emits at full speed.
 
+use devts::handlers::Gap;
 use devts::sim::{SimCluster, World};
-use devts::{Bytes, Config, Context, Event, Gap, Node};
+use devts::{Bytes, Config, Context, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

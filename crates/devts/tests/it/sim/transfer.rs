@@ -1,7 +1,8 @@
 //! Tests state transfer with large snapshots, slow links and unresponsive donors.
 
+use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
-use devts::{Bytes, Config, Context, Event, Gap, Node};
+use devts::{Bytes, Config, Context, Event, Node};
 use futures_util::future::{Either, join, select};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

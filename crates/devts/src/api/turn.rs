@@ -1,0 +1,121 @@
+//! The state of a running *turn*: one execution of a handler, a hook or a closure. A turn can handle a batch
+//! of events or calls of the same type.
+
+use crate::api::event_reader::EventReader;
+use crate::api::reply::{Replier, UNTYPED};
+use crate::node_core::Core;
+use crate::queues::command::Command;
+use crate::queues::endpoint::Endpoint;
+use crate::queues::mailbox::PeerCall;
+use devts_codec::encode::Codec;
+use devts_codec::schema::{Check, RoundTripFn};
+use devts_proto::engine::Outcome;
+use devts_proto::{Instant, Life, RequestId};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The boxed future of a handler, hook or closure.
+pub(crate) type BoxTurn<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The state of the running turn.
+pub(crate) struct Turn {
+    pub(crate) from: Life,
+    /// The codec of the events that are being handled.
+    pub(crate) codec: Codec,
+    pub(crate) reader: EventReader,
+    /// The time at which the turn started.
+    pub(crate) began: Duration,
+    /// The time at which the turn must yield to other tasks, even if more events are left in its batch.
+    pub(crate) until: Duration,
+    pub(crate) replier: Option<Replier>,
+    /// How replies are checked to be decodable before they are sent.
+    pub(crate) reply: (RoundTripFn, Check),
+    /// Further calls of the same type, which this turn may handle as a batch.
+    pub(crate) calls: VecDeque<PeerCall>,
+    /// Caches a failed subscriber lookup: the number of subscribed event types at the time when this type was
+    /// found to have no subscriber. If that number has changed since, the type may have gained a subscriber.
+    pub(crate) unfollowed: usize,
+    /// The request whose reply the handler has deferred.
+    pub(crate) deferred: Option<(Life, RequestId)>,
+    pub(crate) opened: Option<Arc<Endpoint>>,
+    /// The error of the first event in this turn that could not be decoded.
+    pub(crate) undecodable: Option<String>,
+    /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
+    /// warning.
+    pub(crate) is_expected_rejection: bool,
+}
+
+impl Turn {
+    pub(crate) fn new(from: Life) -> Turn {
+        Turn {
+            from,
+            codec: Codec::Postcard,
+            reader: EventReader::default(),
+            began: Duration::ZERO,
+            until: Duration::MAX,
+            replier: None,
+            reply: UNTYPED,
+            calls: VecDeque::new(),
+            unfollowed: 0,
+            deferred: None,
+            opened: None,
+            undecodable: None,
+            is_expected_rejection: false,
+        }
+    }
+
+    /// Sets how replies are checked to be decodable, including the reply to the current call.
+    pub(crate) fn set_reply(&mut self, reply: (RoundTripFn, Check)) {
+        self.reply = reply;
+        self.replier.iter_mut().for_each(|replier| replier.read = reply);
+    }
+
+    /// Makes `call` the current call. If its deadline has passed, responds with an error instead and returns
+    /// `false`.
+    pub(crate) fn begin_call(&mut self, core: &Arc<Core>, call: PeerCall) -> bool {
+        let PeerCall { request, body, .. } = call;
+        if let Some((request, deadline)) = request {
+            let mut replier = Replier::to_peer(core.clone(), self.codec, (self.from, request), deadline);
+            if Instant::from_origin(self.began) >= deadline {
+                core.counted().expired += 1;
+                replier.refuse(Outcome::Remote, "the request's deadline passed before its handler could run");
+                return false;
+            }
+            replier.read = self.reply;
+            self.replier = Some(replier);
+        }
+        self.reader = EventReader::single(body);
+        true
+    }
+
+    /// Advances to the next call of the batch. Returns `false` if the handler should return to dispatch
+    /// instead.
+    ///
+    /// Calls are not batched if their type has subscribers, because a call is forwarded to subscribers only
+    /// when the handler returns to dispatch. Nor are they batched on a node with a journal, which holds back
+    /// the handler's output until then.
+    pub(crate) fn next_call(&mut self, core: &Arc<Core>) -> bool {
+        while core.log.is_none()
+            && self.unfollowed == core.subscribers.types()
+            && let Some(call) = self.calls.pop_front()
+        {
+            self.end_call(core);
+            if self.begin_call(core, call) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Finishes the current call.
+    ///
+    /// If the reply was deferred, this notifies the engine that the requester is no longer waiting for one of
+    /// this node's handlers. Deadlock detection needs to know that.
+    pub(crate) fn end_call(&mut self, core: &Core) {
+        if let Some((to, request)) = self.deferred.take() {
+            core.command(Command::Deferred { to, request });
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The progress of the journal writer: how it takes work from the [`Log`] and reports the results, and how
+//! other tasks wait for them.
+
+use super::Log;
+use super::buffer::{Buffer, Step};
+use crate::sync::lock;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+/// The assumed write throughput of a checkpoint. It extends the stop timeout, which a large state would
+/// otherwise exceed.
+const CHECKPOINT_BYTES_PER_SECOND: usize = 8 << 20;
+
+impl Log {
+    /// Returns whether this node's events up to sequence number `number` are durable.
+    pub(crate) fn is_durable(&self, number: u64) -> bool {
+        lock(&self.buffer).durable >= number
+    }
+
+    /// Returns whether the journal writer has exited. On a running node, this means that the disk has failed.
+    pub(crate) fn is_closed(&self) -> bool {
+        lock(&self.buffer).closed
+    }
+
+    /// Returns whether there is nothing left to write.
+    pub(crate) fn is_idle(&self) -> bool {
+        lock(&self.buffer).is_idle()
+    }
+
+    /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
+    pub(crate) fn has_handled_events(&self) -> bool {
+        let buffer = lock(&self.buffer);
+        buffer.skipped == buffer.skipped_in_state
+    }
+
+    /// Returns whether all records are durable. Checkpoints may still be pending.
+    pub(crate) fn has_all_events(&self) -> bool {
+        let buffer = lock(&self.buffer);
+        let is_state = |step: &Step| matches!(step, Step::State(_));
+        !buffer.busy && buffer.records.bytes.is_empty() && buffer.steps.iter().all(is_state)
+    }
+
+    /// Returns the extra time to allow for a pending checkpoint.
+    pub(crate) fn time_for_checkpoint(&self) -> Duration {
+        let buffer = lock(&self.buffer);
+        let len = if buffer.storing > 0 { buffer.state } else { 0 };
+        Duration::from_secs((len / CHECKPOINT_BYTES_PER_SECOND) as u64)
+    }
+
+    /// Waits until every event that this node has emitted so far is durable. Returns `false` if the log is
+    /// closed first.
+    pub(crate) async fn synced(&self) -> bool {
+        let last = lock(&self.buffer).emitted;
+        self.until(|buffer| buffer.durable >= last).await
+    }
+
+    /// Waits until the buffer is below its limit.
+    pub(crate) async fn wait_for_capacity(&self) {
+        self.until(Buffer::has_capacity).await;
+    }
+
+    /// Returns whether the buffer is below its limit. Dispatch runs no turns while it is not.
+    pub(crate) fn has_capacity(&self) -> bool {
+        lock(&self.buffer).has_capacity()
+    }
+
+    /// Waits for a condition. Returns `false` if the log is closed before the condition holds.
+    async fn until(&self, condition: impl Fn(&Buffer) -> bool) -> bool {
+        let mut waiting = WaiterGuard { log: self, key: None };
+        poll_fn(|cx| {
+            let mut buffer = lock(&self.buffer);
+            let held = condition(&buffer);
+            if held || buffer.closed {
+                return Poll::Ready(held);
+            }
+            buffer.waiters.register(&mut waiting.key, cx.waker());
+            Poll::Pending
+        })
+        .await
+    }
+
+    // ---- Called by the journal writer ----
+
+    /// Waits for work. Returns the steps, and the sequence number of this node's last event in them.
+    pub(crate) async fn next(&self) -> (Vec<Step>, u64) {
+        poll_fn(|cx| {
+            // Register before checking, so that a record added in between cannot be missed.
+            self.writer.register(cx.waker());
+            let mut buffer = lock(&self.buffer);
+            if !buffer.is_held {
+                buffer.end_records();
+            }
+            if buffer.steps.is_empty() {
+                return Poll::Pending;
+            }
+            buffer.busy = true;
+            Poll::Ready((std::mem::take(&mut buffer.steps), buffer.passed))
+        })
+        .await
+    }
+
+    /// Reports the result of a write and wakes all waiters.
+    ///
+    /// `synced` is this node's last durable event, or `None` if the write did not fit on the disk. While
+    /// `full` is set, the node cannot emit.
+    pub(crate) fn written(&self, synced: Option<u64>, full: bool) {
+        self.change(|buffer| {
+            if let Some(emitted) = synced {
+                (buffer.durable, buffer.busy) = (emitted, false);
+            }
+            // Records were dropped while the disk was full. Record the types again before any event that
+            // needs them, and request a checkpoint.
+            if std::mem::replace(&mut buffer.full, full) && !full {
+                buffer.peer_types_written.clear();
+                (buffer.types_written, buffer.incomplete) = (0, true);
+            }
+        });
+    }
+
+    /// Requests another checkpoint after one has failed.
+    pub(crate) fn set_incomplete(&self) {
+        self.change(|buffer| buffer.incomplete = true);
+    }
+
+    /// Reports that a checkpoint has completed or failed.
+    pub(crate) fn stored(&self, is_stored: bool) {
+        self.change(|buffer| {
+            buffer.storing -= 1;
+            if is_stored && buffer.storing == 0 {
+                buffer.skipped_in_state = buffer.skipped_at_cut;
+            }
+        });
+    }
+
+    /// Marks the log as closed and wakes all waiters.
+    pub(crate) fn close(&self) {
+        self.change(|buffer| buffer.closed = true);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Buffer)) {
+        let mut buffer = lock(&self.buffer);
+        change(&mut buffer);
+        let woken = buffer.waiters.take();
+        drop(buffer);
+        woken.wake();
+    }
+}
+
+/// Deregisters a waker when its future is dropped.
+struct WaiterGuard<'a> {
+    log: &'a Log,
+    key: Option<u64>,
+}
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(key) = self.key {
+            lock(&self.log.buffer).waiters.remove(key);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Adds nodes to a process, one at a time. [`start`](mod@crate::start) does the work of starting each node.
+
+use super::Process;
+use crate::dispatch::any_node::NewNode;
+use crate::node_core::join_error::JoinError;
+use crate::node_core::{Cause, Core};
+use crate::start::inherited::Inherited;
+use crate::start::options::Options;
+use crate::start::start;
+use crate::sync::lock;
+use devts_proto::claim::GUEST;
+use std::sync::Arc;
+
+/// Counts a join as pending until it completes or is cancelled.
+struct PendingJoin<'a>(&'a Process);
+
+impl PendingJoin<'_> {
+    fn new(process: &Process) -> PendingJoin<'_> {
+        lock(&process.0.state).joins += 1;
+        PendingJoin(process)
+    }
+}
+
+impl Drop for PendingJoin<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.0.state).joins -= 1;
+    }
+}
+
+impl Process {
+    pub(super) async fn start_node(
+        self,
+        mut options: Options,
+        node: NewNode,
+    ) -> Result<Arc<Core>, JoinError> {
+        if options.kind == GUEST {
+            return Err(JoinError::config("guest", "used with `devts::join`: a guest cannot share a port"));
+        }
+        let _pending = PendingJoin::new(&self);
+        let _in_order = self.0.join_order.lock().await;
+        if lock(&self.0.state).is_stopping {
+            return Err(JoinError::Stopped);
+        }
+        options.port = Some(self.0.port.clone());
+        let inherited = lock(&self.0.state).inherited.clone();
+        let address = self.0.port.endpoint().map(|endpoint| endpoint.address);
+        let core = match inherited.zip(address) {
+            Some((inherited, address)) => {
+                inherited.apply(&mut options, address, &self.nodes())?;
+                start(options, node).await?
+            }
+            None => self.start_first(options, node).await?,
+        };
+        let temporary = lock(&self.0.state).settings.temporary.clone();
+        if let Some(directory) = temporary {
+            // The node can outlive the last clone of the process, and needs the directory until it stops.
+            core.tasks.spawn(async move {
+                let _directory = directory;
+                std::future::pending::<()>().await;
+            });
+        }
+        if !self.add_node(&core) {
+            core.stop(Cause::Requested);
+            core.wait_for_end().await;
+            return Err(JoinError::Stopped);
+        }
+        Ok(core)
+    }
+
+    async fn start_first(&self, mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
+        let settings = lock(&self.0.state).settings.clone();
+        settings.apply(&mut options)?;
+        let security = options.security.clone();
+        let rule = options.rule.clone();
+        let core = start(options, node).await.map_err(|error| settings.name_variable(error))?;
+        lock(&self.0.state).inherited = Some(Inherited::new(&core, security, rule));
+        Ok(core)
+    }
+
+    /// Records a node that has joined. Returns `false` if the process began to stop during the join.
+    fn add_node(&self, core: &Arc<Core>) -> bool {
+        let mut nodes = self.nodes();
+        nodes.push(core.clone());
+        let mut state = lock(&self.0.state);
+        if state.is_stopping {
+            return false;
+        }
+        state.nodes = nodes;
+        let watchers = std::mem::take(&mut state.on_join);
+        drop(state);
+        watchers.into_iter().for_each(|watcher| watcher.send(()));
+        true
+    }
+}

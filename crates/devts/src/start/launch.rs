@@ -1,0 +1,164 @@
+//! Builds the engine, the driver, dispatch and the journal writer of a node, and spawns their tasks.
+
+use crate::api::events::{Entry, StateHooks};
+use crate::data::{Journal, Recovered, writer};
+use crate::diagnostics::remote::HandledEvent;
+use crate::dispatch::Dispatch;
+use crate::dispatch::any_node::NewNode;
+use crate::driver::Driver;
+use crate::driver::accept::accept;
+use crate::driver::port::{Endpoint, Port, Registration};
+use crate::members::info::Published;
+use crate::message::definitions;
+use crate::node_core::join_error::JoinError;
+use crate::node_core::{Core, Parts};
+use crate::secure::Protection;
+use crate::start::identity::{new_life, random};
+use crate::start::joining::Outcome;
+use crate::start::options::Options;
+use crate::start::recovery;
+use crate::start::supervise::{report_panic, spawn_driver};
+use crate::sync::oneshot::Sender;
+use devts_proto::Instant;
+use devts_proto::engine::{Engine, Me};
+use devts_rt::{Listener, Runtime, Transport};
+use log::Level;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a node that may start alone first looks for a member or a majority.
+const START_ALONE_AFTER: Duration = Duration::from_secs(5);
+
+/// Builds the components of a node and spawns its tasks.
+pub(super) fn launch(
+    options: Options,
+    node: NewNode,
+    data: Option<(Journal, Recovered)>,
+    runtime: Arc<dyn Runtime>,
+    transport: Arc<dyn Transport>,
+    Endpoint { listener, address, advertised_name }: Endpoint,
+    (join, dialled_back): (Sender<Outcome>, Sender<Outcome>),
+) -> Result<Arc<Core>, JoinError> {
+    let NewNode { entries, state_hooks, fault, host } = node;
+    fault.map_or(Ok(()), |fault| Err(JoinError::Events(fault)))?;
+    let seed = random(&*runtime)?;
+    let life = new_life(&*runtime, options.id, data.as_ref())?;
+    let Published { info, schema } = options.info.map_err(JoinError::Info)?;
+    let me = Me { life, address, kind: options.kind.clone(), info };
+    let mut config = options.config;
+    config.engine.checksum = crc32c::crc32c_append;
+    config.engine.encrypted = options.security.as_ref().is_some_and(Protection::encrypts);
+    let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
+    announce_schemas(&mut engine, &schema, &state_hooks);
+    let may_start_alone = options.start_alone == Some(true);
+    if may_start_alone && !options.must_join {
+        let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
+        engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
+    }
+    let (journal, mut stored) = data.unzip();
+    let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, stored));
+    if let Some(rule) = options.rule {
+        engine.admit_by(move |claim, names| rule.evaluate(claim, names));
+    }
+    let parts = Parts {
+        node: life.node,
+        address,
+        advertised: advertised_name,
+        kind: options.kind,
+        config,
+        on_panic: options.on_panic,
+        on_minority: options.on_minority,
+        // A node that may be on the smaller side of a partition cannot know that no store exists.
+        may_bootstrap: options.bootstrap.unwrap_or(true) && !may_start_alone,
+        may_start_alone,
+        accepts_snapshots: state_hooks.restore || state_hooks.merge,
+        runtime,
+        transport,
+        join,
+        dialled_back,
+        monitor: options.monitor,
+        log: log.clone(),
+        handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
+    };
+    let core = Arc::new(Core::new(parts));
+    declare_handled(&core, &entries);
+    if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
+        core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
+    }
+    let hosted = host(core.clone(), seed ^ 1);
+    let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
+    if let Some((journal, log)) = journal.zip(log) {
+        core.tasks.spawn(writer::run(core.clone(), log, journal));
+    }
+    let task_core = core.clone();
+    let dispatch = core.tasks.spawn(async move {
+        report_panic(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
+    });
+    let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
+    let secure = options.security.and_then(|protection| protection.secure(&core));
+    let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
+    spawn_driver(&core, driver);
+    Ok(core)
+}
+
+/// Accepts connections on the node's own port, or registers the node with the port of its process.
+fn start_accepting(
+    core: &Arc<Core>,
+    port: Option<Arc<Port>>,
+    listener: Arc<dyn Listener>,
+    has_configured_id: bool,
+    engine: &mut Engine,
+) -> Option<Registration> {
+    let Some(port) = port else {
+        core.tasks.spawn(accept(core.clone(), listener));
+        return None;
+    };
+    let registration = port.register(core, listener, has_configured_id);
+    if core.shared_port.get().is_some() {
+        // A dial-back from this node would reach the first node locally, and hide a wrong advertised address.
+        engine.decline_dial_backs();
+    }
+    Some(registration)
+}
+
+/// Passes the schemas of the node's info and state to the engine, and whether the node can restore snapshots.
+fn announce_schemas(engine: &mut Engine, info_schema: &str, hooks: &StateHooks) {
+    if !info_schema.is_empty() {
+        engine.set_shape("info", info_schema);
+    }
+    if let Some(schema) = hooks.schema.as_ref().filter(|_| hooks.snapshot) {
+        engine.set_shape("state", schema);
+    }
+    if hooks.restore {
+        engine.take_states();
+    }
+}
+
+/// Registers the event types that the node handles. They must be the first entries in its type table.
+fn declare_handled(core: &Core, entries: &[Entry]) {
+    let mut declared = core.outbox();
+    for ty in entries.iter().filter_map(|entry| entry.ty) {
+        declared.types.add(ty.id, definitions::entries(&ty), None);
+    }
+    if core.log.is_some() {
+        declared.types.end_handled();
+    }
+    let own_types = declared.types.fresh().to_vec();
+    drop(declared);
+    core.add_own_types(own_types);
+}
+
+#[cfg(test)]
+mod tests {
+    use devts_proto::checksum::crc32c;
+
+    #[test]
+    fn accelerated_crc32c_matches_engine_implementation() {
+        let bytes: Vec<u8> = (0..3000u32).map(|number| ((number * 31) >> 3) as u8).collect();
+        for cut in [0, 1, 7, 1500, 3000] {
+            let (head, tail) = bytes.split_at(cut);
+            let fast = ::crc32c::crc32c_append(::crc32c::crc32c_append(0, head), tail);
+            assert_eq!(fast, crc32c(crc32c(0, head), tail));
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The options that a [`Builder`](super::builder::Builder) collects, and their validation.
+
+use crate::api::events::StateHooks;
+use crate::config::{Config, ConfigError, OnMinority, OnPanic};
+use crate::data::Owner;
+use crate::diagnostics::monitor::Observer;
+use crate::driver::port::Port;
+use crate::members::info::{InfoError, Published};
+use crate::node_core::join_error::JoinError;
+use crate::secure::Protection;
+use crate::start::admission::Admission;
+use crate::text::address;
+use devts_proto::NodeId;
+use devts_rt::{Runtime, Transport};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The part of a [`Builder`] that does not depend on the node's type.
+pub(crate) struct Options {
+    pub(crate) kind: String,
+    pub(crate) seeds: Vec<String>,
+    pub(crate) must_join: bool,
+    pub(crate) cluster: Option<String>,
+    pub(crate) expect: Option<usize>,
+    pub(crate) bootstrap: Option<bool>,
+    pub(crate) start_alone: Option<bool>,
+    pub(crate) remove_after: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) on_minority: OnMinority,
+    pub(crate) id: Option<NodeId>,
+    /// `None` for a free port on loopback.
+    pub(crate) bind: Option<String>,
+    pub(crate) advertise: Option<String>,
+    /// The port that the node shares with the other nodes of its `Process`.
+    pub(crate) port: Option<Arc<Port>>,
+    pub(crate) config: Config,
+    /// Whether the user has replaced `config`, so that it is not inherited within a `Process`.
+    pub(crate) has_own_config: bool,
+    pub(crate) runtime: Option<Arc<dyn Runtime>>,
+    pub(crate) transport: Option<Arc<dyn Transport>>,
+    pub(crate) security: Option<Protection>,
+    pub(crate) rule: Option<Admission>,
+    pub(crate) info: Result<Published, InfoError>,
+    pub(crate) on_panic: OnPanic,
+    pub(crate) data: Option<PathBuf>,
+    pub(crate) monitor: Arc<dyn Observer>,
+}
+
+/// Copies the builder options that override settings into the `Config`, and validates the result.
+///
+/// An error names the builder method if the user set the value that way, and the `Config` field otherwise.
+pub(super) fn apply_overrides(options: &mut Options) -> Result<(), ConfigError> {
+    let config = &mut options.config;
+    let mut overrides = Vec::new();
+    if let Some(name) = options.cluster.take() {
+        config.engine.cluster = name;
+        overrides.push(("engine.cluster", "cluster", "at most 255 bytes long".into()));
+    }
+    if let Some(nodes) = options.expect {
+        config.engine.expect = nodes;
+        overrides.push(("engine.expect", "expect", format!("at most {}", config.engine.max_members)));
+    }
+    if let Some(silence) = options.remove_after {
+        config.engine.silent_after = silence;
+        let must =
+            format!("longer than {:?} (`engine.redial_after`), at most 1 h", config.engine.redial_after);
+        overrides.push(("engine.silent_after", "remove_after", must));
+    }
+    if let Some(timeout) = options.timeout {
+        config.join_timeout = timeout;
+        overrides.push(("join_timeout", "timeout", "above zero".into()));
+    }
+    config.validate().map_err(|error| {
+        let typed = overrides.into_iter().find(|(field, ..)| *field == error.field);
+        typed.map_or(error, |(_, option, must)| ConfigError { field: option.into(), must })
+    })
+}
+
+/// Validates the options that can be checked without I/O.
+pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
+    if !(1..=255).contains(&options.kind.len()) {
+        return Err(JoinError::Kind { kind: options.kind.clone() });
+    }
+    if options.on_minority == OnMinority::Stop && options.config.engine.expect == 0 {
+        let must = "the number of nodes, for `OnMinority::Stop`";
+        return Err(JoinError::config("expect", must));
+    }
+    if options.on_minority == OnMinority::Stop && options.start_alone == Some(true) {
+        let must = "`Continue` for a node that may start alone (`start_alone` or DEVTS_START_ALONE)";
+        return Err(JoinError::config("on_minority", must));
+    }
+    if let Err(error) = &options.info {
+        return Err(JoinError::Info(error.clone()));
+    }
+    if options.data.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
+        let must = "the path of a directory, and it is empty";
+        return Err(JoinError::config("data", must));
+    }
+    if options.data.is_some() && !(hooks.snapshot && hooks.restore) {
+        let must = "given to a node with `#[snapshot]` and `#[restore]`";
+        return Err(JoinError::config("data", must));
+    }
+    Ok(())
+}
+
+/// Returns the owner that the data directory must match.
+pub(super) fn owner(options: &Options) -> Owner {
+    Owner { cluster: options.config.engine.cluster.clone(), kind: options.kind.clone(), node: options.id }
+}
+
+/// Normalises the seed addresses to `host:port`. With `must_join`, there must be at least one.
+pub(super) fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
+    let fault = |address: &str| JoinError::Address { what: "seeds", address: address.into(), source: None };
+    if options.must_join && options.seeds.is_empty() {
+        return Err(fault(""));
+    }
+    options.seeds.iter().map(|seed| address::seed(seed).map_err(|_| fault(seed))).collect()
+}
