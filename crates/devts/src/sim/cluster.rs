@@ -5,9 +5,13 @@ mod process;
 use super::failure::Broken;
 use super::place::Place;
 use super::recorder::{Counts, ProcessObserver, Recorder};
-use crate::process::Settings;
+use crate::api::handle::NodeHandle;
+use crate::api::node::Node;
+use crate::error::Error;
+use crate::process::{Process, Settings};
+use crate::start::builder::Builder;
 use crate::sync::lock;
-use crate::{Builder, Error, Life, Node, NodeHandle, Process};
+use devts_proto::Life;
 use devts_rt::{BoxFuture, Runtime};
 use devts_sim::{Fault, FaultError, Machine, MachineId, Plan, World};
 use process::supervise;
@@ -26,7 +30,7 @@ enum Program<N> {
     /// A single node.
     Node(Box<Builder<N>>),
     /// A process whose startup code joins its other nodes, and returns the builder of the observed node.
-    Process(Process, BoxFuture<crate::Result<Builder<N>>>),
+    Process(Process, BoxFuture<crate::error::Result<Builder<N>>>),
 }
 
 /// A callback that receives a node's index and its state after each turn, or `None` when its process exits.
@@ -158,7 +162,7 @@ impl<N: Node> SimCluster<N> {
         mut start: impl FnMut(Process, Place) -> F + Send + 'static,
     ) -> SimCluster<N>
     where
-        F: Future<Output = crate::Result<Builder<N>>> + Send + 'static,
+        F: Future<Output = crate::error::Result<Builder<N>>> + Send + 'static,
     {
         let make = move |place: &Place| {
             let address = place.instances[place.node].clone();

@@ -1,7 +1,7 @@
 //! Checks the delivery guarantees: each event is handled once, in emit order, or is reported as part of a
 //! gap.
 
-use crate::Life;
+use devts_proto::Life;
 use devts_proto::claim::Vector;
 use devts_sim::check::LifeId;
 use devts_sim::check::delivery::{Delivery, Gaps, Violation};

@@ -4,7 +4,7 @@ use super::execution::{Outcome, RunConfig, RunResult, execute};
 use super::failure::{Broken, Failure};
 use super::replay::TestLocation;
 use super::scenario::Sim;
-use crate::Node;
+use crate::api::node::Node;
 use devts_sim::timeline::Timeline;
 use devts_sim::{Lines, Mode, Plan, Settings};
 use std::fs;

@@ -7,7 +7,7 @@ use super::panics::{self, CapturePanics};
 use super::recorder::Counts;
 use super::run::Run;
 use super::scenario::{Options, Sim, Workload};
-use crate::Node;
+use crate::api::node::Node;
 use devts_sim::{Mode, Plan, Settings, Trace, World};
 use futures_util::future::{Either, select};
 use std::collections::BTreeSet;

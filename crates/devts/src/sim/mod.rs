@@ -197,7 +197,7 @@ pub use devts_sim::{
     Step, StepError, Stuck, World,
 };
 
-use crate::Runtime;
+use devts_rt::Runtime;
 use std::future::Future;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! should appear only once, in the report.
 
 use crate::node_core::turn;
-use crate::schema;
+use devts_codec::schema;
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 use std::sync::Once;

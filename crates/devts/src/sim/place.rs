@@ -1,7 +1,7 @@
 //! Defines `Place`, the environment that is passed to a node's constructor.
 
 use super::recorder::id_of;
-use crate::NodeId;
+use devts_proto::NodeId;
 use devts_rt::Runtime;
 use devts_sim::{Disk, Machine};
 use std::sync::Arc;

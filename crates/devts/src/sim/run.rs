@@ -5,8 +5,10 @@ use super::cluster::SimCluster;
 use super::failure::Broken;
 use super::history::History;
 use super::panics;
+use crate::api::handle::NodeHandle;
+use crate::api::node::Node;
+use crate::error::Result;
 use crate::sync::lock;
-use crate::{Node, NodeHandle, Result};
 use devts_sim::check::register;
 use devts_sim::{Fault, FaultError, MachineId, Rng};
 use futures_util::FutureExt;
@@ -172,7 +174,7 @@ impl<N: Node> Run<N> {
 
     /// Returns the process of `node` in a run set up with [`Sim::processes`](super::Sim::processes), or
     /// `None` while it is down or starting.
-    pub fn process(&self, node: usize) -> Option<crate::Process> {
+    pub fn process(&self, node: usize) -> Option<crate::process::Process> {
         self.cluster.process(node)
     }
 

@@ -6,7 +6,10 @@ use super::observe::Observed;
 use super::place::Place;
 use super::recorder::Recorder;
 use super::run::{Run, RunData};
-use crate::{Builder, Node, Process, Result};
+use crate::api::node::Node;
+use crate::error::Result;
+use crate::process::Process;
+use crate::start::builder::Builder;
 use devts_sim::{Faults, Plan, Rng, World};
 use std::fmt;
 use std::future::Future;
@@ -130,11 +133,11 @@ impl<N: Node> Sim<N> {
     ///
     /// Panics if the nodes have already been set, or if `count` is 0.
     pub fn nodes(&mut self, count: usize, mut make: impl FnMut(&Place) -> N + Send + 'static) -> Run<N> {
-        self.joining(count, move |place| crate::join(place.seeds(), make(place)))
+        self.joining(count, move |place| crate::start::builder::join(place.seeds(), make(place)))
     }
 
     /// Like [`Sim::nodes`], but the closure returns a [`Builder`], so that it can set the configuration or
-    /// the member info, or use an [`crate::app`].
+    /// the member info, or use an [`crate::closures::app`].
     ///
     /// The simulator sets the address and the runtime. It also sets the node id unless the builder has one.
     ///

@@ -6,7 +6,7 @@ use super::failure::{Broken, Failure};
 use super::replay::{SeedChoice, TestLocation, from_env};
 use super::scenario::Sim;
 use super::summary::{Progress, Summary};
-use crate::Node;
+use crate::api::node::Node;
 use devts_sim::{Mode, Settings, Trace};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};

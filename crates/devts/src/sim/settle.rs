@@ -2,7 +2,10 @@
 
 use super::cluster::SimCluster;
 use super::recorder::id_of;
-use crate::{Life, Member, Node, View};
+use crate::api::node::Node;
+use crate::members::member::Member;
+use crate::members::views::View;
+use devts_proto::Life;
 use devts_proto::claim::GUEST;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,12 +1,17 @@
 //! Supervises the processes of a simulated cluster: runs each node until it exits, and restarts it if needed.
 
 use super::{Inner, Program, SimCluster, State};
+use crate::api::handle::{NodeHandle, StopError};
+use crate::api::node::Node;
+use crate::error::{Error, Result};
+use crate::node_core::join_error::JoinError;
 use crate::node_core::turn;
+use crate::process::Process;
 use crate::sim::failure::Broken;
 use crate::sim::place::Place;
 use crate::sim::recorder::ProcessObserver;
+use crate::start::builder::Builder;
 use crate::sync::lock;
-use crate::{Builder, Error, JoinError, Node, NodeHandle, Process, Result, StopError};
 use devts_rt::Runtime;
 use devts_sim::MachineId;
 use futures_util::FutureExt;

@@ -7,10 +7,11 @@
 pub mod cut;
 pub mod pki;
 
-use devts::{
-    Builder, Bytes, Config, Context, Event, Life, Node, NodeHandle, OnPanic, Profile, Rejected, Runtime,
-    Smol, Tokio,
-};
+use devts::handlers::Rejected;
+use devts::membership::Life;
+use devts::rt::Runtime;
+use devts::settings::{OnPanic, Profile};
+use devts::{Builder, Bytes, Config, Context, Event, Node, NodeHandle, Smol, Tokio};
 use devts_sim::World;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -251,7 +252,7 @@ impl Node for Ledger {
         self.restored = true;
     }
 
-    async fn peer(&mut self, event: devts::PeerEvent, _: &mut Context<Self>) {
+    async fn peer(&mut self, event: devts::membership::PeerEvent, _: &mut Context<Self>) {
         let text = format!("{event:?}");
         self.peers.push(text.split('(').next().unwrap_or_default().to_string());
     }
@@ -260,7 +261,7 @@ impl Node for Ledger {
         self.rejected.push(rejected.to_string());
     }
 
-    async fn gap(&mut self, gap: devts::Gap, _: &mut Context<Self>) {
+    async fn gap(&mut self, gap: devts::handlers::Gap, _: &mut Context<Self>) {
         self.gaps.push(format!("{gap:?}"));
     }
 
@@ -272,7 +273,7 @@ impl Node for Ledger {
 }
 
 /// Returns a builder for a `Ledger` node.
-pub fn ledger(runtime: &ArcRuntime, seeds: impl devts::ToSeeds) -> Builder<Ledger> {
+pub fn ledger(runtime: &ArcRuntime, seeds: impl devts::settings::ToSeeds) -> Builder<Ledger> {
     devts::join(seeds, Ledger::default()).runtime(runtime.clone()).profile(Profile::Local)
 }
 
