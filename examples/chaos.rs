@@ -27,8 +27,10 @@ mod storm;
 mod wired;
 
 use check::{Findings, check};
-use devts::rt::Listener;
-use devts::{Context, Error, Node, NodeId, Profile, Rejected, Result, Runtime, ctrl_c};
+use devts::handlers::Rejected;
+use devts::rt::{Listener, Runtime};
+use devts::settings::Profile;
+use devts::{Context, Error, Node, NodeId, Result, ctrl_c};
 use devts_examples::{argument, run, time, web};
 use devts_nodes::page::Page;
 use futures_util::future::{Either, select};

@@ -7,7 +7,8 @@
 //! ```
 
 use async_channel::Receiver;
-use devts::{Cluster, Context, Event, Member, Node, PeerEvent, Result, ctrl_c};
+use devts::membership::PeerEvent;
+use devts::{Cluster, Context, Event, Member, Node, Result, ctrl_c};
 use devts_examples::{argument, meet, run, say};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};

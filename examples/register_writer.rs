@@ -7,7 +7,8 @@
 //! cargo run --example register_writer 2233    # in a second terminal
 //! ```
 
-use devts::{Context, Event, Gap, Node, Rejected, Result, ctrl_c};
+use devts::handlers::{Gap, Rejected};
+use devts::{Context, Event, Node, Result, ctrl_c};
 use devts_examples::{argument, meet, run};
 use serde::{Deserialize, Serialize};
 use std::fs::OpenOptions;

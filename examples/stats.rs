@@ -55,7 +55,7 @@ async fn scenario(cluster: SimCluster<Sink>) -> Result<bool> {
     world.sleep(Duration::from_secs(2)).await;
     let after = first.stats().await?;
     say(format_args!("n3 has been reading again for 2 s:\n\n{after}"));
-    let lag = |stats: &devts::Stats| Some(stats.peer(third.id())?.lag?.events);
+    let lag = |stats: &devts::stats::Stats| Some(stats.peer(third.id())?.lag?.events);
     Ok(lag(&behind) > Some(0) && lag(&after) == Some(0))
 }
 

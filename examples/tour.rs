@@ -6,7 +6,9 @@
 //! cargo run --example tour
 //! ```
 
-use devts::{Context, Event, Node, NodeHandle, NodeId, PeerEvent, Result, Runtime};
+use devts::membership::PeerEvent;
+use devts::rt::Runtime;
+use devts::{Context, Event, Node, NodeHandle, NodeId, Result};
 use devts_examples::say;
 use serde::{Deserialize, Serialize};
 use std::process::{Child, Command, ExitCode, Stdio};

@@ -60,7 +60,7 @@ fn main() -> Result {
         let node = devts::join(others, Player::default())
             .data(own.replace(':', "-")) // such as 127.0.0.1-2233
             .bind(own) // where the others reach this node
-            .security(devts::Keyring::from_file("cluster.keys")?)
+            .security(devts::security::Keyring::from_file("cluster.keys")?)
             .await?;
         node.with(|_, cx| {
             cx.every(Duration::from_secs(1), |player, cx| {

@@ -22,7 +22,8 @@ use std::time::Duration;
 
 /// The application before the upgrade.
 mod old {
-    use devts::{Context, Event, Node, Rejected, Result};
+    use devts::handlers::Rejected;
+    use devts::{Context, Event, Node, Result};
     use devts_examples::say;
     use serde::{Deserialize, Serialize};
 
@@ -79,7 +80,8 @@ mod old {
 /// The application after the upgrade.
 mod new {
     use crate::old;
-    use devts::{Context, Event, Member, Node, Rejected, Result};
+    use devts::handlers::Rejected;
+    use devts::{Context, Event, Member, Node, Result};
     use devts_examples::say;
     use serde::{Deserialize, Serialize};
 

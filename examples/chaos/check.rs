@@ -8,7 +8,7 @@
 //! receives a contiguous suffix, which may be empty.
 
 use crate::diary::{self, Line};
-use devts::Life;
+use devts::membership::Life;
 use devts_sim::check::LifeId;
 use devts_sim::check::delivery::{Delivery, Gaps, Violation};
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,7 +14,8 @@
 //! | `rejected TEXT` | in the `rejected` hook | the run has failed |
 //! | `rests` | after the last event, once the process was asked to stop emitting | the process survived until the end, and its diary is complete |
 
-use devts::{Life, NodeId};
+use devts::NodeId;
+use devts::membership::Life;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;

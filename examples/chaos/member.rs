@@ -1,10 +1,11 @@
 //! A member process: a node that emits continuously, and records what it emits and handles.
 
 use crate::diary::{Diary, Line};
-use devts::{
-    Bytes, Context, Error, Event, GUEST, Gap, Life, Node, NodeHandle, NodeId, Profile, Rejected, Result,
-    Runtime,
-};
+use devts::handlers::{Gap, Rejected};
+use devts::membership::{GUEST, Life};
+use devts::rt::Runtime;
+use devts::settings::Profile;
+use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
 use devts_examples::argument;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -3,7 +3,8 @@
 use crate::network::Network;
 use crate::process::Process;
 use crate::progress::{Tone, print_progress};
-use devts::{Result, Runtime};
+use devts::Result;
+use devts::rt::Runtime;
 use devts_sim::Rng;
 use devts_sim::check::LifeId;
 use std::fmt;

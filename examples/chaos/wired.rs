@@ -2,8 +2,7 @@
 //! delegates everything else to the real runtime.
 
 use crate::network::{HEADER_LEN, READY};
-use devts::Runtime;
-use devts::rt::{BoxFuture, Listener, Stream, Transport};
+use devts::rt::{BoxFuture, Listener, Runtime, Stream, Transport};
 use futures_io::{AsyncRead, AsyncWrite};
 use std::future::poll_fn;
 use std::io;

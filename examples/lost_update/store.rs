@@ -1,8 +1,9 @@
 //! A small replicated store with a bug, a fixed version, and a simulation test that only the fixed version
 //! passes.
 
+use devts::handlers::{Deferred, Reply};
 use devts::sim::{Faults, Run, Shared, Sim};
-use devts::{Context, Deferred, Event, Node, Reply, Result};
+use devts::{Context, Event, Node, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -6,7 +6,10 @@ mod pages;
 mod runtime;
 pub mod web;
 
-use devts::{Builder, Error, JoinError, Node, NodeHandle, Profile, Result, Runtime};
+use devts::errors::JoinError;
+use devts::rt::Runtime;
+use devts::settings::Profile;
+use devts::{Builder, Error, Node, NodeHandle, Result};
 use std::fmt::Display;
 use std::future::Future;
 use std::io::{self, Write};
@@ -59,7 +62,7 @@ pub fn kept<N: Node>(node: Builder<N>, directory: Option<&String>) -> Builder<N>
 #[cfg(feature = "tls")]
 pub fn keyed<N: Node>(node: Builder<N>) -> Result<Builder<N>> {
     Ok(match std::env::var_os("DEVTS_KEYS") {
-        Some(_) => node.security(devts::Keyring::from_env("DEVTS_KEYS")?),
+        Some(_) => node.security(devts::security::Keyring::from_env("DEVTS_KEYS")?),
         None => node,
     })
 }

@@ -2,7 +2,8 @@
 //! and `DEVTS_RUNTIME` (`smol` or `tokio`) overrides it. This lets tests mix both runtimes with a single
 //! build.
 
-use devts::{Error, Result, Runtime};
+use devts::rt::Runtime;
+use devts::{Error, Result};
 use std::future::Future;
 use std::sync::Arc;
 

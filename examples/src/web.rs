@@ -1,9 +1,8 @@
-//! Serves an axum router on any runtime. hyper reads and writes the streams that `devts::Runtime` opens, so
-//! nothing here names tokio or smol.
+//! Serves an axum router on any runtime. hyper reads and writes the streams that `devts::rt::Runtime` opens,
+//! so nothing here names tokio or smol.
 
 use axum::Router;
-use devts::Runtime;
-use devts::rt::{Listener, Stream};
+use devts::rt::{Listener, Runtime, Stream};
 use futures_io::{AsyncRead, AsyncWrite};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper::server::conn::http1;

@@ -5,7 +5,8 @@ use crate::Result;
 use crate::meter::{Meter, Used};
 use crate::pair::{self, Client, IN_FLIGHT};
 use crate::payload::{AskLarge, AskSmall, Large, Payload, Small};
-use devts::{Builder, Context, Event, Keyring, Node, NodeHandle, NodeId};
+use devts::security::Keyring;
+use devts::{Builder, Context, Event, Node, NodeHandle, NodeId};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,8 @@
 mod harness;
 
 use crate::harness::{INFO, SECOND, http_request, is_in, simulate, turns};
-use devts::{Result, Runtime};
+use devts::Result;
+use devts::rt::Runtime;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Kv, KvHandle, RemoteKv};
 use futures_util::future::try_join_all;

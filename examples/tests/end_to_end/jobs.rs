@@ -118,7 +118,7 @@ fn job_fails_over_when_owner_cannot_send() {
         Ok(machines) => machines,
         Err(error) => return skipped("a job on three machines", &error),
     };
-    let key = format!("DEVTS_KEYS={}", devts::Keyring::generate().unwrap());
+    let key = format!("DEVTS_KEYS={}", devts::security::Keyring::generate().unwrap());
     let command = |index| machines.on(index).into_iter().chain(["env", &key]).map(str::to_owned).collect();
     let addresses = [1, 2, 3].map(|index| format!("10.78.0.{index}:2233"));
     let mut pods = Pods::start_at("jobs-machines", 3, addresses, [0, 1, 2].map(command));

@@ -2,8 +2,9 @@
 //! consecutive numbers, prints the numbers that it receives, and executes commands from stdin.
 
 use crate::process::{Process, Runtime, TIMEOUT};
-use devts::security::NoSecurity;
-use devts::{Bytes, Context, Event, Gap, Keyring, Node, NodeHandle, NodeId, Result, ctrl_c};
+use devts::handlers::Gap;
+use devts::security::{Keyring, NoSecurity};
+use devts::{Bytes, Context, Event, Node, NodeHandle, NodeId, Result, ctrl_c};
 use devts_examples::{run, say};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use crate::machines::Machines;
 use crate::member::{Member, form, wait_counted, wait_nothing_lost};
 use crate::partition::skipped;
 use crate::process::{Directory, Process, Runtime};
-use devts::Keyring;
+use devts::security::Keyring;
 use devts_examples::say;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::fs::File;

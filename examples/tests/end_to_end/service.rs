@@ -3,7 +3,7 @@
 use crate::http::Site;
 use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port, program};
 use crate::systemd::next_notification;
-use devts::Keyring;
+use devts::security::Keyring;
 use devts_nodes::{Kv, KvHandle};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

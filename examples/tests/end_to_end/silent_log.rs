@@ -17,7 +17,7 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
     thread::spawn(move || while pipe.write_all(&[b'\n'; 4096]).is_ok() {}); // keeps the pipe full
 
     let [first, second, third] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let key = devts::Keyring::generate().unwrap();
+    let key = devts::security::Keyring::generate().unwrap();
     let start = |address: &str, has_log: bool| {
         let port = free_port();
         let service = alone(address, port);

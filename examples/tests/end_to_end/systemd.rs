@@ -4,7 +4,7 @@ use crate::deploy::SYSTEMD;
 use crate::partition::skipped;
 use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use crate::service::alone;
-use devts::Keyring;
+use devts::security::Keyring;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -24,7 +24,8 @@ fn code_in_the_tutorial_matches_the_example() {
 #[test]
 fn two_processes_share_the_best_score() {
     let directory = Directory::new("tutorial");
-    std::fs::write(directory.path().join("cluster.keys"), devts::Keyring::generate().unwrap()).unwrap();
+    std::fs::write(directory.path().join("cluster.keys"), devts::security::Keyring::generate().unwrap())
+        .unwrap();
     let address = format!("127.0.0.1:{}", free_port());
     let mut first = Process::start(Runtime::Tokio, "tutorial", &[&address], directory.path());
     first.wait_out("best score");

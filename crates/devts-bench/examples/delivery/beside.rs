@@ -54,7 +54,7 @@ impl Node for Listener {
     #[on]
     fn ask(&mut self, _: Ask) {}
 
-    async fn gap(&mut self, _: devts::Gap, _: &mut Context<Self>) {
+    async fn gap(&mut self, _: devts::handlers::Gap, _: &mut Context<Self>) {
         self.gaps += 1;
     }
 }

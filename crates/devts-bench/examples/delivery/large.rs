@@ -1,8 +1,9 @@
 //! Measures broadcasts in a large cluster: redundant deliveries, the latency to the last node, and the effect
 //! of crashes.
 
+use devts::handlers::Gap;
 use devts::sim::SimCluster;
-use devts::{Context, Error, Event, Gap, Node, Result};
+use devts::{Context, Error, Event, Node, Result};
 use devts_sim::{Fault, MachineId, Mode, Rng, Settings, World};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

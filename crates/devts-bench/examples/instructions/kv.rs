@@ -1,7 +1,8 @@
 //! The `Kv` workloads. Both use a map of fixed size, so that the cost of an operation does not depend on the
 //! number of operations.
 
-use devts::{Error, Result, Runtime};
+use devts::rt::Runtime;
+use devts::{Error, Result};
 use devts_nodes::{Kv, KvHandle};
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Tests that a backup file in a data directory is either restored or reported.
 
 use crate::logs;
+use devts::rt::Runtime;
 use devts::sim::{Machine, World};
-use devts::{Process, Result, Runtime};
+use devts::{Process, Result};
 use devts_nodes::Services;
 use devts_nodes::backup::{Backup, Backups};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};

@@ -2,8 +2,9 @@
 
 use crate::logs;
 use crate::store_hosts::SECOND;
+use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
-use devts::{Node, Result, Runtime};
+use devts::{Node, Result};
 use devts_nodes::Services;
 use devts_nodes::backup::{Backup, BackupError};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};

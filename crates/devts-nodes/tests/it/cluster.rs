@@ -1,7 +1,9 @@
 //! Tests of `Kv` clusters, run both on tokio and smol over loopback and on two simulated hosts.
 
+use devts::rt::Runtime;
+use devts::settings::Profile;
 use devts::sim::World;
-use devts::{Config, NodeHandle, Profile, Result, Runtime, Smol, Tokio};
+use devts::{Config, NodeHandle, Result, Smol, Tokio};
 use devts_nodes::{
     Change, FeedItem, Kv, KvConfig, KvError, KvHandle, KvInfo, Limits, Notice, RemoteKv, WriteError,
 };
@@ -69,7 +71,11 @@ fn in_simulation<F: Future<Output = Result>>(test: impl Fn(Runtimes) -> F) {
 }
 
 /// Starts a node on this runtime.
-async fn kv(runtime: &ArcRuntime, seeds: impl devts::ToSeeds, config: KvConfig) -> Result<KvHandle> {
+async fn kv(
+    runtime: &ArcRuntime,
+    seeds: impl devts::settings::ToSeeds,
+    config: KvConfig,
+) -> Result<KvHandle> {
     let builder = devts::join(seeds, Kv::new(config)).profile(Profile::Local).runtime(runtime.clone());
     Ok(builder.await?.into())
 }

@@ -1,7 +1,8 @@
 //! The digest that a `Kv` publishes is readable by all members, and is not a membership change.
 
+use devts::membership::{MembershipEvent, PeerEvent};
 use devts::sim::World;
-use devts::{Context, MembershipEvent, Node, PeerEvent, Result};
+use devts::{Context, Node, Result};
 use devts_nodes::{Kv, KvHandle, KvInfo};
 use futures_util::FutureExt;
 use std::time::Duration;

@@ -372,7 +372,7 @@ fn process_stop_ends_lease_work_before_the_kv_and_releases_the_lease_at_once() {
 
         // A lease that is not released moves only after it has expired, which takes 12 s.
         within(&run, SECOND, "the lease moves", || holder.get() != Some(stopping)).await?;
-        tasks.iter().for_each(devts::Task::cancel);
+        tasks.iter().for_each(devts::operations::Task::cancel);
         assert_eq!(errors.get(), [""; 0]);
         Ok(())
     });

@@ -1,7 +1,8 @@
 //! Tests of the reads of a `Kv`, which run in the caller's task, and of sliding expiry.
 
+use devts::Result;
+use devts::errors::TurnError;
 use devts::sim::World;
-use devts::{Result, TurnError};
 use devts_nodes::{Kv, KvError, KvHandle};
 use futures_util::future::{join, try_join_all};
 use std::time::Duration;

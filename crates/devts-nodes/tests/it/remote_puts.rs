@@ -1,7 +1,8 @@
 //! Tests of remote writes to a `Kv` whose outgoing buffer is full, in virtual time.
 
+use devts::errors::RequestError;
 use devts::sim::World;
-use devts::{Config, NodeHandle, RequestError, Result};
+use devts::{Config, NodeHandle, Result};
 use devts_nodes::{Kv, KvHandle, RemoteKv};
 use futures_util::future::{join, try_join_all};
 use std::sync::Arc;

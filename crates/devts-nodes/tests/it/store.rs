@@ -3,8 +3,9 @@
 
 use crate::logs;
 use devts::remote::Names;
+use devts::rt::Runtime;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
-use devts::{Builder, Member, NodeHandle, Result, Runtime};
+use devts::{Builder, Member, NodeHandle, Result};
 use devts_nodes::store::{Machine, Store, StoreError, StoreHandle, status};
 use futures_util::future::select;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,9 @@
 use crate::store::{completes_within, start, store_on};
 use crate::store_hosts::with_hosts;
 use crate::store_mixed_versions::{Order, Stock};
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
-use devts::{Result, Runtime};
 use devts_nodes::store::{Store, StoreHandle, status};
 use std::time::Duration;
 

@@ -2,8 +2,9 @@
 
 use crate::logs;
 use crate::store::{completes_within, leader, start, store_on};
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{Disk, Faults, Run, Shared, Sim, seeds};
-use devts::{Result, Runtime};
 use devts_nodes::backup::Backups;
 use devts_nodes::store::{RemoteStore, Store, StoreHandle, status};
 use std::time::Duration;
@@ -18,7 +19,7 @@ fn disk(run: &Run<Store>, at: usize) -> Disk {
 /// Lets a node that halts with an error stay down, instead of failing the simulation.
 fn expect_halts(run: &Run<Store>) {
     run.cluster().restart_if(|_, error| {
-        assert!(matches!(error.downcast_ref(), Some(devts::StopError::Failed { .. })), "{error}");
+        assert!(matches!(error.downcast_ref(), Some(devts::errors::StopError::Failed { .. })), "{error}");
         false
     });
 }

@@ -3,8 +3,9 @@
 use crate::logs;
 use crate::store::{completes_within, leader, start, store_on};
 use devts::remote::Names;
+use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, MachineId, Place, Run, Shared, Sim, World, seeds};
-use devts::{Builder, NodeHandle, Result, Runtime};
+use devts::{Builder, NodeHandle, Result};
 use devts_nodes::FeedItem;
 use devts_nodes::store::{Change, Store, StoreHandle, Versioned, status};
 use futures_util::future::try_join_all;

@@ -1,7 +1,9 @@
 //! Tests how a `RemoteStore` determines whether a failed write may have been applied, also across versions.
 
+use devts::NodeId;
+use devts::errors::RequestError;
+use devts::rt::Runtime;
 use devts::sim::World;
-use devts::{NodeId, RequestError, Runtime};
 use devts_nodes::store::{RemoteStore, Store};
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 //! Tests of `Store` on a real file system.
 
-use devts::{Builder, JoinError, Result};
+use devts::errors::JoinError;
+use devts::{Builder, Result};
 use devts_nodes::store::{Store, StoreError, StoreHandle};
 use futures_util::future::join;
 use std::future::IntoFuture;

@@ -1,8 +1,9 @@
 //! Helpers for stores whose nodes run on separate simulated hosts, and can be restarted with another state
 //! machine.
 
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{self, World};
-use devts::{Result, Runtime};
 use devts_nodes::store::{Machine, Store, StoreHandle};
 use futures_util::future::{Either, select, try_join_all};
 use std::pin::pin;

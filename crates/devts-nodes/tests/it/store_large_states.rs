@@ -3,8 +3,9 @@
 use crate::logs;
 use crate::store::{completes_within, leader};
 use bytes::Bytes;
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{Disk, Fault, MachineId, Run, Shared, Sim, seeds};
-use devts::{Result, Runtime};
 use devts_nodes::store::{At, Machine, RemoteStore, Store, StoreHandle, status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

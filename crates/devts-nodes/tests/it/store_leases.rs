@@ -3,8 +3,9 @@
 use crate::logs;
 use crate::store::{completes_within, leader, start as start_one_of_three, start_single_node, store_on};
 use crate::store_files::start;
+use devts::operations::Task;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
-use devts::{Cluster, Result, Task};
+use devts::{Cluster, Result};
 use devts_nodes::store::{
     Lease, LeaseBuilder, LeaseInfo, Leases, RemoteStore, Store, StoreError, StoreHandle, leases,
 };
@@ -33,7 +34,7 @@ async fn until(node: &Cluster, holds: impl Fn(&[LeaseInfo]) -> bool) -> Result {
 }
 
 /// Spawns lease work that blocks a thread until the returned sender is dropped.
-async fn block(node: &devts::NodeHandle<Store>) -> (devts::Task, Sender<()>) {
+async fn block(node: &devts::NodeHandle<Store>) -> (devts::operations::Task, Sender<()>) {
     let (begun, has_begun) = channel();
     let (end, ended) = channel::<()>();
     let ended: Arc<Mutex<Receiver<()>>> = Arc::new(Mutex::new(ended));

@@ -2,8 +2,9 @@
 //! clusters.
 
 use crate::store::{completes_within, leader};
+use devts::settings::OnPanic;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
-use devts::{Builder, OnPanic, Result};
+use devts::{Builder, Result};
 use devts_nodes::store::{At, Check, Machine, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,10 @@
 
 use crate::logs;
 use crate::store_hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
+use devts::Result;
+use devts::errors::StopError;
+use devts::rt::Runtime;
 use devts::sim::{self, Fault};
-use devts::{Result, Runtime, StopError};
 use devts_nodes::store::{At, Machine, RemoteStore, StoreError, StoreHandle, status};
 use futures_util::future::{join3, try_join, try_join_all};
 use serde::{Deserialize, Serialize};

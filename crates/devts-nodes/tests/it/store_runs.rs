@@ -3,8 +3,9 @@
 
 use crate::logs;
 use crate::store::{completes_within, on_each_start, start, start_single_node, store_on};
+use devts::operations::Task;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
-use devts::{Error, Result, Task};
+use devts::{Error, Result};
 use devts_nodes::store::{Leases, Missed, RunOutcome, Runs, Schedule, Store, StoreHandle, leases};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;

@@ -2,8 +2,9 @@
 
 use crate::store_hosts::{SECOND, start, start_all, stop_all, with_hosts};
 use crate::store_mixed_versions::{Order, Stock};
+use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{self, World};
-use devts::{Result, Runtime};
 use devts_nodes::store::{Store, StoreHandle, status};
 use futures_util::future::try_join_all;
 use std::time::Duration;

@@ -41,7 +41,7 @@ fn missed_times_follow_the_configured_policy() {
             let all = CHOICES.map(|missed| (missed, Shared::<Vec<u64>>::default()));
             let tasks = all.clone().map(|(missed, done)| begin(missed, done));
             at(&run, 15).await;
-            tasks.iter().for_each(devts::Task::cancel);
+            tasks.iter().for_each(devts::operations::Task::cancel);
             at(&run, 45).await;
             let _tasks = all.clone().map(|(missed, done)| begin(missed, done));
             at(&run, 55).await;

@@ -4,7 +4,8 @@
 use crate::logs;
 use crate::store_hosts::{SECOND, start_all, start_in, stop_all, with_hosts};
 use bytes::Bytes;
-use devts::{Result, Runtime};
+use devts::Result;
+use devts::rt::Runtime;
 use devts_nodes::store::{At, Machine, RemoteStore, StoreHandle};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 
 use crate::logs;
 use crate::store_files::start;
+use devts::rt::Runtime;
 use devts::sim::World;
-use devts::{Error, Result, Runtime};
+use devts::{Error, Result};
 use devts_nodes::Kv;
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
 use std::fs;

@@ -8,7 +8,9 @@
 //! cargo run --release -p devts-rigs --bin transfer
 //! ```
 
-use devts::{Bytes, Context, Error, Event, Gap, Node, Result, Runtime};
+use devts::handlers::Gap;
+use devts::rt::Runtime;
+use devts::{Bytes, Context, Error, Event, Node, Result};
 use devts_examples::{argument, run, say};
 use serde::{Deserialize, Serialize};
 use std::process::{Command, ExitCode};

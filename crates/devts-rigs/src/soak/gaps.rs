@@ -4,7 +4,8 @@
 //! no matter how long those members were away.
 
 use super::nodes::Note;
-use devts::{Gap, Life, View};
+use devts::handlers::Gap;
+use devts::membership::{Life, View};
 use devts_sim::check::LifeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

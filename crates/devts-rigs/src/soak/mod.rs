@@ -10,8 +10,9 @@ mod silence;
 mod traffic;
 
 use bound::{Watchdog, WatchedRun};
+use devts::membership::Life;
 use devts::sim::{Fault, Faults, Gaps, MachineId, Observed, Plan, Run, Seeds, Sim, Summary};
-use devts::{Config, Life, Node, NodeHandle};
+use devts::{Config, Node, NodeHandle};
 use devts_sim::check::LifeId;
 use devts_sim::check::calls::Calls;
 use nodes::{EventLog, NodeSummary, Stateful, Stateless};

@@ -2,7 +2,8 @@
 //! kind transfers its log to joining nodes, and the other is stateless.
 
 use super::Record;
-use devts::{Bytes, Context, Deferred, Event, Gap, Node, Reply};
+use devts::handlers::{Deferred, Gap, Reply};
+use devts::{Bytes, Context, Event, Node};
 use devts_sim::check::LifeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,8 +1,9 @@
 //! Checks that a dead node is removed from at least one view in time, even if its machine sends no connection
 //! resets.
 
+use devts::membership::{Life, View};
 use devts::sim::Run;
-use devts::{Life, Node, NodeHandle, View};
+use devts::{Node, NodeHandle};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! A simulated platform. Each instance gets a new machine with an empty disk, and one seed name follows all
 //! instances with a delay.
 
-use devts::rt::BoxFuture;
+use devts::rt::{BoxFuture, Runtime};
 use devts::sim::{Fault, Machine, Shared, World};
-use devts::{Process, Result, Runtime};
+use devts::{Process, Result};
 use devts_nodes::queue::Queues;
 use devts_nodes::store::{Store, status};
 use devts_nodes::{Hub, Kv, Services};

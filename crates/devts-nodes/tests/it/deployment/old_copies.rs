@@ -2,7 +2,8 @@
 
 use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
 use crate::logs;
-use devts::{Result, Runtime};
+use devts::Result;
+use devts::rt::Runtime;
 use devts_nodes::store::status;
 use futures_util::future::join_all;
 

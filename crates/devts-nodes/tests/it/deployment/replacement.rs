@@ -1,7 +1,7 @@
 //! Replaces all instances by new ones with empty disks, while jobs are pushed and run.
 
 use super::fleet::{Fleet, Instance, SECOND, Settings, voters, with_fleet};
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::sim::Shared;
 use futures_util::future::{Either, select};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! What an instance does between the stop signal and its exit.
 
 use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::sim::{Fault, Shared};
 use futures_util::future::{join, join_all};
 use std::future::pending;

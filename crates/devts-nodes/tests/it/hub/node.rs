@@ -1,8 +1,9 @@
 //! Tests of the hub as a whole.
 
 use super::{MINUTE, SECOND, scenario};
+use devts::settings::Profile;
 use devts::sim::{SimCluster, World};
-use devts::{FeedItem, Profile, Smol, Tokio};
+use devts::{FeedItem, Smol, Tokio};
 use devts_nodes::presence::PresenceEvent;
 use devts_nodes::{Hub, HubError, HubHandle, Kv};
 use futures_util::future::{Either, select};

@@ -13,7 +13,8 @@
 mod instance;
 mod three_ports;
 
-use devts::{Error, Keyring, Process, Result};
+use devts::security::Keyring;
+use devts::{Error, Process, Result};
 use devts_examples::say;
 use devts_nodes::Kv;
 use devts_nodes::store::Store;

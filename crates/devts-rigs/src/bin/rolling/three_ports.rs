@@ -1,6 +1,7 @@
 //! An instance whose `Store`, `Kv` and chat node each have a port, and the workload of all instances.
 
-use devts::{Keyring, Node, NodeHandle, Result};
+use devts::security::Keyring;
+use devts::{Node, NodeHandle, Result};
 use devts_examples::say;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Kv, KvHandle};
