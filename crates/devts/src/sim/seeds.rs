@@ -7,7 +7,7 @@ use super::replay::TestLocation;
 use super::scenario::Sim;
 use super::seed_choice::{SeedChoice, from_env};
 use super::summary::{Progress, Summary};
-use crate::Node;
+use crate::api::node::Node;
 use devts_sim::{Mode, Settings, Trace};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
