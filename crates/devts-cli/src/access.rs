@@ -3,12 +3,14 @@
 use crate::failure::Failure;
 use crate::instances::list_kinds;
 use crate::output::Lines;
+use devts::closures::{App, AppNode};
+use devts::errors::{JoinError, Refusal};
 use devts::process::{security_from_env, variable};
 use devts::remote::KnownNode;
+use devts::security::{Certificates, Keyring, Protection};
+use devts::settings::ToSeeds;
 use devts::stats::{PeerStats, Way};
-use devts::{
-    App, AppNode, Certificates, Cluster, JoinError, Keyring, NodeHandle, Protection, Refusal, ToSeeds,
-};
+use devts::{Cluster, NodeHandle};
 use futures_util::future::{Either, select};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -100,7 +102,7 @@ impl Access {
         &self,
         command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.run_as_guest_with(devts::app("guest").state(()), command).await
+        self.run_as_guest_with(devts::closures::app("guest").state(()), command).await
     }
 
     /// Like [`Access::run_as_guest`], but joins with `app`, so that the guest can handle events.

@@ -4,7 +4,7 @@ use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::files;
 use crate::output::note;
-use devts::RequestError;
+use devts::errors::RequestError;
 use devts_nodes::backup::{BackupError, Backups};
 use std::path::PathBuf;
 

@@ -4,8 +4,10 @@ use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::json_value::JsonValue;
 use crate::output::{json, line, printable};
+use devts::NodeId;
+use devts::codecs::Named;
+use devts::errors::RequestError;
 use devts::remote::KnownNode;
-use devts::{Named, NodeId, RequestError};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

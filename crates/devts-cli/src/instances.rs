@@ -1,7 +1,7 @@
 //! Groups nodes into instances. The nodes of a `devts::Process` share an address and form one instance.
 
 use crate::nodes::Nodes;
-use devts::GUEST;
+use devts::membership::GUEST;
 use devts::remote::{KnownNode, NodeState};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -81,7 +81,7 @@ impl<'a> Instance<'a> {
 }
 
 /// Returns whether any instance in the view has nodes of several kinds.
-pub(crate) fn has_shared_address(view: &devts::View) -> bool {
+pub(crate) fn has_shared_address(view: &devts::membership::View) -> bool {
     let mut kinds = BTreeMap::new();
     let mut members = view.iter().filter(|member| !member.is_guest());
     members.any(|member| *kinds.entry(member.address).or_insert(&member.kind) != &member.kind)
@@ -146,7 +146,7 @@ pub(crate) mod tests {
 
     #[test]
     fn guest_at_the_port_of_a_failed_node_is_a_separate_entry() {
-        let nodes = [node(1, 1, "kv", "down"), node(2, 1, devts::GUEST, "member")];
+        let nodes = [node(1, 1, "kv", "down"), node(2, 1, devts::membership::GUEST, "member")];
         assert_eq!(grouped(&nodes), [(vec![1], Health::Down, false), (vec![2], Health::Ready, false)]);
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Keygen {
 
 impl Keygen {
     pub(crate) fn run(self) -> Result {
-        let key = devts::Keyring::generate()?;
+        let key = devts::security::Keyring::generate()?;
         let Some(path) = self.file else { return Ok(writeln!(std::io::stdout(), "{key}")?) };
         let text = format!(
             "# Secret key of a devts cluster, required by every node. Anyone with this key can join the cluster, and read and send events.\n{key}\n"

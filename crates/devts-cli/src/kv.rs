@@ -6,7 +6,7 @@ use crate::json_value::to_hex;
 use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
 use clap::Subcommand;
-use devts::ChannelError;
+use devts::errors::ChannelError;
 use devts_nodes::{FeedItem, VALUE_MAX};
 use serde::Serialize;
 use std::fmt;

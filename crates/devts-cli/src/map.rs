@@ -3,7 +3,8 @@
 use crate::access::Guest;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use devts::{ChannelError, Node, NodeId};
+use devts::errors::ChannelError;
+use devts::{Node, NodeId};
 use devts_nodes::store::{RemoteStore, Store, Versioned};
 use devts_nodes::{Kv, RemoteChanges, RemoteKv};
 use std::collections::BTreeSet;

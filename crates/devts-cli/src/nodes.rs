@@ -4,9 +4,11 @@ use crate::access::Guest;
 use crate::failure::Failure;
 use crate::instances::is_replaced;
 use crate::output::{format_duration, note};
-use devts::RequestError::{self, NotMember, PeerDown, Timeout, Unreachable};
+use devts::NodeId;
+use devts::errors::RequestError::{self, NotMember, PeerDown, Timeout, Unreachable};
+use devts::membership::GUEST;
 use devts::remote::{KnownNode, Name, Names, NodeState};
-use devts::{GUEST, NodeId, ToSeeds};
+use devts::settings::ToSeeds;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 /// The maximum number of members to query for the node list.

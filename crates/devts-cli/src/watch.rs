@@ -5,8 +5,10 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::json_value::{JsonValue, to_hex};
 use crate::output::{Lines, one_line};
+use devts::Bytes;
+use devts::closures::{Cx, State};
+use devts::codecs::Codec;
 use devts::remote::Names;
-use devts::{Bytes, Codec, Cx, State};
 use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
@@ -62,7 +64,7 @@ impl fmt::Display for Emitted {
 impl Watch {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let lines = Arc::new(Lines::new(self.access.json));
-        let mut app = devts::app("guest").state(());
+        let mut app = devts::closures::app("guest").state(());
         for name in &self.events {
             let event = name.clone();
             let lines = lines.clone();

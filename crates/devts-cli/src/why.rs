@@ -5,8 +5,9 @@ use crate::failure::Failure;
 use crate::instances::Instance;
 use crate::nodes::Nodes;
 use crate::output::{BOLD, json, line, one_line, printable};
+use devts::NodeId;
+use devts::errors::RequestError;
 use devts::remote::{NodeState, WhyFrom};
-use devts::{NodeId, RequestError};
 use futures_util::future::{join_all, try_join_all};
 use std::cmp::Reverse;
 

@@ -6,7 +6,8 @@
 //! This module uses only the public API of `devts`.
 
 use crate::panic::panic_message;
-use devts::{Cluster, StopGuard};
+use devts::Cluster;
+use devts::operations::StopGuard;
 use futures_util::FutureExt;
 use futures_util::future::select;
 use std::future::pending;

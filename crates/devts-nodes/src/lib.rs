@@ -75,7 +75,7 @@
 //! ```no_run
 //! use devts_nodes::store::{Store, StoreHandle};
 //!
-//! # async fn example(keyring: devts::Keyring) -> devts::Result {
+//! # async fn example(keyring: devts::security::Keyring) -> devts::Result {
 //! let node = devts::join("jobs-0:2233,jobs-1:2233,jobs-2:2233", Store::open("/var/lib/jobs")?)
 //!     .expect(3)
 //!     .bind("0.0.0.0:2233")

@@ -1,8 +1,10 @@
 //! Tests for `devts watch`, `devts emit` and `devts request`.
 
 use crate::cluster::{Member, Running, command, failure, json, text};
+use devts::codecs::Codec;
+use devts::membership::GUEST;
 use devts::stats::PeerStats;
-use devts::{Bytes, Codec, Event, GUEST, Node};
+use devts::{Bytes, Event, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

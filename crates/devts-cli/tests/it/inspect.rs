@@ -1,8 +1,9 @@
 //! Tests for `devts members`, `devts why` and `devts stats`.
 
 use crate::cluster::{Member, Quiet, command, devts, failure, json, text};
+use devts::NodeId;
+use devts::security::Keyring;
 use devts::stats::PeerStats;
-use devts::{Keyring, NodeId};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -419,7 +420,7 @@ fn cluster_with_certificates_requires_client_certificate() {
     std::fs::write(&authority, root.pem()).unwrap();
     std::fs::write(&certificate, signed.pem()).unwrap();
     std::fs::write(&key, own.serialize_pem()).unwrap();
-    let loaded = devts::Certificates::from_files(&authority, &certificate, &key).unwrap();
+    let loaded = devts::security::Certificates::from_files(&authority, &certificate, &key).unwrap();
     let member = Member::of(devts::join((), Quiet).security(loaded));
     let (code, error) = failure(&["members", &member.port()]);
     assert_eq!((code, error.contains("--certificates")), (3, true), "{error}");

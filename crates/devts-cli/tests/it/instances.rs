@@ -76,7 +76,7 @@ fn wait_for_line(arguments: &[&str], address: SocketAddr, expected: impl Fn(&str
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
     loop {
         let list = text(&[&["members"], arguments].concat());
-        let lines: Vec<&str> = list.lines().filter(|line| !line.contains(devts::GUEST)).collect();
+        let lines: Vec<&str> = list.lines().filter(|line| !line.contains(devts::membership::GUEST)).collect();
         let rest = lines.iter().find_map(|line| line.strip_prefix(&format!("{address} ")));
         if lines.len() == 4 && rest.is_some_and(|rest| expected(rest.trim())) {
             return;
@@ -94,7 +94,10 @@ fn members_and_why_follow_an_instance_through_failure_and_restart() {
     let by_node = text(&["members", port, "--nodes"]);
     assert_eq!(by_node.lines().filter(|line| line.contains(" kv ")).count(), 3, "{by_node}");
     let nodes = json(&["members", port]);
-    assert_eq!(nodes.as_array().unwrap().iter().filter(|node| node["kind"] != devts::GUEST).count(), 9);
+    assert_eq!(
+        nodes.as_array().unwrap().iter().filter(|node| node["kind"] != devts::membership::GUEST).count(),
+        9
+    );
 
     third.first.kill();
     wait_for_line(&[port], address, |line| {

@@ -1,6 +1,6 @@
 //! Tests for `devts keygen`.
 
-use devts::Keyring;
+use devts::security::Keyring;
 use std::process::{Command, Output};
 
 fn keygen(arguments: &[&str]) -> Output {

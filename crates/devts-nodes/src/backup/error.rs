@@ -1,6 +1,6 @@
 //! The error type of backups, restores and recoveries.
 
-use devts::RequestError;
+use devts::errors::RequestError;
 use std::fmt;
 
 /// The reason why a backup, a restore or a recovery has failed. `kind` is the node kind that is affected.

@@ -8,7 +8,8 @@ use super::error::BackupError;
 use super::survey::SurveyedNode;
 use crate::store::{Condition, Replace, Survey, SurveyRequest, Upload};
 use bytes::Bytes;
-use devts::{NodeId, RequestError};
+use devts::NodeId;
+use devts::errors::RequestError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

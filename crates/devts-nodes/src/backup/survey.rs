@@ -3,7 +3,8 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use crate::store::{Survey, SurveyRequest};
-use devts::{Member, RequestError};
+use devts::Member;
+use devts::errors::RequestError;
 use futures_util::future::join_all;
 
 /// A node of a store, and what it has reported.

@@ -8,9 +8,11 @@ use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
 use crate::store::{Archive, KV, RemoteStore, Section, Store};
 use bytes::Bytes;
+use devts::errors::RequestError;
+use devts::membership::GUEST;
 use devts::remote::NodeState;
 use devts::toolkit::unblock_disk;
-use devts::{GUEST, Node, NodeId, RequestError};
+use devts::{Node, NodeId};
 use std::collections::BTreeMap;
 
 /// The number of members that are asked for the nodes that are down, if the first ones do not respond.

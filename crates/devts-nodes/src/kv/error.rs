@@ -3,7 +3,8 @@
 use super::event::Written;
 use crate::compat::kv::clock::ClockTooFarAhead;
 use crate::limits::WriteError;
-use devts::{EmitError, NodeId, TurnError};
+use devts::NodeId;
+use devts::errors::{EmitError, TurnError};
 use std::fmt;
 
 /// An error from a [`Kv`](crate::Kv) operation.

@@ -5,7 +5,9 @@ use super::event::Written;
 use super::everywhere::rounds::Confirmation;
 use super::node::Kv;
 use super::operation::Operation;
-use devts::{Context, Deferred, EmitError};
+use devts::Context;
+use devts::errors::EmitError;
+use devts::handlers::Deferred;
 
 impl Kv {
     /// Performs a write. For a delete or a touch, returns whether the key had a value. For a conditional

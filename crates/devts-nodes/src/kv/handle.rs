@@ -8,8 +8,9 @@ use super::operation::Operation;
 use super::ttl::renewal::Renewal;
 use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
+use devts::errors::EmitError;
 use devts::toolkit::StateReader;
-use devts::{Cluster, EmitError, Feed, NodeHandle};
+use devts::{Cluster, Feed, NodeHandle};
 use std::time::Duration;
 
 /// A handle to a [`Kv`] node, for use from any task. Cheap to clone.
@@ -76,7 +77,7 @@ impl KvHandle {
     /// - [`KvError::Unconfirmed`] if [`everywhere`](Writing::everywhere) times out. The write was applied.
     ///
     /// After the first three the write was not applied, except for
-    /// [`TurnError::Unacknowledged`](devts::TurnError::Unacknowledged): the node stopped before the write was
+    /// [`TurnError::Unacknowledged`](devts::errors::TurnError::Unacknowledged): the node stopped before the write was
     /// known to be durable, so it may reappear after a restart.
     ///
     /// # Cancel safety

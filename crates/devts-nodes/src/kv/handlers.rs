@@ -9,8 +9,9 @@ use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, Watc
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
 use crate::compat::kv::snapshot::EncodedSnapshot;
+use devts::handlers::Deferred;
 use devts::toolkit::{log_line, share_state};
-use devts::{Context, Deferred, Node};
+use devts::{Context, Node};
 use log::Level;
 use std::time::Duration;
 

@@ -2,7 +2,8 @@
 
 use super::map::{Change, KvMap};
 use bytes::Bytes;
-use devts::{Channel, ChannelError, Cluster, Event, Feed, FeedItem, NodeId, RequestError};
+use devts::errors::{ChannelError, RequestError};
+use devts::{Channel, Cluster, Event, Feed, FeedItem, NodeId};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::pin::pin;

@@ -7,7 +7,7 @@ use super::machine::command::{Bounds, Command, NewJob, Operation, Response};
 use super::machine::state::millis;
 use super::report::JobId;
 use crate::store::StoreHandle;
-use devts::CodecError;
+use devts::errors::CodecError;
 use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;

@@ -5,8 +5,9 @@ use super::machine::command::Operation;
 use super::machine::inspect::Query;
 use super::report::{DeadJob, JobId, QueueStats, Selection};
 use crate::store::{Machine, RemoteStore};
+use devts::Result;
+use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
-use devts::{Codec, Result};
 use serde::de::DeserializeOwned;
 
 /// A client for operating the queues from a node that holds no replica, such as a guest.
@@ -28,7 +29,7 @@ use serde::de::DeserializeOwned;
 ///
 /// # Errors
 ///
-/// Calls fail with the [`RequestError`](devts::RequestError) of the [`RemoteStore`], or if the response
+/// Calls fail with the [`RequestError`](devts::errors::RequestError) of the [`RemoteStore`], or if the response
 /// cannot be decoded.
 ///
 /// # Cancel safety

@@ -3,7 +3,9 @@
 //! They travel between releases as CBOR with named fields, so a new field needs a default.
 
 use bytes::Bytes;
-use devts::{Codec, DecodeError, NodeId};
+use devts::NodeId;
+use devts::codecs::Codec;
+use devts::errors::DecodeError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -9,7 +9,7 @@ use super::worker::handler::{Attempt, Handler};
 use super::worker::policy::{Backoff, Policy};
 use crate::attempt::MAX_DURATION;
 use crate::store::{StoreError, StoreHandle};
-use devts::Codec;
+use devts::codecs::Codec;
 use devts::process::Outcome;
 use devts::toolkit::to_cbor;
 use futures_util::future::BoxFuture;

@@ -72,7 +72,7 @@ impl Services {
     ///
     /// # Errors
     ///
-    /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::JoinError) of a
+    /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::errors::JoinError) of a
     /// node. The nodes that this call has started are stopped first, so the call can be retried.
     ///
     /// # Cancel safety

@@ -7,7 +7,7 @@ use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use crate::kv::ttl::renewal::Renewal;
 use async_trait::async_trait;
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::toolkit::{extension, warn_throttled};
 use std::fmt;
 use std::sync::Arc;

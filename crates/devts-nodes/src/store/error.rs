@@ -2,7 +2,8 @@
 
 use crate::store::raft::message::Refusal;
 use crate::store::storage::map::Versioned;
-use devts::{NodeId, TurnError};
+use devts::NodeId;
+use devts::errors::TurnError;
 use std::fmt;
 
 /// An error from a store operation.

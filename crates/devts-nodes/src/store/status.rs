@@ -4,7 +4,8 @@
 use crate::clock::Stamp;
 use crate::store::lease_state::runs::Runs;
 use crate::store::machine::erased::is_store_kind;
-use devts::{Cluster, Event, Member, NodeId, RequestError};
+use devts::errors::RequestError;
+use devts::{Cluster, Event, Member, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 
 use crate::store::storage::encoded::BaseState;
 use bytes::Bytes;
-use devts::Codec;
+use devts::codecs::Codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -2,7 +2,8 @@
 
 use super::events::{ConfirmWrites, WriteId};
 use crate::kv::map::KvMap;
-use devts::{NodeId, Reply};
+use devts::NodeId;
+use devts::handlers::Reply;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The held requests of each writer, in arrival order. `Config::engine.requests` bounds their number per

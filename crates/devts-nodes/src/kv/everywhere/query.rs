@@ -1,7 +1,8 @@
 //! Queries every member until it has confirmed a batch of writes, has left or has run out of time.
 
 use super::events::{ConfirmWrite, ConfirmWrites, WriteId};
-use devts::{Cluster, Member, NodeId, RequestError};
+use devts::errors::RequestError;
+use devts::{Cluster, Member, NodeId};
 use futures_util::future::{join_all, try_join_all};
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::command::{
 use crate::queue::limits;
 use crate::queue::report::{JobId, QueueStats, Selection};
 use crate::store::{At, Machine};
-use devts::Codec;
+use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::attempt::{self, AttemptResult, catch_panic};
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::report::JobId;
 use bytes::Bytes;
-use devts::DecodeError;
+use devts::errors::DecodeError;
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

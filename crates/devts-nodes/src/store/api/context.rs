@@ -6,7 +6,8 @@ use crate::store::raft::message::Packet;
 use crate::store::server::context::{
     AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Outgoing, Periodic, TooLarge,
 };
-use devts::{Context, NodeHandle, NodeId, SendError, TurnError};
+use devts::errors::{SendError, TurnError};
+use devts::{Context, NodeHandle, NodeId};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::store::cron::schedule::ScheduleError;
 use crate::store::error::StoreError;
 use crate::store::lease::LeaseClient;
 use crate::store::machine::Machine;
-use devts::Task;
+use devts::operations::Task;
 use std::marker::PhantomData;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::jobs::{JobOptions, Missed};
 use crate::store::machine::Machine;
 use crate::store::schedule;
-use devts::Task;
+use devts::operations::Task;
 use futures_util::future::BoxFuture;
 use std::future::Future;
 use std::marker::PhantomData;

@@ -11,8 +11,9 @@ use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::map::{Precondition, Versioned};
 use crate::store::waiters::watchers::Change;
+use devts::operations::Task;
 use devts::toolkit::log_line;
-use devts::{Feed, FeedItem, Result, Task};
+use devts::{Feed, FeedItem, Result};
 use futures_util::future::{BoxFuture, Either, select};
 use log::Level;
 use std::pin::pin;
@@ -67,7 +68,7 @@ impl LeaseClient {
             select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
         };
         // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
-        devts::untraced(|| node.spawn(task))
+        devts::traces::untraced(|| node.spawn(task))
     }
 
     /// Runs the work whenever this node holds the lease, until the work returns `Ok` or the node stops. A

@@ -6,7 +6,7 @@ use super::format::decode;
 use super::{At, Machine};
 use crate::hash::{hash_bytes, hash_words};
 use crate::store::error::StoreError;
-use devts::Cbor;
+use devts::codecs::Cbor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -66,7 +66,7 @@ mod tests {
     use super::{CommandEnvelope, Field, decode, encode, encode_checked};
     use crate::store::At;
     use crate::store::machine::fields::FieldUsage;
-    use devts::Codec;
+    use devts::codecs::Codec;
     use devts::toolkit::to_cbor;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;

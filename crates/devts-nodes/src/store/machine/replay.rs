@@ -10,7 +10,7 @@ use super::format::{CommandEnvelope, encode, guard};
 use crate::compat::store::head::{self, BaseContents, Head};
 use crate::store::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use bytes::Bytes;
-use devts::Codec;
+use devts::codecs::Codec;
 use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;

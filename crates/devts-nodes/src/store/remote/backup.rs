@@ -7,8 +7,9 @@ use crate::store::server::context::Cx;
 use crate::store::storage::backup::{OpenBackup, Piece, write};
 use crate::store::storage::discard::discard;
 use bytes::Bytes;
+use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
-use devts::{Error, Event, Reply};
+use devts::{Error, Event};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -7,7 +7,9 @@ use crate::store::error::StoreError;
 use crate::store::machine::erased::MachineType;
 use crate::store::server::context::Cx;
 use bytes::Bytes;
-use devts::{Event, Reply, RequestError};
+use devts::Event;
+use devts::errors::RequestError;
+use devts::handlers::Reply;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

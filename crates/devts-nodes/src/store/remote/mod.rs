@@ -12,7 +12,8 @@ use crate::store::storage::backup::Piece;
 use crate::store::storage::map::Versioned;
 use backup::{BackupRequest, StaleBackupRequest};
 use bytes::Bytes;
-use devts::{ChannelError, Cluster, NodeId, RequestError};
+use devts::errors::{ChannelError, RequestError};
+use devts::{Cluster, NodeId};
 use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
 use std::time::Duration;
 
@@ -113,7 +114,8 @@ impl RemoteStore {
     /// not, it is safe to retry.
     ///
     /// ```
-    /// # use devts::{NodeId, RequestError};
+    /// # use devts::errors::RequestError;
+    /// # use devts::NodeId;
     /// # use devts_nodes::store::{RemoteStore, StoreError};
     /// # let to = NodeId::new(7).expect("not zero");
     /// let failed = |error: StoreError| RequestError::Remote { to, text: error.to_string() };

@@ -13,7 +13,7 @@ use crate::attempt::first;
 use crate::store::cron::schedule::CronSchedule;
 use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::jobs::{JobOptions, JobWork, ScheduledJob};
-use devts::Task;
+use devts::operations::Task;
 
 /// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
 pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions, work: JobWork) -> Task {
@@ -35,5 +35,5 @@ pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions,
         }
     };
     // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
-    devts::untraced(|| node.spawn(task))
+    devts::traces::untraced(|| node.spawn(task))
 }

@@ -7,7 +7,7 @@ use crate::store::lease_state::jobs::{JobGroup, ScheduledJob};
 use crate::store::lease_state::ledger::{Ledger, log_attempt};
 use crate::store::lease_state::ownership::LeaseGuard;
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
-use devts::StopGuard;
+use devts::operations::StopGuard;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use std::sync::Arc;

@@ -6,7 +6,8 @@
 
 use super::Server;
 use crate::store::raft::message::{ClientRequest, Hello, Packet, ProposalPosition};
-use devts::{Cluster, NodeId, TurnError};
+use devts::errors::TurnError;
+use devts::{Cluster, NodeId};
 use futures_util::future::BoxFuture;
 use std::any::Any;
 use std::fmt;

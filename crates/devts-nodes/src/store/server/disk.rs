@@ -12,10 +12,11 @@ use crate::store::storage::backup;
 use crate::store::storage::discard::discard;
 use crate::store::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::store::waiters::writers::Writers;
+use devts::Cluster;
 use devts::data::{DataError, Identity};
+use devts::errors::JoinError;
 use devts::rt::is_full;
 use devts::toolkit::{log_line, open_when_unlocked, unblock_disk, warn_throttled};
-use devts::{Cluster, JoinError};
 use futures_util::future::BoxFuture;
 use log::Level;
 use std::future::Future;
@@ -192,7 +193,7 @@ impl Server {
     /// Replication batches the writes of many callers, and under load each completed batch starts the next
     /// one. If it inherited the span of the current turn, that caller's trace would never complete.
     pub(crate) fn advance(&mut self, cx: &mut Cx) {
-        devts::untraced(|| self.advance_replica(cx));
+        devts::traces::untraced(|| self.advance_replica(cx));
     }
 
     fn advance_replica(&mut self, cx: &mut Cx) {

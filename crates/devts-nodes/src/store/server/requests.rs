@@ -6,7 +6,7 @@ use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use crate::store::waiters::writers::Writer;
-use devts::Reply;
+use devts::handlers::Reply;
 
 impl Server {
     /// Returns the reason why this node cannot serve the given proposal, or a read if it is `None`.

@@ -5,7 +5,7 @@
 
 use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::raft::replica::Replica;
-use devts::Reply;
+use devts::handlers::Reply;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -6,7 +6,8 @@ use crate::store::raft::replica::{Applied, Effect};
 use crate::store::storage::map::{Map, Namespace};
 use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
-use devts::{Feed, Reply};
+use devts::Feed;
+use devts::handlers::Reply;
 use std::collections::BTreeMap;
 
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are

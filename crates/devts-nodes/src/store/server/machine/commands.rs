@@ -8,7 +8,8 @@ use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::proposal::{Command, Proposal};
 use bytes::Bytes;
-use devts::{Event, NodeId, RequestError};
+use devts::errors::RequestError;
+use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

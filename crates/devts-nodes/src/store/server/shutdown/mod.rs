@@ -7,7 +7,7 @@ pub(crate) mod standby;
 
 use super::Server;
 use super::context::{Cx, Handle};
-use devts::StopGuard;
+use devts::operations::StopGuard;
 use devts::toolkit::{stand_by, work_finished};
 use futures_util::future::join;
 use std::time::Duration;
