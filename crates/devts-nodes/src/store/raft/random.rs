@@ -4,7 +4,7 @@
 //! It checks that all replicas apply the same writes, that each term has at most one leader, and that a read
 //! reflects every write that was acknowledged before it.
 //!
-//! After changing `replica`, run more seeds: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes
+//! After changing `replica`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test --release -p devts-nodes
 //! --test unit replicas_agree`.
 
 use super::message::Packet;
