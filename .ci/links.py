@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Checks that every relative link and anchor of the Markdown pages leads somewhere, and that each test named in promises.md exists.
-Knows nothing of the web."""
+"""Checks that every relative link and anchor of the Markdown pages leads somewhere. Knows nothing of the web.
+Also checks that each test named in promises.md exists, and that the quick tier tests each promise."""
 import pathlib
 import re
 import subprocess
@@ -20,17 +20,20 @@ def anchors(page):
     return {re.sub(r"[^\w\- ]", "", head.lower()).strip().replace(" ", "-") for head in heads}
 
 
-def missing_tests():
-    """Names in the last column that are no function."""
-    known = set()
-    for name in files("*.rs"):
-        known.update(re.findall(r"\bfn (\w+)", (root / name).read_text(encoding="utf-8")))
-    cells = re.findall(r"\|([^|\n]*)\|$", (root / promises).read_text(encoding="utf-8"), re.M)
-    return sorted(set(re.findall(r"`(\w+)`", " ".join(cells))) - known)
+def untested_promises():
+    """Tests in the last column that are no function, and promises whose tests are all ignored."""
+    source = "".join((root / name).read_text(encoding="utf-8") for name in files("*.rs"))
+    known = set(re.findall(r"\bfn (\w+)", source))
+    ignored = set(re.findall(r"#\[ignore.*\]\s+(?:#\[.*\]\s+)*(?:fn )?(\w+)", source))
+    for cell in re.findall(r"\|([^|\n]*)\|$", (root / promises).read_text(encoding="utf-8"), re.M):
+        tests = re.findall(r"`(\w+)`", cell)
+        yield from (f"there is no test {test}" for test in tests if test not in known)
+        if tests and ignored.issuperset(tests) and "deep tier only" not in cell:
+            yield f"the promise that {tests[0]} tests has no test in the quick tier"
 
 
 names = files("*.md")
-broken = [f"{promises}: there is no test {test}" for test in missing_tests()]
+broken = [f"{promises}: {problem}" for problem in untested_promises()]
 for name in names:
     page = root / name
     text = re.sub(r"```.*?```", "", page.read_text(encoding="utf-8"), flags=re.S)

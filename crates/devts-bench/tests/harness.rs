@@ -4,6 +4,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "slow"]
 fn short_run_produces_all_tables_and_the_chart() {
     let picture = std::env::temp_dir().join(format!("devts-bench-{}.svg", std::process::id()));
     let output = Command::new(env!("CARGO_BIN_EXE_devts-bench"))

@@ -25,6 +25,7 @@ async fn customer(run: Run<Store<Bank>>) -> devts::Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_simulated_bank_is_linearizable() {
     seeds(4).check(|sim: &mut Sim<Store<Bank>>| {
         let check = Check::<Bank>::default();

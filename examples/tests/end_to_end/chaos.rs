@@ -3,6 +3,7 @@
 use crate::process::{Directory, Process, Runtime};
 
 #[test]
+#[ignore = "slow"]
 fn kills_pauses_and_partitions_lose_no_events() {
     let directory = Directory::new("chaos");
     let mut chaos = Process::start(Runtime::Tokio, "chaos", &["8s", "2"], directory.path());

@@ -38,6 +38,7 @@ fn flood(port: u16, stop: &AtomicBool) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_joins_during_a_flood_of_connections() {
     let directory = Directory::new("flood");
     let writer = Process::start(Runtime::Tokio, "register", &["1", "w"], directory.path());

@@ -88,6 +88,7 @@ fn first_start_warns_while_only_two_of_three_nodes_are_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_runs_in_one_process_when_its_owner_dies_pauses_or_stops() {
     let mut pods = Pods::start("jobs", 3);
     let (killed, fence) = pods.owner(0);
@@ -113,6 +114,7 @@ fn a_job_runs_in_one_process_when_its_owner_dies_pauses_or_stops() {
 /// dropped.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs network namespaces"]
 fn job_fails_over_when_owner_cannot_send() {
     let machines = match Machines::new("jobs", &["a", "b", "c"]) {
         Ok(machines) => machines,

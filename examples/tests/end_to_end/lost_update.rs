@@ -19,6 +19,7 @@ fn buggy_store_keeps_writes_when_replayed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fixed_store_keeps_acknowledged_writes() {
     devts::sim::seeds(SEEDS).check(writes_are_kept::<FixedStore>);
 }
@@ -41,6 +42,7 @@ fn report(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn printed_replay_command_reproduces_the_lost_update() {
     let directory = Directory::new("lost-update");
     let example = program("lost_update");

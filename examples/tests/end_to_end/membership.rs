@@ -29,6 +29,7 @@ fn nine() -> Vec<Member> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nine_nodes_distinguish_a_kill_a_pause_and_a_leave() {
     let mut members = nine();
     let _killed = kill(&mut members);

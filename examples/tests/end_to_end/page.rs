@@ -13,6 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 #[test]
+#[ignore = "needs a browser"]
 fn the_live_page_follows_the_cluster() {
     let directory = Directory::new("page");
     let one = Site::start(Runtime::Tokio, "1", &directory);
@@ -71,6 +72,7 @@ pub(crate) struct Visitor;
 impl Node for Visitor {}
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_change_list_ignores_guests() {
     let directory = Directory::new("page-changes");
     let port = free_port();
@@ -105,6 +107,7 @@ fn live_page_change_list_ignores_guests() {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_shows_store_leader_and_lease_holders() {
     let directory = Directory::new("page-store");
     let port = free_port();
@@ -154,6 +157,7 @@ fn live_page_shows_store_leader_and_lease_holders() {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_marks_a_restarted_process_as_replaced() {
     let directory = Directory::new("page-replaced");
     let port = free_port();
@@ -204,6 +208,7 @@ fn balance(ports: [u16; 2]) -> u16 {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn the_live_page_behind_a_balancer_reports_no_restarts() {
     let directory = Directory::new("page-balanced");
     let one = Site::start(Runtime::Tokio, "1", &directory);
@@ -219,6 +224,7 @@ fn the_live_page_behind_a_balancer_reports_no_restarts() {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_only_edits_values_that_a_text_field_can_represent() {
     let directory = Directory::new("page-values");
     let site = Site::start(Runtime::Tokio, "1", &directory);
@@ -254,6 +260,7 @@ fn press(browser: &Browser, key: &str) {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_shows_concurrent_changes_during_an_edit() {
     let directory = Directory::new("page-edits");
     let site = Site::start(Runtime::Tokio, "1", &directory);
@@ -293,6 +300,7 @@ fn live_page_shows_concurrent_changes_during_an_edit() {
 /// Leaving the field saves the edit, and the confirmation dialog for the delete opens before that save
 /// completes.
 #[test]
+#[ignore = "needs a browser"]
 fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
     let directory = Directory::new("page-deletes");
     let site = Site::start(Runtime::Tokio, "1", &directory);
@@ -311,6 +319,7 @@ fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn a_failed_write_on_the_live_page_shows_the_error() {
     let directory = Directory::new("page-writes");
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
@@ -359,6 +368,7 @@ fn a_failed_write_on_the_live_page_shows_the_error() {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn the_live_page_shows_the_first_500_keys() {
     let directory = Directory::new("page-many");
     let site = Site::start(Runtime::Tokio, "1", &directory);
@@ -379,6 +389,7 @@ fn the_live_page_shows_the_first_500_keys() {
 /// A proxy responds with 502 while its backend restarts. Browsers do not reconnect an `EventSource` after
 /// that on their own.
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_reconnects_after_a_proxy_error() {
     let directory = Directory::new("page-returns");
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
@@ -424,6 +435,7 @@ impl Instance {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn live_page_groups_the_nodes_of_a_process_into_an_instance() {
     let Some(browser) = Browser::start() else { return };
     let directory = Directory::new("page-instances");

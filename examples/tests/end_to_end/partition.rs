@@ -81,6 +81,7 @@ fn across(members: &[Member], check: impl Fn(&Member, &Member)) {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_partition_of_ten_seconds_loses_no_event() {
     let namespaces = match Namespaces::new("cut") {
         Ok(namespaces) => namespaces,
@@ -112,6 +113,7 @@ fn a_partition_of_ten_seconds_loses_no_event() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn requests_overtake_bulk_data_on_a_slow_link() {
     let namespaces =
         Namespaces::new("narrow").and_then(|namespaces| namespaces.throttle().map(|()| namespaces));

@@ -164,6 +164,7 @@ fn stop(pods: &mut [Process]) {
 /// A pod without peers keeps retrying after the join timeout. It does not block the boot of its machine, and
 /// it can be stopped meanwhile. This is a separate test because it waits for the real timeout.
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_lone_pod_keeps_waiting_for_its_peers() {
     let pods = match Pods::new("lone-pod", "10.78.0.", environment_of_pods()) {
         Ok(pods) => pods,
@@ -180,6 +181,7 @@ fn a_lone_pod_keeps_waiting_for_its_peers() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn kubernetes_pods_form_a_cluster() {
     let pods = match Pods::new("pods", "10.78.0.", environment_of_pods()) {
         Ok(pods) => pods,
@@ -215,6 +217,7 @@ fn kubernetes_pods_form_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn ephemeral_pods_are_replaced_without_losing_data() {
     let mut pods = match Pods::new("ephemeral-pods", "10.78.0.", environment_of_ephemeral_pods()) {
         Ok(pods) => pods,
@@ -241,6 +244,7 @@ fn ephemeral_pods_are_replaced_without_losing_data() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn pods_without_ipv4_form_a_cluster() {
     match Pods::new("pods-6", "fd78::", environment_of_pods()) {
         Ok(pods) => stop(&mut pods.form()),
@@ -249,6 +253,7 @@ fn pods_without_ipv4_form_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn compose_containers_form_a_cluster() {
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
     let variables = compose["x-store"]["environment"].as_hash().unwrap().iter();
@@ -276,6 +281,7 @@ fn compose_containers_form_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn pods_with_one_certificate_each_link_directly_through_one_port() {
     let mut environment = environment_of_pods();
     environment.retain(|(name, _)| !["DEVTS_KEY_FILE", "STOP_DELAY"].contains(&name.as_str()));

@@ -140,6 +140,7 @@ fn under_load(test: &str, binary: &Path, deploy: impl FnOnce(&Platform) + Send) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_login_or_mail_is_lost_when_all_instances_are_replaced() {
     let three = program("three");
     under_load("replacement", &three, |platform| {

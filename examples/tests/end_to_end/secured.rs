@@ -43,6 +43,7 @@ fn three(machines: &Machines, key: &str) -> Vec<Member> {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn nodes_without_the_key_are_refused_and_packets_are_encrypted() {
     let Some(machines) = machines("strangers") else { return };
     let directory = Directory::new("packets");
@@ -131,6 +132,7 @@ fn keys_are_rotated_twice_under_load() {
 
 /// The firewall of `c` allows outgoing connections and drops incoming ones.
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_port_that_a_firewall_blocks_is_reported() {
     let Some(machines) = machines("firewall") else { return };
     let rules = "table inet firewall { chain input { type filter hook input priority 0; \

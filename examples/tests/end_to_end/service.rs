@@ -144,6 +144,7 @@ fn service_stays_in_the_load_balancer_while_its_store_has_no_quorum() {
 
 /// Like a supervisor, the test replaces an instance only when the previous one is ready.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_that_adds_the_store_keeps_the_service_ready() {
     let deployment = Deployment::new("add-store");
     let mut sites = [0, 1, 2].map(|instance| deployment.start_without_store(instance));

@@ -30,6 +30,7 @@ fn a_signal_during_a_join_stops_the_node() {
 /// The kernel drops the signals for which process 1 has no handler.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs namespaces"]
 fn a_signal_during_the_start_of_process_1_ends_it() {
     let namespace = || {
         let mut command = std::process::Command::new("unshare");

@@ -5,6 +5,7 @@ use std::process::Command;
 
 /// The manual must show the real queue names, limits and headings. The fill levels may differ.
 #[test]
+#[ignore = "slow"]
 fn the_manual_shows_the_real_queues() {
     let output = Command::new(program("stats")).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();

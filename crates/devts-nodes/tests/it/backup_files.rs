@@ -90,6 +90,7 @@ fn backup_under_another_name_does_not_prevent_joining_an_existing_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_is_restored_over_the_network_on_nodes_that_must_not_bootstrap() {
     after_a_mistake(async |world, hosts, backup| {
         let surplus = world.machine("n4");

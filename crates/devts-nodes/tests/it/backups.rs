@@ -86,6 +86,7 @@ fn with_service(instances: usize, test: impl AsyncFnOnce(&World, &Service) -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_restores_sessions_jobs_and_further_stores_on_new_machines() {
     for instances in [1, 3] {
         with_service(instances, async |world, service| {
@@ -118,6 +119,7 @@ fn backup_restores_sessions_jobs_and_further_stores_on_new_machines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_can_be_taken_and_restored_from_a_schedule_and_a_task() {
     with_service(3, async |world, service| {
         let services = service.fill().await?;
@@ -148,6 +150,7 @@ fn backups_can_be_taken_and_restored_from_a_schedule_and_a_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_replace_discards_current_data() {
     with_service(5, async |_, service| {
         let services = service.fill().await?;
@@ -172,6 +175,7 @@ fn only_replace_discards_current_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_and_sessions_survive_the_loss_of_two_of_three_disks() {
     for survivor in 0..3 {
         with_service(3, async |world, service| {

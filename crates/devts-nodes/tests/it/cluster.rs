@@ -24,12 +24,12 @@ const SEEDS: std::ops::Range<u64> = 0..5;
 /// Runs each named `async fn(Runtimes) -> Result` as two tests: one on tokio and smol, and one in the
 /// simulator.
 macro_rules! on_every_runtime {
-    ($($name:ident),+ $(,)?) => {
+    ($($(#[$attr:meta])* $name:ident),+ $(,)?) => {
         mod on_tokio_and_smol {
-            $(#[test] fn $name() { super::on_tokio_and_smol(super::$name); })+
+            $(#[test] $(#[$attr])* fn $name() { super::on_tokio_and_smol(super::$name); })+
         }
         mod in_simulation {
-            $(#[test] fn $name() { super::in_simulation(super::$name); })+
+            $(#[test] $(#[$attr])* fn $name() { super::in_simulation(super::$name); })+
         }
     };
 }
@@ -40,7 +40,9 @@ on_every_runtime!(
     diverged_maps_merge_and_report_lost_writes,
     delete_wins_over_an_older_put_that_arrives_later,
     full_map_rejects_writes_and_keeps_its_entries,
+    #[ignore = "slow"]
     many_large_values_from_two_nodes_all_arrive,
+    #[ignore = "slow"]
     remote_writes_wait_for_buffer_capacity,
     a_remote_watcher_gets_the_next_change,
     a_closure_reads_and_writes_atomically,

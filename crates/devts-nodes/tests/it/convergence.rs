@@ -114,6 +114,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
+    #[ignore = "slow"]
     fn concurrent_writes_have_the_same_winner_on_all_replicas(steps in steps()) {
         let (replicas, history) = play(steps);
         for replica in &replicas[1..] {
@@ -148,6 +149,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn running_totals_equal_a_recount(steps in steps()) {
         let (replicas, _) = play(steps);
         for replica in replicas {
@@ -325,6 +327,7 @@ fn write_supersedes_seen_writes_despite_clock_skew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tombstones_of_short_lived_keys_are_bounded() {
     let mut store = KvMap::new(Limits { entries: 1, bytes: 100 });
     let sessions = 110_000;

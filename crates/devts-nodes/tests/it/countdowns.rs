@@ -66,6 +66,7 @@ fn all(cluster: &SimCluster<Kv>) -> [KvHandle; 3] {
 
 /// Uses more entries than fit into one request for their remaining TTLs.
 #[test]
+#[ignore = "slow"]
 fn entries_expire_on_time_although_every_node_is_replaced_repeatedly() {
     for (has_disks, is_graceful) in [(false, true), (true, true), (true, false)] {
         run(has_disks, async |world, cluster| {
@@ -82,6 +83,7 @@ fn entries_expire_on_time_although_every_node_is_replaced_repeatedly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_restarts_with_a_wrong_clock_expires_nothing_early() {
     for (is_graceful, by_ms) in [(true, 3_600_000), (false, 3_600_000), (true, -3_600_000)] {
         run(true, async |world, cluster| {

@@ -128,6 +128,7 @@ fn cancelled_write_does_not_stall_the_writes_of_its_round() {
 
 /// Races between threads do not occur in the simulator. A lost wakeup would leave a writer waiting forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn writes_complete_while_other_threads_cancel_theirs() -> Result {
     let first = devts::join((), Kv::default()).await?;
     let second = devts::join(first.address(), Kv::default()).must_join().await?;

@@ -51,6 +51,7 @@ fn changes(feed: &mut Feed<Change>) -> Vec<Option<String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn entry_expires_on_all_nodes_at_once_despite_clock_skew() {
     run(async |world, cluster| {
         for writer in 0..3 {
@@ -86,6 +87,7 @@ fn entries_expire_even_if_their_tombstones_exceed_one_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_and_touch_renew_the_ttl_and_a_plain_put_clears_it() {
     run(async |world, cluster| {
         let (_, mut watched) = node(&cluster, 1).watch("").await?;
@@ -110,6 +112,7 @@ fn put_and_touch_renew_the_ttl_and_a_plain_put_clears_it() {
 
 /// The touching node's clock is ahead, so its renewal would win if plain timestamps decided.
 #[test]
+#[ignore = "slow"]
 fn touch_loses_to_a_concurrent_write() {
     run(async |world, cluster| {
         let first = node(&cluster, 0);
@@ -154,6 +157,7 @@ fn entry_expires_on_both_sides_of_a_partition_and_stays_expired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_node_does_not_resurrect_expired_entries() {
     for hours in [1, 24] {
         run(async |world, cluster| {
@@ -175,6 +179,7 @@ fn restarted_node_does_not_resurrect_expired_entries() {
 
 /// The time during which all nodes were down counts towards the TTL.
 #[test]
+#[ignore = "slow"]
 fn entries_expire_on_time_after_all_nodes_were_down() {
     for (downtime, remaining) in [(20 * SECOND, 3), (2 * MINUTE, 0)] {
         run(async |world, cluster| {
@@ -218,6 +223,7 @@ fn single_node_counts_its_downtime_towards_the_ttl() {
 
 /// Every node that saw the original write is replaced before the TTL has passed.
 #[test]
+#[ignore = "slow"]
 fn entries_survive_a_rolling_update_and_still_expire() {
     run(async |world, cluster| {
         node(&cluster, 0).put("session", "Ada").ttl(5 * MINUTE).everywhere().await?;

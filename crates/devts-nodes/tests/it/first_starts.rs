@@ -58,12 +58,14 @@ fn first_start(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_start_of_1_to_12_instances_is_ready_within_ten_seconds() {
     from_seeds("cargo test -p devts-nodes --test it first_starts::", first_start);
 }
 
 /// Eight instances start within 2 s, and several of them see a majority before the lowest one's next round.
 #[test]
+#[ignore = "slow"]
 fn staggered_first_start_does_not_split_the_vote() {
     first_start(295);
 }

@@ -111,6 +111,7 @@ fn instance_with_a_full_disk_is_not_ready_until_space_is_freed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_succeed_on_a_full_disk_when_a_renewal_is_due() {
     Instances::run(1, 1, async |instances| {
         let services = instances.services(0).await?;
@@ -133,6 +134,7 @@ fn reads_succeed_on_a_full_disk_when_a_renewal_is_due() {
 
 /// Both sides write during the partition, so each has a backlog. Only the smaller side may become unready.
 #[test]
+#[ignore = "slow"]
 fn smaller_side_of_a_partition_is_ready_only_after_it_has_caught_up() {
     let cases: [(usize, &[usize], usize); 4] = [(3, &[0], 1), (3, &[2], 8), (5, &[0, 1], 1), (4, &[3], 1)];
     let mut has_outlasted_store = false;
@@ -160,6 +162,7 @@ fn smaller_side_of_a_partition_is_ready_only_after_it_has_caught_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_an_even_split_only_the_side_that_is_further_behind_reports_catching_up() {
     for behind in [0, 1] {
         Instances::run(1, 2, async |instances| {
@@ -182,6 +185,7 @@ fn after_an_even_split_only_the_side_that_is_further_behind_reports_catching_up(
 
 /// A paused process sees no member fail. It learns from the others that they had removed it.
 #[test]
+#[ignore = "slow"]
 fn instance_that_was_paused_is_not_ready_until_it_has_caught_up() {
     Instances::run(1, 3, async |instances| {
         let paused = instances.services(2).await?;
@@ -198,6 +202,7 @@ fn instance_that_was_paused_is_not_ready_until_it_has_caught_up() {
 
 /// `tower-sessions` deletes the cookie of a session that is reported as missing, but not after an error.
 #[test]
+#[ignore = "slow"]
 fn session_is_not_reported_missing_while_the_instance_is_behind() {
     for (bytes_per_second, arrives_in_time) in [(5 * MEGABYTE, true), (MEGABYTE / 5, false)] {
         Instances::run(1, 3, async |instances| {
@@ -223,6 +228,7 @@ fn session_is_not_reported_missing_while_the_instance_is_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backlog_without_a_partition_makes_no_instance_unready() {
     Instances::run(1, 3, async |instances| {
         instances.limit_bandwidth(&[0], 2 * MEGABYTE)?;

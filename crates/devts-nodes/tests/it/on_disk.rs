@@ -12,6 +12,7 @@ use std::time::Duration;
 type Known = Shared<BTreeMap<String, bool>>;
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_puts_and_deletes_survive_power_losses_full_disks_and_failed_syncs() {
     seeds(3).check(|sim: &mut Sim<Kv>| {
         let run = sim.joining(3, |place| devts::join(place.seeds(), Kv::default()).expect(3).data("kv"));

@@ -150,6 +150,7 @@ fn others(instance: usize) -> [usize; 2] {
 
 /// The simulator also checks that the chat's events are delivered, and that the store is linearizable.
 #[test]
+#[ignore = "slow"]
 fn processes_lose_no_acknowledged_write_under_random_faults() {
     let total = Shared::<usize>::default();
     seeds(2).check(|sim: &mut Sim<Chat>| {
@@ -234,6 +235,7 @@ async fn check_keys(run: &Run<Chat>, expected: &BTreeSet<String>) -> Result {
 // ---- readiness and failover ----
 
 #[test]
+#[ignore = "slow"]
 fn readiness_follows_the_stores_quorum() {
     simulate(25 * SECOND, |run| async move {
         run.kill(2);
@@ -259,6 +261,7 @@ fn readiness_follows_the_stores_quorum() {
 /// An fsync takes about 100 ms, so that the election lasts longer than the interval at which a store reports
 /// its readiness.
 #[test]
+#[ignore = "slow"]
 fn instances_stay_ready_during_an_election() {
     simulate(8 * SECOND, |run| async move {
         all_ready(&run, 10 * SECOND).await?;
@@ -294,6 +297,7 @@ fn store_writes_again_within_200_ms_after_its_leaders_process_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hanging_chat_handler_causes_no_election() {
     simulate(26 * SECOND, |run| async move {
         all_ready(&run, 10 * SECOND).await?;
@@ -321,6 +325,7 @@ fn hanging_chat_handler_causes_no_election() {
 // ---- graceful stop ----
 
 #[test]
+#[ignore = "slow"]
 fn process_stop_lets_a_scheduled_job_finish_while_it_uses_the_kv() {
     const STEPS: usize = 30;
     simulate(18 * SECOND, |run| async move {
@@ -346,6 +351,7 @@ fn process_stop_lets_a_scheduled_job_finish_while_it_uses_the_kv() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn process_stop_ends_lease_work_before_the_kv_and_releases_the_lease_at_once() {
     simulate(6 * SECOND, |run| async move {
         all_ready(&run, 10 * SECOND).await?;

@@ -163,6 +163,7 @@ fn checked(sim: &mut Sim<Store<Queues>>) -> Shared<Ledger> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_jobs_run_at_least_once_under_all_faults() {
     let ledgers = Shared::<Vec<Shared<Ledger>>>::default();
     seeds(2).check(|sim: &mut Sim<Store<Queues>>| {
@@ -176,6 +177,7 @@ fn acknowledged_jobs_run_at_least_once_under_all_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolling_restart_runs_every_job_exactly_once() {
     seeds(1).check(|sim: &mut Sim<Store<Queues>>| {
         let ledger = checked(sim);
@@ -197,6 +199,7 @@ fn rolling_restart_runs_every_job_exactly_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_of_a_killed_or_isolated_worker_run_elsewhere() {
     for fault in [Fault::kill(MachineId(0)), Fault::isolate(MachineId(0), 3)] {
         seeds(1).check(|sim: &mut Sim<Store<Queues>>| {
@@ -218,6 +221,7 @@ fn jobs_of_a_killed_or_isolated_worker_run_elsewhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_job_keeps_its_claim_through_clock_jumps_and_a_loss_of_quorum() {
     scenario(45, async |run| {
         let started = Runs::default();
@@ -243,6 +247,7 @@ pub(crate) async fn log_length(run: &Instances) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn delayed_job_ignores_one_wrong_clock_and_idle_workers_write_nothing() {
     scenario(25, async |run| {
         let started = Runs::default();
@@ -265,6 +270,7 @@ fn delayed_job_ignores_one_wrong_clock_and_idle_workers_write_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_respects_its_concurrency_and_batches_its_commands() {
     scenario(8, async |run| {
         let started = Runs::default();
@@ -282,6 +288,7 @@ fn worker_respects_its_concurrency_and_batches_its_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn graceful_stop_finishes_running_jobs_and_returns_those_that_outlast_it() {
     scenario(30, async |run| {
         let started = Runs::default();
@@ -305,6 +312,7 @@ fn graceful_stop_finishes_running_jobs_and_returns_those_that_outlast_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stop_of_all_instances_at_once_records_the_running_job() {
     scenario(25, async |run| {
         let started = Runs::default();
@@ -324,6 +332,7 @@ fn stop_of_all_instances_at_once_records_the_running_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hung_job_shows_in_a_gauge_and_does_not_hold_up_the_stop_of_another_instance() {
     scenario(15, async |run| {
         let started = Runs::default();
@@ -345,6 +354,7 @@ fn hung_job_shows_in_a_gauge_and_does_not_hold_up_the_stop_of_another_instance()
 }
 
 #[test]
+#[ignore = "slow"]
 fn delays_and_retries_end_while_the_time_of_the_store_stands_still() {
     scenario(30, async |run| {
         let jump =
@@ -423,6 +433,7 @@ fn panic_outside_the_body_of_a_handler_uses_up_an_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_jobs_become_dead_letters_and_block_no_other() {
     scenario(25, async |run| {
         let queue =
@@ -513,6 +524,7 @@ enum NewJob {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_that_only_the_new_binary_can_decode_waits_for_it() {
     scenario(30, async |run| {
         for at in 0..3 {
@@ -536,6 +548,7 @@ fn job_that_only_the_new_binary_can_decode_waits_for_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_that_kills_its_process_becomes_a_dead_letter() {
     scenario(100, async |run| {
         let doomed = Shared::<Vec<usize>>::default();

@@ -19,6 +19,7 @@ async fn yield_times(mut count: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_jobs_that_start_together_are_reported_in_one_command() {
     scenario(8, async |run| {
         let queue = jobs(&run, 0);
@@ -32,6 +33,7 @@ fn short_jobs_that_start_together_are_reported_in_one_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_workers_do_not_all_claim_each_job() {
     scenario(10, async |run| {
         (0..3).for_each(|at| _ = jobs(&run, at).workers(4, async |_| ()));

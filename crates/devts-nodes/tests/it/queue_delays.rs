@@ -28,6 +28,7 @@ async fn assert_never_early(run: &Instances, delay: Duration) -> Result {
 
 /// The readings that the pushing instance has of the other clocks are as old as its links are slow.
 #[test]
+#[ignore = "slow"]
 fn job_that_is_pushed_over_a_slow_link_does_not_start_early() {
     scenario(30, async |run| {
         for other in [1, 2] {

@@ -218,6 +218,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn committed_entries_never_change() {
     let mut committed = 0;
     let seeds = from_seeds("cargo test -p devts-nodes --test it raft_core::", |seed| {

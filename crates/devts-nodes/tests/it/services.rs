@@ -131,6 +131,7 @@ struct Web(Router);
 impl Node for Web {}
 
 #[test]
+#[ignore = "slow"]
 fn every_accepted_order_gets_a_receipt_under_random_faults() {
     let total = Shared::<usize>::default();
     seeds(3).check(|sim: &mut Sim<Web>| {

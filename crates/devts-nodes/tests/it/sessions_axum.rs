@@ -78,6 +78,7 @@ async fn race(apps: &[Router], first: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_logout_is_undone_in_a_thousand_races() -> Result {
     devts::block_on(async {
         let mut nodes = vec![devts::join((), Kv::default()).await?];

@@ -24,17 +24,20 @@ struct Outcomes {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_logout_is_undone_by_partitions_crashes_and_wrong_clocks() {
     let faults = Faults::all().clocks(true).every(Duration::from_secs(5));
     check(faults, true, async |_| Ok(()));
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_logout_is_undone_by_partitions_without_data_directories() {
     check(Faults::only_partitions().clocks(true).every(Duration::from_secs(5)), false, async |_| Ok(()));
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_logout_is_undone_by_a_rolling_restart_without_data_directories() {
     check(Faults::none().clocks(true), false, crate::simulated::restart);
 }

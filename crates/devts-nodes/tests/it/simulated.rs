@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
+#[ignore = "slow"]
 fn no_write_is_lost_in_partitions_while_clocks_jump() {
     writes_are_kept(Faults::only_partitions().clocks(true), async |_| Ok(()));
 }
 
 /// Runs without partitions, because a node that stops while it is partitioned loses its unreplicated writes.
 #[test]
+#[ignore = "slow"]
 fn no_write_is_lost_in_a_rolling_update_while_clocks_jump() {
     writes_are_kept(Faults::none().clocks(true), restart);
 }

@@ -63,6 +63,7 @@ async fn assert_reunited(instances: &Instances, keys: &[&str]) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn instance_serves_alone_and_the_others_join_it_when_they_return() {
     with_data(async |instances| {
         instances.kill([2])?;
@@ -76,6 +77,7 @@ fn instance_serves_alone_and_the_others_join_it_when_they_return() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn instance_that_started_alone_merges_with_instances_that_were_only_unreachable() {
     with_data(async |instances| {
         instances.kill([2])?;
@@ -88,6 +90,7 @@ fn instance_that_started_alone_merges_with_instances_that_were_only_unreachable(
 }
 
 #[test]
+#[ignore = "slow"]
 fn instances_that_may_start_alone_still_start_together() {
     with_data(async |instances| {
         instances.kill(0..3)?;

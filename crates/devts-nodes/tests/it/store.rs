@@ -117,6 +117,7 @@ async fn client(run: Run<Store>, name: u64, answered: Shared<u64>) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_and_writes_are_linearizable() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
@@ -227,6 +228,7 @@ async fn compete(run: Run<Store>, at: usize, all: Shared<Work>) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_most_one_node_holds_the_lease() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -252,6 +254,7 @@ fn replaceable(sim: &mut Sim<Store>) -> Shared<[u32; 3]> {
 /// Replaces the disks one at a time until none of the original ones is left, then cuts the power to all
 /// hosts.
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_replacing_every_disk() {
     let ends = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
@@ -290,6 +293,7 @@ async fn replace_disks(run: Run<Store>, disks: Shared<[u32; 3]>, ends: Shared<u6
 /// Operators wait for this line before they replace the next disk. So it must not be logged while the change
 /// is uncommitted because a voter is down.
 #[test]
+#[ignore = "slow"]
 fn promotion_to_voter_is_logged_only_once_it_is_committed() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
@@ -318,6 +322,7 @@ fn promotion_to_voter_is_logged_only_once_it_is_committed() {
 
 /// When the holder stops gracefully, its successor starts long before the lease would have expired.
 #[test]
+#[ignore = "slow"]
 fn a_clean_stop_hands_the_lease_over() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -347,6 +352,7 @@ fn a_clean_stop_hands_the_lease_over() {
 /// Replaces disks under all other faults. Losing two disks at once may halt the store, but must never produce
 /// a wrong result. The third node keeps its disk, because three empty disks would bootstrap a new store.
 #[test]
+#[ignore = "slow"]
 fn store_stays_linearizable_while_disks_are_replaced() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {

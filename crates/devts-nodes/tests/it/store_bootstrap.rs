@@ -13,6 +13,7 @@ const TASKS: u64 = 8;
 
 /// Also covers disks on which an fsync takes up to 100 ms.
 #[test]
+#[ignore = "slow"]
 fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         let sync = Duration::from_millis(sim.random() % 100);
@@ -71,6 +72,7 @@ fn single_node_leads_without_an_election_timeout() {
 
 /// A majority is running, but bootstrapping needs all expected nodes.
 #[test]
+#[ignore = "slow"]
 fn write_before_bootstrap_fails_with_an_explanation() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(2, start);

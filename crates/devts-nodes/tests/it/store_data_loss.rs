@@ -55,6 +55,7 @@ async fn get(run: &Run<Store>, at: usize) -> Result<String> {
 /// The leader's match index is ahead of the restored disk. If it dismissed that node's responses as delayed,
 /// the store would silently lose a voter.
 #[test]
+#[ignore = "slow"]
 fn leader_repairs_a_follower_that_lost_its_log_tail() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -132,6 +133,7 @@ fn voter_on_an_old_copy_notices_even_if_only_the_leader_knows() {
 /// The restored voter and the lagging one form a quorum, but only the absent leader has the last write. No
 /// process survives that could remember what the restored voter had acknowledged.
 #[test]
+#[ignore = "slow"]
 fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -161,6 +163,7 @@ fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crashes_and_power_losses_are_not_mistaken_for_an_old_copy() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         logs::capture();
@@ -180,6 +183,7 @@ fn crashes_and_power_losses_are_not_mistaken_for_an_old_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_is_recovered_if_an_old_copy_leaves_it_without_a_quorum() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -205,6 +209,7 @@ fn store_is_recovered_if_an_old_copy_leaves_it_without_a_quorum() {
 /// Two nodes without the latest writes form a quorum. The third node, which has those writes, must not
 /// silently discard them.
 #[test]
+#[ignore = "slow"]
 fn node_stops_instead_of_discarding_committed_entries() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -243,6 +248,7 @@ fn node_stops_instead_of_discarding_committed_entries() {
 /// Three hosts are restored from images taken at different times. The newest image contains all writes of the
 /// other two, and must win.
 #[test]
+#[ignore = "slow"]
 fn hosts_restored_from_different_images_converge_on_the_newest() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -281,6 +287,7 @@ fn hosts_restored_from_different_images_converge_on_the_newest() {
 /// Two nodes are rolled back to the same moment and commit a new write. The third has a different write with
 /// the same index and term, which Raft itself cannot detect.
 #[test]
+#[ignore = "slow"]
 fn node_stops_when_its_map_diverges_from_the_majority() {
     let compared = Shared::<usize>::default();
     let seen = compared.clone();
@@ -319,6 +326,7 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
 
 /// All disks are lost, and one of the new disks contains a backup.
 #[test]
+#[ignore = "slow"]
 fn new_store_is_restored_from_a_backup_on_one_node() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

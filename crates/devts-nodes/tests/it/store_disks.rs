@@ -42,6 +42,7 @@ fn nodes_with_copies_of_one_directory_both_stop() -> Result {
 /// After two stores have met, the nodes of the one that refuses calls get empty disks one at a time, and join
 /// the other store.
 #[test]
+#[ignore = "slow"]
 fn wiped_nodes_of_a_duplicate_store_join_the_surviving_store() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let disks = Shared::<[u32; 6]>::default();
@@ -128,6 +129,7 @@ fn lowering_expect_reduces_the_number_of_voters() {
 /// Scales from five nodes to three, with restarts so slow that each node loses its vote. If the remaining
 /// nodes did not get theirs back, the two that leave would hold half of the votes.
 #[test]
+#[ignore = "slow"]
 fn slowly_restarted_node_regains_its_vote_during_a_scale_down() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let expected = resizable(sim);
@@ -156,6 +158,7 @@ fn slowly_restarted_node_regains_its_vote_during_a_scale_down() {
 /// Scales from three nodes to five, restarts each one slowly enough for its vote to move, and then stops the
 /// last two at once.
 #[test]
+#[ignore = "slow"]
 fn votes_return_to_the_original_nodes_before_a_scale_down() {
     async fn start_on(machine: &Machine) -> Result<NodeHandle<Store>> {
         let disk = Runtime::disk(machine, "store".as_ref())?;
@@ -196,6 +199,7 @@ fn votes_return_to_the_original_nodes_before_a_scale_down() {
 
 /// When quorum is lost, the log must name the nodes that need to be started.
 #[test]
+#[ignore = "slow"]
 fn quorum_loss_is_logged_with_the_missing_voters() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -250,6 +254,7 @@ fn watchers_see_no_replayed_changes_after_a_disk_error() {
 
 /// While a node's disk keeps failing, a key is deleted, and the other nodes trim that entry from their logs.
 #[test]
+#[ignore = "slow"]
 fn watchers_see_deletes_made_during_a_disk_failure() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

@@ -46,6 +46,7 @@ fn one_full_disk_does_not_block_writes() {
 /// The disks write 1 MiB/s, and checkpoints are triggered along the way. Writes must not stall, and the
 /// leader must not change.
 #[test]
+#[ignore = "slow"]
 fn checkpoints_on_slow_disks_do_not_delay_writes() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
@@ -73,6 +74,7 @@ fn checkpoints_on_slow_disks_do_not_delay_writes() {
 /// Both followers' disks fill up. They stay connected but acknowledge nothing, so the leader cannot vouch for
 /// the state of the leases.
 #[test]
+#[ignore = "slow"]
 fn leader_without_acknowledging_followers_reports_no_quorum() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -99,6 +101,7 @@ fn leader_without_acknowledging_followers_reports_no_quorum() {
 
 /// The holder's node issues more concurrent writes than the leader accepts, on slow disks.
 #[test]
+#[ignore = "slow"]
 fn user_writes_do_not_starve_lease_renewals() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
@@ -171,6 +174,7 @@ fn stopping_node_releases_its_lease_even_without_a_leader() {
 /// Kills the leader at random moments while a follower writes. The follower must find the outcomes in its own
 /// log, and retry the writes that were lost.
 #[test]
+#[ignore = "slow"]
 fn leader_failure_leaves_few_writes_with_an_unknown_outcome() {
     let all = Shared::<u64>::default();
     let unknown = Shared::<u64>::default();
@@ -214,6 +218,7 @@ fn leader_failure_leaves_few_writes_with_an_unknown_outcome() {
 
 /// Stops the nodes one at a time or all at once, as a deployment does.
 #[test]
+#[ignore = "slow"]
 fn graceful_stop_logs_no_warnings() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let at_once = sim.seed().is_multiple_of(2);
@@ -243,6 +248,7 @@ fn graceful_stop_logs_no_warnings() {
 /// A partitioned leader appends writes, and a new leader is elected without them. They must all be retried as
 /// soon as the partition heals, not only once new entries reach their indexes.
 #[test]
+#[ignore = "slow"]
 fn unreplicated_writes_of_a_deposed_leader_are_retried() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -274,6 +280,7 @@ fn unreplicated_writes_of_a_deposed_leader_are_retried() {
 /// Six nodes with `expect(3)` start in two partitions, and each side bootstraps a store. After the partition
 /// heals, only one store keeps serving. The other one resumes once the first has been stopped.
 #[test]
+#[ignore = "slow"]
 fn only_one_store_keeps_serving_when_two_meet() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(6, |place: &Place| -> Builder<Store> {
@@ -320,6 +327,7 @@ fn only_one_store_keeps_serving_when_two_meet() {
 /// that time. The work must not run again once another node holds the lease. A jump of the wall clock alone
 /// must not end the lease.
 #[test]
+#[ignore = "slow"]
 fn suspended_holder_does_not_resume_its_work() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -349,6 +357,7 @@ fn suspended_holder_does_not_resume_its_work() {
 /// All disks become slow, as during a backup of the hosts. Nothing has failed, so the leader and the lease
 /// holder must not change.
 #[test]
+#[ignore = "slow"]
 fn slow_disks_cause_no_election_and_no_lease_loss() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -419,6 +428,7 @@ fn holder_with_a_slow_clock_stops_before_its_successor_starts() {
 /// The leader stops with many uncommitted writes. It still handles its followers' responses, so those writes
 /// do not delay the stop.
 #[test]
+#[ignore = "slow"]
 fn leader_stops_promptly_under_write_load() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
@@ -459,6 +469,7 @@ fn leader_stops_promptly_under_write_load() {
 /// The follower resumes after its election timeout has passed, with the leader's heartbeats still in its
 /// queue.
 #[test]
+#[ignore = "slow"]
 fn paused_follower_does_not_trigger_an_election() {
     seeds(4).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -483,6 +494,7 @@ fn paused_follower_does_not_trigger_an_election() {
 
 /// The heartbeats queue behind a snapshot whose transfer takes longer than the election timeout.
 #[test]
+#[ignore = "slow"]
 fn slow_snapshot_transfer_does_not_trigger_an_election() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

@@ -70,6 +70,7 @@ async fn writes(store: StoreHandle<Book>) -> Result<Option<u64>> {
 /// The snapshot takes about ten seconds. Meanwhile the log grows by more than a leader normally keeps, and
 /// the connection is reset once.
 #[test]
+#[ignore = "slow"]
 fn large_snapshot_is_sent_only_once_under_continuous_writes() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
@@ -114,6 +115,7 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
 /// A large snapshot is written as a checkpoint instead of a record. Whatever interrupts that write, the
 /// follower must have the snapshot on its own disk in the end.
 #[test]
+#[ignore = "slow"]
 fn large_snapshot_is_persisted_despite_disk_faults() {
     let faults: [fn(&Disk); 3] =
         [|_| {}, |disk| disk.set_capacity(Some(disk.used() + 3_000_000)), Disk::fail_next_sync];
@@ -153,6 +155,7 @@ fn large_snapshot_is_persisted_despite_disk_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_state_is_restored_from_a_backup() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);

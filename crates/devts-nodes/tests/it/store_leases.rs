@@ -128,6 +128,7 @@ fn once_rejects_numbers_below_the_last_one() -> Result {
 /// The first holder's clock was ahead. Its successor replays a few old numbers, which is normal, and then
 /// stays behind, which must be logged once.
 #[test]
+#[ignore = "slow"]
 fn persistently_rejected_once_number_is_logged() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -203,6 +204,7 @@ fn failing_work_restarts_with_exponential_backoff() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_that_is_given_up_goes_to_another_node() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -282,6 +284,7 @@ async fn begin(run: &Run<Store>, node: usize, name: &str) -> Duration {
 /// The holder cancels `once` at random moments. It then either retries, or releases the lease and leaves the
 /// retry to the other node.
 #[test]
+#[ignore = "slow"]
 fn cancelled_once_can_be_retried() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -323,6 +326,7 @@ fn cancelled_once_can_be_retried() {
 /// The holder's wall clock is stepped. A blocking closure that checks `is_valid` must not have to abort
 /// because of that.
 #[test]
+#[ignore = "slow"]
 fn lease_survives_wall_clock_jumps() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -347,6 +351,7 @@ fn lease_survives_wall_clock_jumps() {
 /// A node stops at a random moment while it is acquiring a lease. The next holder must not have to wait for
 /// the lease to expire.
 #[test]
+#[ignore = "slow"]
 fn stop_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -374,6 +379,7 @@ fn stop_during_acquisition_releases_the_lease() {
 /// The competing task is cancelled at a random moment, possibly with its grant in flight. The next holder
 /// must not have to wait for the lease to expire.
 #[test]
+#[ignore = "slow"]
 fn cancellation_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -395,6 +401,7 @@ fn cancellation_during_acquisition_releases_the_lease() {
 
 /// The holder releases the lease while the leader's disk hangs. A new leader is elected after about 2 s.
 #[test]
+#[ignore = "slow"]
 fn lease_is_released_even_if_the_leaders_disk_hangs() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -418,6 +425,7 @@ fn lease_is_released_even_if_the_leaders_disk_hangs() {
 
 /// Otherwise leases with a date in their name would fill the store.
 #[test]
+#[ignore = "slow"]
 fn forget_deletes_a_lease_only_if_it_is_not_held() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -450,6 +458,7 @@ fn forget_deletes_a_lease_only_if_it_is_not_held() {
 
 /// Forgetting the lease has to wait until it expires, so the remote client needs a long enough timeout.
 #[test]
+#[ignore = "slow"]
 fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
@@ -471,6 +480,7 @@ fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
 /// Leases with `once` numbers have filled the store. Without a log line, a job would not run and nothing
 /// would say why.
 #[test]
+#[ignore = "slow"]
 fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
     logs::capture();
     let directory = std::env::temp_dir().join(format!("devts-lease-full-{}", std::process::id()));
@@ -502,6 +512,7 @@ fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
 /// A node's first grant is committed, but the response is lost and the grant expires. The node is partitioned
 /// again during its retry, and must not take the old grant for a valid lease.
 #[test]
+#[ignore = "slow"]
 fn late_discovery_of_an_expired_grant_does_not_create_a_second_holder() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);

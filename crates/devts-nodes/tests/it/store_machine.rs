@@ -99,6 +99,7 @@ async fn client(run: Run<Store<Tally>>, answered: Shared<u64>) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn state_machine_is_linearizable() {
     let answered = Shared::<u64>::default();
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
@@ -116,6 +117,7 @@ fn state_machine_is_linearizable() {
 /// Large commands trigger compactions, checkpoints and snapshots under all faults. The third node keeps its
 /// disk, because three empty disks would bootstrap a new store.
 #[test]
+#[ignore = "slow"]
 fn state_machine_is_linearizable_across_compactions_and_disk_replacements() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
@@ -148,6 +150,7 @@ fn state_machine_is_linearizable_across_compactions_and_disk_replacements() {
 /// Commands fill the log several times over. A node with an empty disk then gets the state in a snapshot, and
 /// all nodes recover it from disk after a power loss.
 #[test]
+#[ignore = "slow"]
 fn state_survives_checkpoints_snapshots_and_power_loss() {
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
         let disks = replaceable(sim);

@@ -91,6 +91,7 @@ fn panic_in_apply_ends_main_with_its_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state() {
     with_hosts(3, async |world, hosts| {
         logs::capture();
@@ -120,6 +121,7 @@ fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state
 
 /// The first difference is between replays, which prove nothing about the served states.
 #[test]
+#[ignore = "slow"]
 fn node_with_a_large_wrong_state_stops_only_once_served_states_were_compared() {
     with_hosts(4, async |world, hosts| {
         logs::capture();
@@ -155,6 +157,7 @@ fn divergence_in_the_last_command_is_found_while_the_store_is_idle() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_wrong_clock_does_not_move_the_agreed_time() {
     for (wrong, by_ms) in [(0, 3_600_000), (1, 3_600_000), (2, 3_600_000), (0, -3_600_000), (2, -3_600_000)] {
         with_hosts(6, async |world, hosts| {
@@ -201,6 +204,7 @@ fn clock_that_is_set_back_does_not_freeze_the_time_of_two_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapshot() {
     for seed in 0..2 {
         with_hosts(seed, async |_, hosts| {
@@ -222,6 +226,7 @@ fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapsh
 
 /// The nodes are paused in the middle of a disk write.
 #[test]
+#[ignore = "slow"]
 fn writes_resume_promptly_after_a_majority_was_paused() {
     for seed in 0..6 {
         with_hosts(seed, async |world, hosts| {

@@ -180,6 +180,7 @@ impl Machine for Unordered {
 }
 
 #[test]
+#[ignore = "slow"]
 fn different_hash_set_orders_are_logged_and_stop_no_node() {
     block_on(6, async |runtime| {
         logs::capture();
@@ -372,6 +373,7 @@ fn replay_after_a_restart_does_not_encode_the_state_repeatedly() {
 /// One turn applies a limited number of entries. The next turn must follow immediately, even without a
 /// message from another node.
 #[test]
+#[ignore = "slow"]
 fn restarted_node_applies_its_committed_log_without_peers() {
     block_on(11, async |runtime| {
         let nodes =

@@ -85,6 +85,7 @@ fn last_acknowledged_write_on_a_restarted_survivor_is_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_can_be_repeated_after_a_power_loss_at_any_step() {
     let mut interrupted = 0;
     // The steps on the disk follow each other closely, and the election takes much longer.
@@ -113,6 +114,7 @@ fn recovery_can_be_repeated_after_a_power_loss_at_any_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_voters_that_return_after_a_recovery_refuse_all_calls() {
     with_hosts(3, async |world, hosts| {
         logs::capture();
@@ -156,6 +158,7 @@ fn recovery_needs_the_expected_number_of_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_succeeds_while_an_empty_store_is_starting() {
     for step in 0..12 {
         with_hosts(step.into(), async |world, hosts| {

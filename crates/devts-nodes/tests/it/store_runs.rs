@@ -97,6 +97,7 @@ fn due_times(attempts: &Attempts) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn graceful_stop_waits_for_a_run_that_outlasts_the_lease_duration() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 15, |schedule| schedule).await;
@@ -132,6 +133,7 @@ fn stopping_node_starts_no_new_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_that_exceeds_the_grace_period_is_interrupted_and_not_repeated() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 100, |schedule| schedule.grace_period(SECOND * 3)).await;
@@ -148,6 +150,7 @@ fn run_that_exceeds_the_grace_period_is_interrupted_and_not_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_completes_when_all_nodes_stop_at_once() {
     simulate(3, |run| async move {
         nightly(&run, 15, |schedule| schedule).await;
@@ -162,6 +165,7 @@ fn run_completes_when_all_nodes_stop_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_completes_when_all_nodes_stop_before_its_start_is_committed() {
     simulate(3, |run| async move {
         let attempts = Attempts::default();
@@ -183,6 +187,7 @@ fn run_completes_when_all_nodes_stop_before_its_start_is_committed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn standby_delays_its_stop_only_if_the_run_needs_its_vote() {
     simulate(3, |run| async move {
         let (_, owner) = nightly(&run, 15, |schedule| schedule).await;
@@ -199,6 +204,7 @@ fn standby_delays_its_stop_only_if_the_run_needs_its_vote() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_that_stops_its_own_node_does_not_wait_for_the_grace_period() {
     simulate(3, |run| async move {
         let node = run.node(0).expect("the node is running");
@@ -213,6 +219,7 @@ fn job_that_stops_its_own_node_does_not_wait_for_the_grace_period() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_is_recorded_logged_and_counted_by_the_survivors() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 3, |schedule| schedule).await;
@@ -236,6 +243,7 @@ fn crash_is_recorded_logged_and_counted_by_the_survivors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_is_recorded_although_no_other_node_has_the_schedule() {
     simulate(3, |run| async move {
         spawn(&run, 0, schedule(&run, 0, NIGHTLY), 100, &Attempts::default());
@@ -250,6 +258,7 @@ fn crash_is_recorded_although_no_other_node_has_the_schedule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_run_is_retried_on_another_node() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 3, |schedule| schedule.retries(1)).await;
@@ -265,6 +274,7 @@ fn interrupted_run_is_retried_on_another_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_lease_interrupts_the_run_once() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 100, |schedule| schedule).await;
@@ -322,6 +332,7 @@ fn run_that_gives_up_the_lease_as_it_returns_has_completed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cancelled_run_is_interrupted_and_forget_removes_its_outcome() {
     simulate(1, |run| async move {
         let task = spawn(&run, 0, schedule(&run, 0, NIGHTLY), 100, &Attempts::default());
@@ -371,6 +382,7 @@ fn times_skipped_by_a_wrong_clock_run_after_it_is_corrected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_schedules_on_one_lease_run_until_they_are_cancelled() {
     simulate(3, |run| async move {
         let attempts = Attempts::default();
@@ -405,6 +417,7 @@ fn schedules_that_are_due_together_run_once_and_record_the_other_as_skipped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changed_expression_applies_from_the_handover() {
     simulate(3, |run| async move {
         let attempts = Attempts::default();
@@ -463,6 +476,7 @@ fn run_started_without_a_ledger_is_adopted_and_retried() {
 
 /// The totals must add up to the number of due times between the first and the last recorded one.
 #[test]
+#[ignore = "slow"]
 fn every_due_time_has_exactly_one_outcome_under_faults() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

@@ -28,6 +28,7 @@ async fn voters(stores: &[StoreHandle<Stock>]) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_two_of_five_instances_can_stop() {
     for (first, second) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1), (0, 3), (4, 1), (3, 4)] {
         for gap in [Duration::ZERO, SECOND] {
@@ -75,6 +76,7 @@ fn vote_does_not_return_to_a_node_that_finishes_its_work_before_it_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn votes_return_to_the_founders_after_a_rolling_restart() {
     with_hosts(4, async |world, hosts| {
         let mut stores = five(world, hosts).await?;

@@ -181,6 +181,7 @@ async fn compete(run: Run<Store>, at: usize, all: Shared<BTreeMap<u64, u32>>) ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_due_time_runs_at_most_once_under_faults() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

@@ -52,6 +52,7 @@ async fn prepare(till: &StoreHandle<Till>) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn skipped_field_is_reported_while_the_store_is_busy() {
     with_hosts(1, async |world, hosts| {
         logs::capture();
@@ -67,6 +68,7 @@ fn skipped_field_is_reported_while_the_store_is_busy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_holds_the_served_state_before_any_sample_has_shown_a_difference() {
     with_hosts(2, async |_, hosts| {
         logs::capture();

@@ -13,6 +13,7 @@ async fn known(node: &NodeHandle<Store>) -> Vec<(NodeId, Status)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_reports_the_leader_the_voters_and_lease_holders() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);

@@ -75,6 +75,7 @@ fn leader_sends_each_entry_once_under_concurrent_writes() -> Result {
 /// The entries in flight stay below the 4 MiB of unacknowledged calls. Beyond that, appends are dropped and
 /// have to be retransmitted.
 #[test]
+#[ignore = "slow"]
 fn leader_sends_each_entry_once_if_a_batch_needs_several_messages() -> Result {
     let amplification = amplification(7, 400_000)?;
     assert!((1.0..1.1).contains(&amplification), "{amplification:.2} bytes were sent per committed byte");

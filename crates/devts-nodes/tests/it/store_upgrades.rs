@@ -160,6 +160,7 @@ fn nodes_with_different_defaults_bootstrap_with_the_same_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_binary_reads_checkpoints_and_snapshots_with_unused_new_fields() {
     with_hosts(3, async |_, hosts| {
         let old = start_all::<Shop<10>>(&hosts[..3]).await?;
@@ -220,6 +221,7 @@ fn changed_default_of_a_field_that_was_added_later_does_not_rewrite_history() {
 
 /// The canary writes a checkpoint without the field, and is then rolled back.
 #[test]
+#[ignore = "slow"]
 fn field_can_be_removed_as_documented() {
     with_hosts(5, async |world, hosts| {
         let founders = start_all::<Shop<25>>(&hosts[..3]).await?;

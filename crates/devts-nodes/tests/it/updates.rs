@@ -98,6 +98,7 @@ fn create_needs_an_absent_key_and_update_a_present_one() {
 
 /// The updates are later than the delete, and the updater's clock is two days ahead of the deleter's.
 #[test]
+#[ignore = "slow"]
 fn delete_wins_over_later_updates_through_events_snapshots_and_restarts() {
     for (overflows_history, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
         Three::run(async |three| {

@@ -29,6 +29,7 @@ fn cost_after(workers: u64) -> (usize, i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cost_of_failed_members_is_bounded() {
     let few = cost_after(70);
     let many = cost_after(170);
@@ -39,6 +40,7 @@ fn the_cost_of_failed_members_is_bounded() {
 /// The node restarts at its old address without seed addresses. The other members have to find it by
 /// dialling, while they also remember a hundred dead nodes.
 #[test]
+#[ignore = "slow"]
 fn a_node_restarted_behind_a_partition_is_found_again() {
     let mut world = cluster(4);
     world.run(600 * SECOND);

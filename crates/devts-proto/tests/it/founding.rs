@@ -183,6 +183,7 @@ fn nodes_that_are_not_seeds_count_towards_the_majority() {
 
 /// Uses random start times, latencies and blocked pairs.
 #[test]
+#[ignore = "slow"]
 fn at_most_one_node_bootstraps_the_cluster() {
     let mut founded = 0;
     for seed in 0..100 {

@@ -99,6 +99,7 @@ fn large_event_is_forwarded_before_eviction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn emitters_at_full_speed_do_not_block_each_other() {
     for emitters in [1, 4, 8] {
         let mut world = small_histories();

@@ -126,6 +126,7 @@ fn a_guest_is_a_leaf_of_every_broadcast_tree() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_guest_does_not_block_emitters() {
     let mut world = cluster(2);
     let guest = join_guest(&mut world);
@@ -146,6 +147,7 @@ fn stalled_guest_does_not_block_emitters() {
 /// If a stalled guest prevented eviction, its parent in the broadcast tree would retain large events from
 /// every emitter.
 #[test]
+#[ignore = "slow"]
 fn stalled_guest_does_not_prevent_eviction() {
     let (mut world, guest) = broadcast_tree_with_guest(1 << 20);
     world.hosts[guest].handlers_stalled = true;

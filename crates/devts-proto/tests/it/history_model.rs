@@ -377,6 +377,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn any_interleaving_keeps_order_and_reports_every_gap(
         seed in any::<u64>(),
         actions in prop::collection::vec(action(), 1..300),

@@ -77,6 +77,7 @@ proptest! {
     /// Connections break at arbitrary byte offsets and are re-established. No member fails, so nothing may be
     /// lost.
     #[test]
+    #[ignore = "slow"]
     fn reconnects_neither_lose_nor_duplicate_messages(seed in any::<u64>(), steps in proptest::collection::vec(step(3), 1..120)) {
         let (world, sent, requests) = play(seed, 3, &steps, false);
         prop_assert!(world.views_agree());
@@ -102,6 +103,7 @@ proptest! {
     /// Members are also removed and readmitted, but the histories still hold all events. Calls must arrive at
     /// most once and in order, and lost calls must be reported.
     #[test]
+    #[ignore = "slow"]
     fn healed_partitions_lose_no_event(seed in any::<u64>(), steps in proptest::collection::vec(step(4), 1..80)) {
         let (world, sent, requests) = play(seed, 4, &steps, true);
         prop_assert!(world.views_agree(), "{:?}", (0..4).map(|host| world.view(host)).collect::<Vec<_>>());
@@ -129,6 +131,7 @@ proptest! {
     /// Processes crash and start while all nodes emit. Each event must arrive at most once and in order, and
     /// each missing event must be reported as a gap.
     #[test]
+    #[ignore = "slow"]
     fn survivors_agree_on_the_events_of_dead_origins(seed in any::<u64>(), steps in proptest::collection::vec((0u8..12, any::<u16>(), 0u64..4000), 1..100)) {
         crashes(seed, &steps)?;
     }

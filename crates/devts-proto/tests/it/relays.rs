@@ -294,6 +294,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(40) })]
 
     #[test]
+    #[ignore = "slow"]
     fn all_messages_are_delivered_in_any_connected_topology(count in 3usize..8, cuts in 1u64..16, latency in 1u64..25, seed: u64) {
         let mut rng = Rng::new(seed);
         let mut world = cluster(count);

@@ -214,6 +214,7 @@ fn readers_are_compared_by_average_rate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_pausing_reader_is_excluded_among_faster_readers() {
     let mut readers = Readers::with(Config::default(), &[50_000, 50_000, 30_000]);
     readers.pauses = |reader, step| reader == 2 && step % 200 < 120;
@@ -259,6 +260,7 @@ fn distant_reader(rate: usize) -> (Readers, usize) {
 
 /// The decision whether to exclude the reader is made by a forwarder, not by the emitter.
 #[test]
+#[ignore = "slow"]
 fn slightly_slower_reader_behind_forwarder_is_not_excluded() {
     let (mut readers, distant) = distant_reader(4000);
     readers.rates[distant] = 3000;

@@ -105,6 +105,7 @@ fn the_relay_of_a_link_is_reported() {
 
 /// In a broadcast tree, most events arrive through a forwarder, and only neighbours send acknowledgements.
 #[test]
+#[ignore = "slow"]
 fn the_parent_of_each_origin_is_reported() {
     let mut config = Config::default();
     config.full_mesh = 9;

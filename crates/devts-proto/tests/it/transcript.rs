@@ -54,6 +54,7 @@ fn run(seed: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_runs_match_golden_transcript() {
     let transcript = (0..40).map(run).fold(0u64, |all, run| all.rotate_left(7) ^ run);
     assert_eq!(

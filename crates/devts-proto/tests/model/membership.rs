@@ -100,6 +100,7 @@ fn three_nodes_converge_after_link_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_converge_after_several_faults() {
     assert_holds(3, faults(0, 0, 2, 1), ROUNDS);
     assert_holds(3, faults(1, 1, 1, 0), ROUNDS);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 #[test]
+#[ignore = "slow"]
 fn random_kills_cause_no_lost_or_duplicated_events() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("killed-{}", std::process::id()));
     let _ = fs::remove_dir_all(&directory); // a failed run keeps its records, and process ids are reused

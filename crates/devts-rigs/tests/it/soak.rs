@@ -13,11 +13,13 @@ fn smoke(with_state: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_runs_with_stateful_nodes_uphold_all_guarantees() {
     smoke(true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_runs_with_stateless_nodes_uphold_all_guarantees() {
     smoke(false);
 }

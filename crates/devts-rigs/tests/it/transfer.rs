@@ -4,6 +4,7 @@
 const OVERHEAD: usize = 48;
 
 #[test]
+#[ignore = "slow"]
 fn a_state_transfer_needs_memory_for_the_state_and_one_encoding() {
     for runtime in ["smol", "tokio"] {
         let mut rig = crate::rig("transfer");

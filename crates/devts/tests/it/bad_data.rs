@@ -309,6 +309,7 @@ async fn diverged_backups_of_one_node_are_merged(runtime: ArcRuntime) {
 /// truncated log can be a torn write from a power loss. Any other damage may affect acknowledged data and
 /// must be refused.
 #[test]
+#[ignore = "slow"]
 fn journal_refuses_corruption_but_tolerates_a_truncated_log() {
     let world = World::new(1);
     let runtime: ArcRuntime = Arc::new(world.machine("n1"));

@@ -12,6 +12,7 @@ on_every_runtime!(
     messages_sent_before_a_channel_is_open_arrive,
     messages_sent_before_a_channel_is_dropped_arrive,
     final_message_arrives_when_receiver_drops_the_channel,
+    #[ignore = "slow"]
     both_ends_can_close_a_channel_concurrently,
     dropping_a_channel_with_full_windows_frees_it,
     channel_errors_report_why_it_closed,

@@ -152,6 +152,7 @@ fn ledger(sim: &mut Sim<Ledger>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_power_loss_of_all_nodes() {
     devts::sim::seeds(5).check(ledger);
 }
@@ -282,6 +283,7 @@ fn every_node_recovers_all_writes_after_a_cluster_wide_power_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn returning_node_fills_gaps_that_its_peers_had_reported() {
     let mut given_up = 0;
     for pause in 0..20 {

@@ -101,6 +101,7 @@ fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Porch>, u32)) -> u
 }
 
 #[test]
+#[ignore = "slow"]
 fn read_only_turns_write_nothing() {
     let events = written(async |_, _, _| ());
     assert!(events < 50_000, "{events} B for the events alone");
@@ -112,6 +113,7 @@ fn read_only_turns_write_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn turns_that_emit_their_change_rarely_write_the_full_state() {
     let written = written(async |house, porch, value| {
         porch.request(house.id(), Correct(value)).await.unwrap();

@@ -107,6 +107,7 @@ async fn empty_founder_adopts_the_persisted_state_of_a_joiner(runtime: ArcRuntim
 
 /// The joiner announces its position for the event before it is ready to serve a snapshot.
 #[test]
+#[ignore = "slow"]
 fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
     for seed in 0..10 {
         let world = World::new(seed);

@@ -236,6 +236,7 @@ impl futures_io::AsyncWrite for Damaged {
 /// n2 receives a flipped bit every few kilobytes. Each flip closes a link, but no event is corrupted or lost,
 /// and no member is declared failed.
 #[test]
+#[ignore = "slow"]
 fn bit_flips_corrupt_no_event_and_cause_no_member_failure() {
     in_worlds(async |world| {
         let mut nodes = receivers(&world, 1).await;
@@ -303,6 +304,7 @@ fn silent_connections_are_closed_after_five_seconds() {
 
 /// Opens more silent connections than the node's limit of 1 024.
 #[test]
+#[ignore = "slow"]
 fn a_thousand_silent_connections_do_not_prevent_a_join() {
     in_worlds(|world| connect_silently(world, 70));
 }
@@ -343,6 +345,7 @@ async fn connect_silently(world: World, clients: usize) {
 
 /// One clock runs 1 % fast and another 1 % slow for an hour, and no member is suspected.
 #[test]
+#[ignore = "slow"]
 fn clock_drift_causes_no_suspicion() {
     in_worlds(async |world| {
         let nodes = receivers(&world, 3).await;

@@ -106,6 +106,7 @@ impl Process {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_records_survive_power_losses_full_disks_and_failed_syncs() {
     for seed in 0..SEEDS {
         let mut rng = Rng::new(seed);

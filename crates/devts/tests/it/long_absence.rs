@@ -123,6 +123,7 @@ fn a_node_that_was_away_for_days_gets_the_new_state() {
 /// The peers changed their state and then restarted, so no member lists the origin of the change any more.
 /// With `is_unknown`, the absent node has never heard of that origin.
 #[test]
+#[ignore = "slow"]
 fn long_absent_node_gets_the_new_state_from_idle_peers() {
     for (restarts, is_unknown) in [(1, false), (2, false), (1, true), (2, true)] {
         let world = World::new(1);

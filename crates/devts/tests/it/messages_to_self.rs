@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 on_every_runtime!(
+    #[ignore = "slow"]
     concurrent_turns_get_an_error_instead_of_waiting_for_capacity,
     ; not in a simulation:
     node_that_keeps_sending_to_itself_does_not_starve_other_tasks: "virtual time does not pass while a task is always ready",

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 in_virtual_time!(
     missed_events_arrive_after_a_partition_heals,
+    #[ignore = "slow"]
     returning_member_gets_the_events_of_many_short_lived_processes,
     states_that_diverged_in_a_partition_are_merged,
     messages_to_self_keep_their_order_during_a_merge,
@@ -293,6 +294,7 @@ async fn count(node: &NodeHandle<Totals>) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn merged_states_count_each_event_once() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);

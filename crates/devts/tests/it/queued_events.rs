@@ -138,6 +138,7 @@ fn queued_events_behind_a_gap_of_their_emitter_are_not_lost() {
 
 /// After the gap, the next events come from a member whose history reaches further back than the emitter's.
 #[test]
+#[ignore = "slow"]
 fn the_last_events_of_an_idle_emitter_arrive_after_a_gap() {
     for seed in 0..6 {
         let world = World::new(seed);

@@ -126,6 +126,7 @@ fn a_node_with_data_joins_through_a_node_of_another_kind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshot_does_not_overwrite_events_received_during_the_transfer() {
     // The third node joins while the first is waiting for the second's snapshot.
     for delay in (5000..5700).step_by(50) {

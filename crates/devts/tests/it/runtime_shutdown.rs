@@ -200,6 +200,7 @@ fn all_callers_get_an_error_when_the_runtime_shuts_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_callers_get_an_error_when_the_machine_is_killed() {
     for (seed, off) in crate::common::seeds().flat_map(|seed| [(seed, false), (seed, true)]) {
         let world = World::new(seed);

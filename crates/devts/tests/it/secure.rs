@@ -14,6 +14,7 @@ on_every_runtime!(
     joiner_with_the_wrong_key_gets_a_descriptive_error,
     joiner_without_a_key_gets_a_descriptive_error,
     clusters_with_different_names_and_one_key_do_not_merge,
+    #[ignore = "slow"]
     keys_are_rotated_under_load,
 );
 

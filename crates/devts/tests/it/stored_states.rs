@@ -298,6 +298,7 @@ fn checkpoint_is_retried_a_minute_after_the_snapshot_hook_panicked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checkpoint_is_retried_a_minute_after_it_did_not_fit_on_disk() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
@@ -502,6 +503,7 @@ fn count(world: &World, node: &NodeHandle<Tally>, first: u64, acknowledged: &Arc
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_event_is_applied_once_regardless_of_when_the_process_is_killed() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);

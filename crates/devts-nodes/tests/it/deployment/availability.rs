@@ -14,6 +14,7 @@ async fn gauges(instance: &Instance) -> [Option<u64>; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn growing_from_one_instance_to_three_ends_with_three_voters() {
     for later in [ONE, Settings::THREE] {
         with_fleet(1, async |fleet| {
@@ -31,6 +32,7 @@ fn growing_from_one_instance_to_three_ends_with_three_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_that_expects_one_instance_can_shrink_back_to_one() {
     for (survivor, is_at_once) in [(0, true), (2, true), (0, false), (1, false)] {
         with_fleet(2, async |fleet| {
@@ -50,6 +52,7 @@ fn service_that_expects_one_instance_can_shrink_back_to_one() {
 
 /// Two voters would both be needed, which is worse than the single one that was asked for.
 #[test]
+#[ignore = "slow"]
 fn service_that_expects_one_instance_has_one_voter_on_two() {
     for stopped in 0..3 {
         with_fleet(6, async |fleet| {
@@ -77,6 +80,7 @@ fn short_lived_instances_get_no_vote_beyond_the_expected_number() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn missing_voter_is_reported_but_a_rolling_restart_is_not() {
     with_fleet(3, async |fleet| {
         let mut instances = fleet.deploy(3, Settings::THREE).await;
@@ -101,6 +105,7 @@ fn missing_voter_is_reported_but_a_rolling_restart_is_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_instances_report_that_they_survive_no_failure() {
     for (count, expect, warnings) in [(1, 1, 0), (2, 1, 2), (2, 2, 2), (5, 3, 0)] {
         with_fleet(4, async |fleet| {

@@ -9,6 +9,7 @@ use std::time::Duration;
 const GUARDED: Settings = Settings { expect: 3, may_bootstrap: false };
 
 #[test]
+#[ignore = "slow"]
 fn more_instances_than_expected_form_one_store() {
     crate::from_seeds::from_seeds("cargo test -p devts-nodes --test it form_one_store", |seed| {
         with_fleet(seed, async |fleet| {
@@ -43,6 +44,7 @@ fn guard_keeps_an_empty_store_from_replacing_a_lost_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn guarded_instances_join_an_existing_store() {
     with_fleet(2, async |fleet| {
         let old = fleet.deploy(3, Settings::THREE).await;
@@ -82,6 +84,7 @@ fn guarded_instance_does_not_serve_with_an_empty_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_instances_do_not_replace_a_store_that_has_lost_its_quorum() {
     with_fleet(3, async |fleet| {
         let old = fleet.deploy(3, Settings::THREE).await;

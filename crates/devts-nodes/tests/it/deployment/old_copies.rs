@@ -55,6 +55,7 @@ fn voter_on_an_old_copy_does_not_count_towards_the_readiness_of_its_peer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn voters_that_return_after_a_recovery_get_no_requests() {
     with_fleet(4, async |fleet| {
         let first = fleet.deploy(3, Settings::THREE).await;
@@ -72,6 +73,7 @@ fn voters_that_return_after_a_recovery_get_no_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spare_that_returns_after_a_long_absence_causes_no_false_alarm() {
     with_fleet(1, async |fleet| {
         let first = fleet.deploy(3, Settings::THREE).await;

@@ -9,6 +9,7 @@ fn all_serve(instances: &[Instance]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn site_stays_up_while_the_quorum_is_lost_and_regained() {
     with_fleet(1, async |fleet| {
         let voters = fleet.deploy(3, Settings::THREE).await;

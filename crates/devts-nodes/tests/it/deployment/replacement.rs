@@ -94,6 +94,7 @@ fn under_load(seed: u64, deployment: impl AsyncFnOnce(&Shop<'_>, Vec<Instance>))
 }
 
 #[test]
+#[ignore = "slow"]
 fn instances_are_replaced_one_at_a_time_with_a_surge() {
     for (seed, timeout) in (1..).zip(KILL_TIMEOUTS) {
         let outcome = under_load(seed, async |shop, old| {
@@ -121,6 +122,7 @@ fn instances_are_stopped_before_their_replacements_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_instances_are_replaced_together() {
     for (seed, timeout) in (1..).zip([4 * SECOND, 5 * SECOND, 30 * SECOND]) {
         let outcome = under_load(seed, async |shop, old| {
@@ -132,6 +134,7 @@ fn all_instances_are_replaced_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_voter_can_be_lost_right_after_a_handover() {
     for seed in 0..3 {
         under_load(seed, async |shop, old| {
@@ -145,6 +148,7 @@ fn another_voter_can_be_lost_right_after_a_handover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacement_of_a_crashed_voter_takes_its_vote_at_once() {
     under_load(1, async |shop, old| {
         for instance in &old {
@@ -189,6 +193,7 @@ fn scale_up_and_down(replacements: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fleet_scales_between_three_and_twelve_instances() {
     scale_up_and_down(12);
 }

@@ -78,6 +78,7 @@ fn take_files(machine: &Machine) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_of_four_instances_stop_at_nearly_the_same_time() {
     check([0, 550, 5000], async |fleet, gap| {
         let mut instances = deploy_with_data(fleet, 3, Settings::THREE).await?;
@@ -94,6 +95,7 @@ fn two_of_four_instances_stop_at_nearly_the_same_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_disks_return_at_other_addresses() {
     check(["new addresses", "swapped addresses"], async |fleet, case| {
         let old = deploy_with_data(fleet, 3, Settings::THREE).await?;
@@ -114,6 +116,7 @@ fn all_disks_return_at_other_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_instance_in_turn_returns_at_its_address_with_an_empty_disk() {
     with_fleet(1, async |fleet| {
         let mut instances = deploy_with_data(fleet, 3, Settings::THREE).await?;
@@ -132,6 +135,7 @@ fn each_instance_in_turn_returns_at_its_address_with_an_empty_disk() {
 
 /// The replacement is there before the leader, which may first have to be elected, has missed the voter.
 #[test]
+#[ignore = "slow"]
 fn voter_that_crashes_and_returns_at_once_with_an_empty_disk_votes_soon() {
     check(0..3, async |fleet, victim| {
         let old = deploy_with_data(fleet, 3, Settings::THREE).await?.remove(victim);
@@ -146,6 +150,7 @@ fn voter_that_crashes_and_returns_at_once_with_an_empty_disk_votes_soon() {
 
 /// The machine vanishes without closing its connections, so its replacement is there before it is missed.
 #[test]
+#[ignore = "slow"]
 fn next_voter_is_stopped_as_soon_as_the_replacement_of_a_vanished_one_serves() {
     check(0..3, async |fleet, lost| {
         let mut instances = deploy_with_data(fleet, 3, Settings::THREE).await?;
@@ -159,6 +164,7 @@ fn next_voter_is_stopped_as_soon_as_the_replacement_of_a_vanished_one_serves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_instance_with_the_data_crashes_while_the_service_grows() {
     check([0, 300, 550, 800], async |fleet, delay| {
         let first = deploy_with_data(fleet, 1, ONE).await?.remove(0);
@@ -174,6 +180,7 @@ fn only_instance_with_the_data_crashes_while_the_service_grows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacements_that_cannot_reach_the_running_instances_wait_for_their_store() {
     with_fleet(1, async |fleet| {
         let old = deploy_with_data(fleet, 3, Settings::THREE).await?;
@@ -194,6 +201,7 @@ fn replacements_that_cannot_reach_the_running_instances_wait_for_their_store() {
 
 /// The retired disks were a quorum once. They must not become one again while the current voter is down.
 #[test]
+#[ignore = "slow"]
 fn instances_that_were_scaled_away_return_with_their_old_disks() {
     check([1, 2], async |fleet, at_once| {
         let first = fleet.deploy(1, ONE).await.remove(0);
@@ -215,6 +223,7 @@ fn instances_that_were_scaled_away_return_with_their_old_disks() {
 
 /// Six instances in a row are replaced while they run the job. Docker kills them after 10 s.
 #[test]
+#[ignore = "slow"]
 fn long_job_does_not_become_a_dead_letter_through_deployments() {
     check([30, 10], async |fleet, kill_timeout| {
         let mut worker = fleet.deploy(3, Settings::THREE).await.remove(0);
@@ -238,6 +247,7 @@ fn long_job_does_not_become_a_dead_letter_through_deployments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn instances_that_each_expect_one_form_one_store_when_they_start_together() {
     check([(2, 0), (5, 0), (3, 100), (3, 400)], async |fleet, (count, gap)| {
         let instances = join_all((0..count).map(async |index| {
@@ -253,6 +263,7 @@ fn instances_that_each_expect_one_form_one_store_when_they_start_together() {
 
 /// The spare's machine vanishes just before the only voter is restarted with its disk.
 #[test]
+#[ignore = "slow"]
 fn only_voter_does_not_hand_its_vote_to_a_spare_that_has_just_vanished() {
     check([0, 1000, 3000], async |fleet, gap| {
         let voter = deploy_with_data(fleet, 1, ONE).await?.remove(0);
@@ -292,11 +303,13 @@ fn interrupt_first_start(keeps_disk: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn instance_is_restarted_during_the_first_start() {
     interrupt_first_start(true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn instance_is_replaced_during_the_first_start() {
     interrupt_first_start(false);
 }

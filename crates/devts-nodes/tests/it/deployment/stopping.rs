@@ -73,6 +73,7 @@ fn schedule_moves_to_another_instance_at_the_signal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_instances_stay_until_the_only_worker_has_recorded_its_jobs() {
     for (seed, count) in [(1, 3), (2, 5)] {
         with_fleet(seed, async |fleet| {
@@ -103,6 +104,7 @@ fn idle_instances_stay_for_the_last_requests_of_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_instances_stay_for_guarded_work_on_another_kind_of_node() {
     with_fleet(4, async |fleet| {
         let instances = fleet.deploy(3, Settings::THREE).await;
@@ -133,6 +135,7 @@ fn instance_does_not_wait_for_the_jobs_of_others_that_keep_their_quorum() {
 /// Every instance has a request that stays open and a job that never ends, and so has the schedule. Then, at
 /// the worst moment, the other two freeze.
 #[test]
+#[ignore = "slow"]
 fn stop_fits_into_30_seconds_whatever_hangs() {
     for freeze_after in [None, Some(0), Some(9), Some(19), Some(21)] {
         with_fleet(6, async |fleet| {

@@ -124,6 +124,7 @@ fn key_with_undecodable_metadata_is_listed_with_the_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overloaded_replica_and_slow_subscriber_recover_from_a_snapshot_at_the_size_limit() {
     scenario(async |s| {
         let room = s.hub(0).presence("room");
@@ -167,6 +168,7 @@ struct Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscribers_converge_on_the_live_entries_under_random_faults() {
     devts::sim::seeds(8).twice(1).check(|sim: &mut Sim<Hub>| {
         let run = random_faults(sim);

@@ -151,6 +151,7 @@ fn flood_of_keys_is_refused_and_does_not_reset_a_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checks_succeed_while_a_publisher_saturates_a_link_of_100_mbit_per_second() {
     scenario(async |s| {
         let [owner, publisher, _] = owner_first(&s);
@@ -188,6 +189,7 @@ fn checks_succeed_while_a_publisher_saturates_a_link_of_100_mbit_per_second() {
 type Allowed = BTreeMap<(String, Life), Vec<(Duration, Duration)>>;
 
 #[test]
+#[ignore = "slow"]
 fn no_owner_exceeds_the_limit_under_random_faults() {
     devts::sim::seeds(6).twice(1).check(|sim: &mut Sim<Hub>| {
         random_faults(sim);

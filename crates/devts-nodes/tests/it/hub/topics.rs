@@ -169,6 +169,7 @@ struct Log {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_message_is_delivered_or_followed_by_lagged_under_random_faults() {
     devts::sim::seeds(8).twice(1).check(|sim: &mut Sim<Hub>| {
         let run = random_faults(sim);

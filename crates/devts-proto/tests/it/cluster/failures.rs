@@ -182,6 +182,7 @@ fn partitioned_member_learns_of_departures_after_heal() {
 /// When the partitioned member returns, its view still has the previous process of each node that restarted
 /// and then left.
 #[test]
+#[ignore = "slow"]
 fn partitioned_member_removes_nodes_that_restarted_and_left() {
     let mut world = cluster(40);
     let away = 39;
@@ -199,6 +200,7 @@ fn partitioned_member_removes_nodes_that_restarted_and_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healed_partition_merges_within_five_seconds_of_first_contact() {
     for seed in 0..20 {
         let mut world = World::new(seed);

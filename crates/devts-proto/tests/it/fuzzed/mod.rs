@@ -52,6 +52,7 @@ mod tests {
 
     /// A smoke test that keeps the fuzz targets working between fuzzing runs.
     #[test]
+    #[ignore = "slow"]
     fn fuzz_targets_pass_on_random_inputs() {
         for seed in 0..500 {
             let mut rng = Rng::new(seed);

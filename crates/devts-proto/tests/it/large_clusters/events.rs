@@ -125,6 +125,7 @@ fn an_emitter_is_flushed_only_when_every_member_has_its_events() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_also_waits_for_receivers_with_a_direct_link() {
     let mut later = large_cluster(9, 40);
     settle_tree(&mut later);
@@ -251,6 +252,7 @@ fn a_joiner_of_a_large_cluster_gets_all_later_events() {
 /// Before the merge, each cluster evicts the early events that all of its members have. Members of the other
 /// clusters must promptly report gaps for those events, and receive the later events.
 #[test]
+#[ignore = "slow"]
 fn merged_clusters_soon_report_evicted_events_as_gaps() {
     let mut small = config();
     small.history = 2 << 20;

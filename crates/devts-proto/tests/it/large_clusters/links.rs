@@ -9,6 +9,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 #[test]
+#[ignore = "slow"]
 fn a_node_has_few_links_in_a_large_cluster() {
     let mut world = large_cluster(1, 60);
     world.run(60 * SECOND);

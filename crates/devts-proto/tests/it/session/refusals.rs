@@ -81,6 +81,7 @@ fn op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "slow"]
     fn a_receipt_means_that_the_call_was_delivered(ops in prop::collection::vec(op(), 0..250)) {
         let mut pair = Pair::new(&small());
         pair.link();

@@ -97,6 +97,7 @@ fn send_type(call: Call) -> u16 {
 /// Tries every sequence of five operations, starting from a new link, a partly resumed session and an
 /// established session.
 #[test]
+#[ignore = "slow"]
 fn both_ends_agree_after_all_short_interleavings() {
     let settled = [Op::Deliver(0), Op::Deliver(1), Op::Deliver(0), Op::Deliver(1), Op::Pump(0), Op::Pump(1)];
     for before in [&[][..], &settled[..2], &settled[..]] {

@@ -73,6 +73,7 @@ fn simulate_instances(instances: usize, test: impl AsyncFn(&World, Service, &str
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_process_is_out_of_all_views_within_100_ms() {
     // With nine members each node observes all others. With more, removals reassign the observers.
     for nodes_per_process in [3, 5] {
@@ -87,6 +88,7 @@ fn killed_process_is_out_of_all_views_within_100_ms() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn processes_that_are_killed_together_are_out_of_all_views_within_500_ms() {
     for (instances, killed) in [(3, 2), (5, 2), (5, 3)] {
         simulate_instances(instances, async |world, service, _| {
@@ -104,6 +106,7 @@ fn processes_that_are_killed_together_are_out_of_all_views_within_500_ms() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_does_not_remove_a_process_that_one_other_process_still_hears() {
     simulate_instances(4, async |world, service, _| {
         let machine = |index: usize| service.machines[index].id();
@@ -118,6 +121,7 @@ fn kill_does_not_remove_a_process_that_one_other_process_still_hears() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn process_that_one_other_process_still_hears_stays_in_all_views() {
     simulate(async |world, service, _| {
         service.grow_to(world, 5).await;
@@ -131,6 +135,7 @@ fn process_that_one_other_process_still_hears_stays_in_all_views() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_process_keeps_its_own_nodes_and_rejoins() {
     simulate(async |world, service, _| {
         for other in [1, 2] {
@@ -149,6 +154,7 @@ fn isolated_process_keeps_its_own_nodes_and_rejoins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn key_rotation_closes_and_restores_handed_over_links() {
     simulate(async |world, service, old| {
         let new = Keyring::generate().unwrap();

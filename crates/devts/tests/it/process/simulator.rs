@@ -6,6 +6,7 @@ use devts::sim::{Sim, SimCluster, World};
 use std::time::Duration;
 
 #[test]
+#[ignore = "slow"]
 fn events_are_delivered_between_processes_under_random_faults() {
     devts::sim::seeds(5).check(|sim: &mut Sim<Ledger>| {
         let run = sim.processes(3, async |process, _| {

@@ -55,6 +55,7 @@ fn excess_requests_to_a_stalled_node_fail_with_busy() {
 /// A node stops reading while its peers emit more than their event histories can hold. It gets a gap, and
 /// does not delay any other node.
 #[test]
+#[ignore = "slow"]
 fn a_stalled_reader_gets_a_gap_and_delays_no_other_node() {
     let small = |config: &mut Config, _: &mut Settings| {
         (config.engine.history, config.engine.receive_window) = (1 << 20, 128 << 10);
@@ -75,6 +76,7 @@ fn a_stalled_reader_gets_a_gap_and_delays_no_other_node() {
 /// A backlog of 64 MiB of events takes nine minutes at 1 Mbit/s. Heartbeats and requests must not queue
 /// behind it.
 #[test]
+#[ignore = "slow"]
 fn requests_overtake_an_event_backlog_on_a_slow_link() {
     scenario(3, "10m30s").seeds(2).with(|config, _| config.engine.history = 96 << 20).check(async |s| {
         s.never(ALL, Failed, ALL);

@@ -21,6 +21,7 @@ fn a_paused_node_rejoins_without_declaring_others_failed() {
 /// One of 80 nodes is paused while another node dies. It learns of the failure even though all failure
 /// reports have expired by the time it resumes.
 #[test]
+#[ignore = "slow"]
 fn a_paused_node_learns_of_a_failure_that_it_missed() {
     scenario(80, "35s").seeds(2).check(async |s| {
         s.never([3], Failed, [1, 2, 4]);
@@ -44,6 +45,7 @@ fn a_scheduling_delay_of_one_second_causes_no_failure() {
 
 /// A delay of 3 s exceeds `silent_after`, so the starved node may be declared failed. No other node may be.
 #[test]
+#[ignore = "slow"]
 fn a_starved_node_causes_no_failure_of_other_nodes() {
     scenario(4, "2m45s").seeds(10).check(async |s| {
         s.never(ALL, Failed, [1, 2, 4]);
@@ -119,6 +121,7 @@ fn a_coarse_clock_causes_no_failure() {
 /// After a 30-minute pause, all of the node's timers are overdue. It must rejoin promptly without declaring
 /// any peer failed.
 #[test]
+#[ignore = "slow"]
 fn a_node_rejoins_promptly_after_a_long_pause() {
     scenario(3, "35m").seeds(2).check(async |s| {
         s.never(ALL, Failed, [1, 2]);
@@ -133,6 +136,7 @@ fn a_node_rejoins_promptly_after_a_long_pause() {
 
 /// One clock runs 1/12 fast and another 1/12 slow for an hour, as during an NTP slew.
 #[test]
+#[ignore = "slow"]
 fn clock_drift_causes_no_failure() {
     scenario(3, "1h").seeds(1).check(async |s| {
         s.never(ALL, Failed, ALL);

@@ -5,6 +5,7 @@ use super::*;
 /// Each side declares the other failed within 6 s and keeps running. The partition heals after five minutes,
 /// and no event is lost.
 #[test]
+#[ignore = "slow"]
 fn a_partition_heals_without_losing_events() {
     scenario(5, "6m40s").check(async |s| {
         s.never(ALL, Left, ALL);
@@ -23,6 +24,7 @@ fn a_partition_heals_without_losing_events() {
 /// The partition outlasts `forget_after`, so the sides forget each other. They reconnect through their seed
 /// addresses.
 #[test]
+#[ignore = "slow"]
 fn sides_that_forgot_each_other_merge_through_their_seeds() {
     scenario(5, "3m30s").with(|config, _| config.engine.forget_after = time("20s")).allow([Gap]).check(
         async |s| {
@@ -38,6 +40,7 @@ fn sides_that_forgot_each_other_merge_through_their_seeds() {
 /// Traffic from n1 to n2 is dropped, while the reverse direction works. n3 starts relaying their link within
 /// 2 s.
 #[test]
+#[ignore = "slow"]
 fn a_one_way_partition_is_bridged_by_a_relay() {
     scenario(3, "2m40s").twice().check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -80,6 +83,7 @@ fn a_relay_is_established_despite_high_latency() {
 
 /// n3 relays between n1 and n2 for ten minutes, until a direct link replaces the relay. No view may change.
 #[test]
+#[ignore = "slow"]
 fn a_partial_partition_is_relayed_without_view_changes() {
     scenario(3, "12m").seeds(2).check(async |s| {
         s.at_most_changes(0, ALL);
@@ -95,6 +99,7 @@ fn a_partial_partition_is_relayed_without_view_changes() {
 
 /// Each node can reach only its predecessor and its successor.
 #[test]
+#[ignore = "slow"]
 fn nodes_connected_as_a_chain_stay_one_cluster() {
     scenario(6, "7m").seeds(2).check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -109,6 +114,7 @@ fn nodes_connected_as_a_chain_stay_one_cluster() {
 
 /// Each node can reach only its two neighbours, so there are two routes to every other node.
 #[test]
+#[ignore = "slow"]
 fn nodes_connected_as_a_ring_stay_one_cluster() {
     scenario(6, "7m").seeds(2).check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -124,6 +130,7 @@ fn nodes_connected_as_a_ring_stay_one_cluster() {
 /// Tests flap damping: after the node has failed twice, it is kept out until it has been reachable for a
 /// minute.
 #[test]
+#[ignore = "slow"]
 fn a_flapping_node_causes_few_view_changes() {
     scenario(12, "12m30s").check(async |s| {
         s.never(1..=11, Failed, 1..=11);
@@ -136,6 +143,7 @@ fn a_flapping_node_causes_few_view_changes() {
 
 /// One link flaps, and switches between relayed and direct in each cycle.
 #[test]
+#[ignore = "slow"]
 fn a_flapping_link_causes_no_view_change() {
     scenario(4, "7m").check(async |s| {
         s.never(ALL, Failed, ALL);

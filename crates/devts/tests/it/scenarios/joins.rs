@@ -58,6 +58,7 @@ fn a_node_that_returns_at_a_new_address_is_one_member() {
 /// One seed address does not resolve and nothing listens on the other. The node starts alone after 10 s and
 /// keeps retrying its seeds.
 #[test]
+#[ignore = "slow"]
 fn unreachable_seeds_are_retried_after_starting_alone() {
     scenario(2, "2m").spare(4).twice().check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -100,6 +101,7 @@ fn a_process_with_a_duplicate_id_waits_until_the_first_leaves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sixty_three_nodes_join_at_once_through_one_seed() {
     scenario(1, "10s").spare(63).seeds(1).check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -163,6 +165,7 @@ async fn states_become_equal(s: &Scene<LargeState>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_state_transfer_survives_connection_resets() {
     scenario_of(|probe| LargeState(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
         s.never(1..=3, Failed, 1..=3);
@@ -177,6 +180,7 @@ fn a_state_transfer_survives_connection_resets() {
 
 /// The joiner must restart the transfer with another donor.
 #[test]
+#[ignore = "slow"]
 fn a_state_transfer_restarts_when_the_donor_dies() {
     scenario_of(|probe| LargeState(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
         s.never([2, 3], Failed, [2, 3]);

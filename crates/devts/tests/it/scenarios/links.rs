@@ -6,6 +6,7 @@ use super::*;
 /// The connection is reset 100 times, and each time both ends redial simultaneously. One of the two links
 /// must survive.
 #[test]
+#[ignore = "slow"]
 fn simultaneous_redials_lose_no_message() {
     scenario(2, "1m50s").seeds(5).check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -19,6 +20,7 @@ fn simultaneous_redials_lose_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packet_loss_of_5_percent_causes_no_failure() {
     scenario(3, "30m").check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -31,6 +33,7 @@ fn packet_loss_of_5_percent_causes_no_failure() {
 
 /// Stalled streams are replaced by new ones. A node may occasionally be declared failed, but it must rejoin.
 #[test]
+#[ignore = "slow"]
 fn packet_loss_of_20_percent_causes_few_view_changes() {
     scenario(3, "11m").allow(UNANSWERED).twice().check(async |s| {
         s.every("1s", |s| s.emit(ALL));
@@ -53,6 +56,7 @@ fn packet_loss_of_20_percent_causes_few_view_changes() {
 /// Members repeatedly fail and rejoin as their streams stall and recover. After healing, all views are
 /// complete and no event is lost.
 #[test]
+#[ignore = "slow"]
 fn packet_loss_of_40_percent_loses_no_event() {
     scenario(3, "12m").allow([Undeliverable]).check(async |s| {
         s.never(ALL, Left, ALL);
@@ -97,6 +101,7 @@ fn latency_spikes_cause_no_failure() {
 
 /// The latency varies randomly between 0.1 s and 1.3 s.
 #[test]
+#[ignore = "slow"]
 fn jitter_causes_no_failure() {
     scenario(3, "2m30s").seeds(10).check(async |s| {
         s.never(ALL, Failed, ALL);

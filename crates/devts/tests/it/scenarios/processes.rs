@@ -63,6 +63,7 @@ fn a_fast_restart_replaces_the_previous_process() {
 
 /// Nine nodes restart one at a time, under load.
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_causes_no_failure() {
     scenario(9, "35s").allow(UNANSWERED).check(async |s| {
         s.never(ALL, Failed, ALL);
@@ -80,6 +81,7 @@ fn a_rolling_restart_causes_no_failure() {
 /// Half of the nodes in the largest full mesh are killed at once. Each failure is reported exactly once,
 /// within 8 s.
 #[test]
+#[ignore = "slow"]
 fn each_failure_is_reported_once_when_half_of_the_nodes_die() {
     scenario(64, "20s").seeds(1).check(async |s| {
         s.never(ALL, Failed, 1..=32);

@@ -192,11 +192,13 @@ fn check<const MERGES: bool>(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_merge_converge_on_all_lines() {
     seeds().for_each(check::<true>);
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_without_merge_converge_or_report_a_gap() {
     seeds().for_each(check::<false>);
 }

@@ -105,6 +105,7 @@ fn explicit_plan_applies_to_every_seed_and_is_validated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_form_a_cluster_under_faults() {
     seeds(5).check(|sim: &mut Sim<Quiet>| {
         sim.nodes(5, |_| Quiet { starts: 0 });
@@ -206,6 +207,7 @@ impl Node for Server {
 /// The caller is paused while its peer accepts some requests, restarts, and rejoins through another member.
 /// The caller learns all of this at once when it resumes.
 #[test]
+#[ignore = "slow"]
 fn requests_held_by_backpressure_are_answered_by_the_restarted_peer() {
     let all = Arc::new(AtomicU64::new(0));
     let total_replies = all.clone();

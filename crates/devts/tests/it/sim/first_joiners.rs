@@ -96,6 +96,7 @@ fn runs() -> impl Iterator<Item = (u64, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_nodes_of_a_kind_all_join_with_and_without_data_directories() {
     for (seed, count) in runs() {
         let directory: fn(&Place) -> _ = if seed % 2 == 0 { |_| Some("later".into()) } else { |_| None };
@@ -108,6 +109,7 @@ fn first_nodes_of_a_kind_all_join_with_and_without_data_directories() {
 
 /// The nodes with the lowest ids lose their disks, so they are the ones that stop waiting for other joiners.
 #[test]
+#[ignore = "slow"]
 fn joiners_without_a_state_get_the_one_that_other_joiners_have_recovered() {
     for (seed, count) in runs() {
         let directory =

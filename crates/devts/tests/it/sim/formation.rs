@@ -71,6 +71,7 @@ impl Node for Numbered {
 
 /// One name resolves to all nodes, like a headless service, and each dial reaches one of them.
 #[test]
+#[ignore = "slow"]
 fn restarted_majority_finds_the_surviving_members_through_one_dns_name() {
     for (seed, nodes) in (0..30).zip([3, 5, 7].into_iter().cycle()) {
         let world = World::new(seed);
@@ -342,6 +343,7 @@ impl Node for Founder {
 
 /// With more nodes than expected, there are several disjoint majorities, and each could elect a founder.
 #[test]
+#[ignore = "slow"]
 fn more_nodes_than_expected_form_one_cluster() {
     for seed in 0..8 * crate::common::seeds().end {
         let world = World::new(seed);

@@ -141,6 +141,7 @@ fn events_lost_before_the_welcome_are_reported() {
 
 /// The joiner must also request the events from members to which it has no link yet.
 #[test]
+#[ignore = "slow"]
 fn joiner_gets_events_that_its_sponsor_has_evicted() {
     assert_eq!(pages_after_the_welcome(4), (1000, 0), "the other members have all events");
 }

@@ -146,6 +146,7 @@ fn read_across_a_restart(
 }
 
 #[test]
+#[ignore = "slow"]
 fn persisted_backlog_is_delivered_before_events_of_the_next_incarnation() {
     for (downtime, handler_time) in [(0, 10), (1, 10), (1, 200)] {
         let (numbers, _) =
@@ -168,6 +169,7 @@ fn waiting_for_a_persisted_backlog_does_not_deadlock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_do_not_wait_for_a_persisted_backlog() {
     let (_, last) = read_across_a_restart(30 * SECOND, Duration::from_millis(100), 256 << 20);
     assert!(last.is_some_and(|last| last < 2000), "{last:?}");

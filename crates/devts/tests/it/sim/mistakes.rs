@@ -107,6 +107,7 @@ fn a_panic_is_reported_with_its_location() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_workload_that_never_waits_is_reported() {
     let failure = failure(seeds(1), |sim| {
         buggy(sim, Bug::None);

@@ -62,6 +62,7 @@ fn invariants_are_not_checked_during_teardown() {
 
 /// A run must keep the duration of its original plan while the plan is being shrunk.
 #[test]
+#[ignore = "slow"]
 fn shrunk_plan_of_a_long_test_reproduces_the_failure() {
     let scenario = |plan: Plan| {
         move |sim: &mut Sim<Counter>| {

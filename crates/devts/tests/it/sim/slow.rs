@@ -96,6 +96,7 @@ fn emit_with_handlers_of(millis: u64) -> Seen {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_slow_handler_does_not_delay_the_emitter() {
     let all_fast = emit_with_handlers_of(1);
     let one_slow = emit_with_handlers_of(4);

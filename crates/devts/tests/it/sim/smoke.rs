@@ -44,6 +44,7 @@ fn scenario(sim: &mut Sim<Counter>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_events_are_delivered_or_reported_under_faults() {
     let summary = devts::sim::seeds(4).twice(2).run(scenario).unwrap_or_else(|failure| panic!("{failure}"));
     assert!(summary.counts.emitted > 4 * 500 && summary.counts.handled > summary.counts.emitted, "{summary}");

@@ -64,6 +64,7 @@ fn throttle(node: usize, machines: usize, rate: u64) -> Fault {
 
 /// One snapshot is enough, because the joiner buffers the events that follow it.
 #[test]
+#[ignore = "slow"]
 fn a_joiner_under_steady_writes_needs_one_snapshot() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| {
