@@ -1,6 +1,6 @@
 //! `create` and `update`: writes that depend on whether the key has a value, and that lose against a delete.
 //!
-//! Both write derived entries. [`super::order`] explains why those lose against every concurrent delete.
+//! Both write derived entries. [`super::order`] explains why those lose against a concurrent delete.
 
 use super::entry::Entry;
 use super::error::KvError;

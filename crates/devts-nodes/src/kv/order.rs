@@ -6,7 +6,8 @@
 //! * A put or a delete is an *original* write. It gets a new timestamp, which is greater than that of the
 //!   entry that it replaces on its node, even if the node's clock is behind.
 //! * An update, a TTL renewal or an expiry is *derived* from the entry that it replaces. It keeps the
-//!   timestamp of that entry's original write, and only raises the [`Revision`].
+//!   timestamp of that entry's original write, and only raises the [`Revision`]. A create
+//!   counts as the update of an original write that is backdated and never sent.
 //!
 //! Ranks are compared by timestamp first. All writes that derive from one original write therefore rank
 //! above it, but below every original write with a later timestamp:
@@ -22,11 +23,19 @@
 //! clock is. The delete is an original write, and its timestamp is greater than `t`:
 //!
 //! * If the deleting node has any version of the session, `KvMap::stamp` chooses a timestamp after `t`.
-//! * If it has not received the session yet, it uses its wall clock. `Kv::create` backdates `t` by far more
-//!   than clocks normally differ (see `KvMap::backdated_stamp`).
+//! * If it has not received the session yet, it uses its wall clock. `Kv::create` backdates `t` by half the
+//!   age of the newest evicted tombstone, or halfway to 1970 if there is none, which is far more than clocks
+//!   normally differ.
 //!
-//! So the tombstone outranks all saves on every replica, for as long as it is kept. A save that starts after
-//! the tombstone has arrived writes nothing, because an update needs a value to replace.
+//! So the tombstone outranks all saves on every replica that it reaches. A save that starts after the
+//! tombstone has arrived writes nothing, because an update needs a value to replace.
+//!
+//! The argument does not hold in these cases:
+//!
+//! * The tombstone is evicted by newer ones before a replica with the session meets it.
+//! * The deleting node has not received the key and its clock is behind `t`. A key that was written by a put,
+//!   or created over a recent tombstone, has no margin for that.
+//! * The concurrent write is a put or another create, and thus has a timestamp of its own.
 
 use crate::clock::Stamp;
 use std::time::Duration;
@@ -40,7 +49,7 @@ const SECONDS_MAX: u32 = u32::MAX - (1 << 28) + 1;
 /// The position of a write among the writes of its key. Ranks are compared field by field.
 ///
 /// An entry stores its rank in packed form, as a `Version`. Versions compare exactly as their ranks do, so
-/// the map never needs to unpack them.
+/// merging compares them directly. `compat::kv::version` has the packing, and a test of that equivalence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// The timestamp of the original write.

@@ -16,7 +16,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) newest_evicted: Option<Stamp>,
     /// `None` if no entry has a TTL, or if the snapshot does not record the remaining TTLs.
     pub(crate) countdowns: Option<Countdowns>,
-    /// Writes to apply after the map, which may already contain them.
+    /// Writes to apply after the map, which may already contain them. Snapshots of early releases keep the
+    /// writes here that they had rejected.
     pub(crate) extra_writes: Vec<Write>,
 }
 

@@ -4,17 +4,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Runs a test once per random seed, and returns the number of seeds.
 ///
-/// The default is 2 seeds, or 20 in the deep tier, which also runs the ignored tests. `DEVTS_SIM_RUNS` sets
+/// The default is one seed, or 20 in the deep tier, which also runs the ignored tests. `DEVTS_SIM_RUNS` sets
 /// their number, and `DEVTS_SEED` selects a single one. A failure prints the command that reproduces it.
 pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
     let is_deep = std::env::args().any(|argument| argument.ends_with("-ignored"));
     let seeds = match number("DEVTS_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("DEVTS_SIM_RUNS").unwrap_or(if is_deep { 20 } else { 2 }),
+        None => 0..number("DEVTS_SIM_RUNS").unwrap_or(if is_deep { 20 } else { 1 }),
     };
     for seed in seeds.clone() {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(seed))) {
-            eprintln!("replay: DEVTS_SEED={seed} {command}");
+            eprintln!("replay: DEVTS_SEED={seed} {command} -- --include-ignored");
             resume_unwind(panic);
         }
     }

@@ -4,7 +4,7 @@
 //! It checks that committed entries never change, and that each term has at most one leader.
 //!
 //! Before upgrading `noraft`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test -p devts-nodes --test it
-//! raft_core::`.
+//! raft_core:: -- --include-ignored`.
 
 use crate::from_seeds::from_seeds;
 use noraft::{

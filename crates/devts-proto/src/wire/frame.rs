@@ -292,8 +292,6 @@ pub enum RefuseCode {
     IdMismatch = 10,
     /// The sender's admission rule rejected the node, or the reason is unknown to this version. The text has
     /// the details.
-    ///
-    /// Nodes without [`KNOWS_NOT_ADMITTED`](super::KNOWS_NOT_ADMITTED) are sent `ClusterFull` instead.
     NotAdmitted = 11,
 }
 

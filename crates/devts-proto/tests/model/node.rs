@@ -151,7 +151,7 @@ impl Node {
         self.members.view().map(|claim| (claim.life, claim.incarnation)).collect()
     }
 
-    /// Mirrors the engine's `send_view` and `send_standing_reports`.
+    /// Mirrors the engine's `send_view` and `send_current_reports`.
     pub(crate) fn send_full_view(&mut self, now: Instant, peer: Life) {
         let claims = self.members.view().filter(|claim| claim.life != peer).cloned().collect();
         self.out.push((peer.node, Frame::Members(claims)));

@@ -24,7 +24,7 @@ impl From<BTreeMap<String, Versioned>> for Map {
 impl From<Map> for BTreeMap<String, Versioned> {
     fn from(map: Map) -> BTreeMap<String, Versioned> {
         let (mut entries, machine) = map.into_parts();
-        entries.extend(of(machine));
+        entries.extend(to_entries(machine));
         entries
     }
 }
@@ -48,7 +48,7 @@ pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> EncodedMachine 
 }
 
 /// Returns the entries that store a state machine.
-pub(crate) fn of(machine: EncodedMachine) -> impl Iterator<Item = (String, Versioned)> {
+pub(crate) fn to_entries(machine: EncodedMachine) -> impl Iterator<Item = (String, Versioned)> {
     let (BaseState { head, state, index }, chunks) = machine.into_parts();
     let chunks = chunks.map(|(last, chunk)| (format!("{HEAD}/{last}"), chunk, last));
     let parts = [(HEAD.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(chunks);

@@ -138,6 +138,6 @@ impl ScheduledJobs {
 
 impl fmt::Debug for ScheduledJobs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Jobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
+        f.debug_struct("ScheduledJobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
     }
 }

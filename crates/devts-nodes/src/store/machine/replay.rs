@@ -25,7 +25,7 @@ pub(crate) struct DecodedMachine {
 
 impl fmt::Debug for DecodedMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Loaded").field("time", &self.time).finish_non_exhaustive()
+        f.debug_struct("DecodedMachine").field("time", &self.time).finish_non_exhaustive()
     }
 }
 

@@ -114,6 +114,8 @@ impl Scheduler {
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
+            // Stored data can have a run that a release without a ledger completed after the holder crashed.
+            Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
                 self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
                 self.lease.once(due).await?;

@@ -158,7 +158,7 @@ impl Server {
 
 async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), ChannelError> {
     let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
-    let entries: Vec<(String, Versioned)> = machine_entries::of(state).collect();
+    let entries: Vec<(String, Versioned)> = machine_entries::to_entries(state).collect();
     let parts = entries.iter().map(|(key, part)| (key.clone(), part.version, part.value.len() as u64));
     let sent = async {
         let channel: Channel<Bytes, ()> =

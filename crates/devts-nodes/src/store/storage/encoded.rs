@@ -155,7 +155,7 @@ mod tests {
             let mut encoded = EncodedMachine::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
             encoded.replace_base(base(until));
-            let mut read = machine_entries::take(&mut machine_entries::of(encoded.clone()).collect());
+            let mut read = machine_entries::take(&mut machine_entries::to_entries(encoded.clone()).collect());
             assert_eq!((read.base(), read.last()), (&base(until), 10));
             assert_eq!(read.commands_len(), encoded.commands_len());
             read.push(11, &command(11));

@@ -2,8 +2,9 @@
 //!
 //! This is format 1. A commit is a sequence of records in [postcard](https://postcard.jamesmunns.com), and a
 //! checkpoint is one [`DurableState`]. The existing types are frozen. The format can only be extended by
-//! appending a variant to [`Record`], [`Entry`] or `Precondition`. The last two also appear in messages, so a
-//! new variant must be hidden from the schema fingerprint. `tests/it/store_events.rs` shows how.
+//! appending a variant to [`Record`] and its encoding in `compat::store::record`, to [`Entry`] or to
+//! `Precondition`. The last two also appear in messages, so a new variant must be hidden from the schema
+//! fingerprint. `tests/it/store_events.rs` shows how.
 
 use super::map::Map;
 use super::proposal::Proposal;
