@@ -9,6 +9,7 @@ use devts_examples::{run, say};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::pin::pin;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -283,4 +284,13 @@ pub(crate) fn wait_nothing_lost(members: &[&Member]) {
             std::thread::sleep(Duration::from_millis(50));
         }
     }
+}
+
+/// Times `wait` and prints the duration, bypassing the harness's output capture. The documented bounds are
+/// only asserted in simulated time.
+pub(crate) fn timed(what: &str, promised: &str, wait: impl FnOnce()) {
+    let start = Instant::now();
+    wait();
+    let took = start.elapsed();
+    let _ = writeln!(std::io::stderr(), "membership: {what}: {took:.2?} (promised: {promised})");
 }

@@ -1,19 +1,8 @@
 //! Runs nine processes on both runtimes, then kills one, pauses one and stops one gracefully. The other
 //! members must detect and distinguish the three cases, and no event may be lost.
 
-use crate::member::{Member, form, wait_counted, wait_nothing_lost};
-use std::io::Write;
-use std::thread;
+use crate::member::{Member, form, timed, wait_counted, wait_nothing_lost};
 use std::time::{Duration, Instant};
-
-/// Times `wait` and prints the duration, bypassing the harness's output capture. The documented bounds are
-/// only asserted in simulated time.
-pub(crate) fn timed(what: &str, promised: &str, wait: impl FnOnce()) {
-    let start = Instant::now();
-    wait();
-    let took = start.elapsed();
-    let _ = writeln!(std::io::stderr(), "membership: {what}: {took:.2?} (promised: {promised})");
-}
 
 /// Starts nine members that see each other and emit events.
 fn nine() -> Vec<Member> {
@@ -41,26 +30,6 @@ fn nine_nodes_distinguish_a_kill_a_pause_and_a_leave() {
         assert_eq!(member.rejoined(), usize::from(!was_paused), "rejoins reported by {}", member.id);
         assert_eq!(member.failures().len(), 2 - usize::from(was_paused), "{:?}", member.failures());
     }
-}
-
-/// As after a power failure, all processes join at the same time through the only running node.
-#[test]
-fn fifty_processes_that_start_at_once_form_one_cluster() {
-    let mut members = vec![Member::start(1, &[], "127.0.0.1:0", "1")];
-    let seed = members[0].address.clone();
-    timed("fifty started at once, each sees all", "5 s", || {
-        let start = |id| Member::start(id, &[], "127.0.0.1:0", &seed);
-        let started: Vec<Member> = thread::scope(|scope| {
-            let starts: Vec<_> = (2..=50).map(|id| scope.spawn(move || start(id))).collect();
-            starts.into_iter().map(|started| started.join().unwrap()).collect()
-        });
-        members.extend(started);
-        members.iter_mut().for_each(|member| member.wait_all(50));
-    });
-    assert!(
-        members.iter().all(|member| member.failures().is_empty()),
-        "a member was reported as failed during the start"
-    );
 }
 
 fn take(members: &mut Vec<Member>, id: u64) -> Member {

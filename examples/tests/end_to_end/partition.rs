@@ -1,8 +1,7 @@
 //! Runs processes on both runtimes in two network namespaces. The link between the namespaces is either cut
 //! for ten seconds or throttled. The tests need root and are skipped without it.
 
-use crate::member::{Member, form, wait_nothing_lost};
-use crate::membership::timed;
+use crate::member::{Member, form, timed, wait_nothing_lost};
 use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant};
