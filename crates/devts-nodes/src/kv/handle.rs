@@ -142,8 +142,8 @@ impl KvHandle {
     /// Replaces the value of a key. Returns `false`, and writes nothing, if the key has no value on this
     /// node.
     ///
-    /// An update never undoes a delete. If another node that has the key deletes or puts it concurrently, that
-    /// write wins on every node, regardless of which happened first and of clock skew. For a key from
+    /// An update never undoes a delete. If another node that has the key deletes or puts it concurrently,
+    /// that write wins on every node, regardless of which happened first and of clock skew. For a key from
     /// [`create`](KvHandle::create), the other node need not have received it yet. An update wins over a
     /// concurrent [`touch`](KvHandle::touch) or expiry. Among concurrent updates, one is kept, normally the
     /// latest. A lost update is not reported as a [`Notice`].

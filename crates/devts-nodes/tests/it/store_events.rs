@@ -99,8 +99,8 @@ mod later {
     }
 }
 
-/// Shows how to add a variant to `Entry` or `Precondition` (in `src/store/storage`): append it, and hide it as in
-/// `later`.
+/// Shows how to add a variant to `Entry` or `Precondition` (in `src/store/storage`): append it, and hide it
+/// as in `later`.
 ///
 /// A node that does not know the variant rejects messages that contain it, and stops following the leader. So
 /// a release may only write the variant if the previous release can read it.

@@ -5,8 +5,8 @@
 //! events, so that the difference excludes setup costs. The counts include the simulated network.
 //!
 //! The counts depend on the profile, the features and the rustc version, so use exactly these commands. They
-//! do not depend on the machine as long as it has AVX2, because valgrind emulates a fixed CPU. valgrind counts
-//! each byte of a long memory copy as one instruction.
+//! do not depend on the machine as long as it has AVX2, because valgrind emulates a fixed CPU. valgrind
+//! counts each byte of a long memory copy as one instruction.
 //!
 //! ```sh
 //! cargo run --release -p devts-rigs --bin instructions            # compare with the baseline
