@@ -9,6 +9,14 @@ mod transfer;
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Waits until no other rig runs. Each can use all cores, and a starved joiner would queue more events
+/// during its state transfer than the memory limit of that test allows for.
+fn exclusive() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Returns a command that starts a rig.
 fn rig(name: &str) -> Command {
@@ -20,6 +28,7 @@ fn rig(name: &str) -> Command {
 
 /// Runs a rig to completion. Returns whether it succeeded, and its stdout followed by its stderr.
 fn run(rig: &mut Command) -> (bool, String) {
+    let _exclusive = exclusive();
     let output = rig.output().unwrap();
     let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     (output.status.success(), text.concat())

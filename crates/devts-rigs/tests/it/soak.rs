@@ -6,6 +6,7 @@ use devts_rigs::soak::{self, Size};
 
 /// Runs two random seeds, each twice.
 fn smoke(with_state: bool) {
+    let _exclusive = crate::exclusive();
     match soak::run(devts::sim::seeds(2).twice(2), Size::SMOKE, with_state) {
         Ok(summary) => println!("{summary}"),
         Err(failure) => panic!("{failure}"),
