@@ -158,7 +158,7 @@ TESTED = [
      "a node at a dead member's address is taken for that member, and the two clusters merge",
      "-p devts-proto --test it node_reusing_failed_members_address_is_not_merged_into_cluster"),
     ("long-events-stay", f"{PROTO}/engine/events/window.rs",
-     "let is_being_sent =\n                |origin, last| links", "let is_being_sent = |origin, last| false && links",
+     "let is_being_sent = |origin, last| links", "let is_being_sent = |origin, last| false && links",
      "a forwarder drops an event longer than its share before it is written",
      "-p devts-proto --test it large_event_is_forwarded_before_eviction"),
     ("busy-and-silent", f"{PROTO}/engine/events/tree/mod.rs",

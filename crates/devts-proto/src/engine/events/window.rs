@@ -219,13 +219,7 @@ impl EventDelivery {
             return self.update_window(env);
         }
         if self.history.is_full() {
-            // Never evict one of this node's events while emitters are waiting for its acknowledgement.
-            let protect = Vector::from([(me, least)]);
-            let links = &env.links;
-            let peers = &env.peers;
-            let is_being_sent =
-                |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
-            env.counters.events_evicted += self.history.evict(&protect, is_being_sent) as u64;
+            self.evict_history(env, least);
         }
         // The wake-up is edge-triggered: one `Room` follows each period in which `may_emit` returned `false`.
         if self.window.full && self.window.unacked() <= self.window.limit() {
@@ -240,6 +234,16 @@ impl EventDelivery {
         {
             self.announce_stable(env);
         }
+    }
+
+    /// Evicts events from a full history. This node's events after `acked` are spared, because emitters are
+    /// waiting for their acknowledgement.
+    fn evict_history(&mut self, env: &mut Env, acked: u64) {
+        let protect = Vector::from([(env.own_life(), acked)]);
+        let links = &env.links;
+        let peers = &env.peers;
+        let is_being_sent = |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
+        env.counters.events_evicted += self.history.evict(&protect, is_being_sent) as u64;
     }
 
     /// Returns the window size, or a lower bound if the unacknowledged bytes fit within that bound.
