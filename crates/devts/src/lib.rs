@@ -231,6 +231,7 @@ pub mod errors {
     pub use crate::api::handle::{StopError, TurnError};
     pub use crate::api::request::RequestError;
     pub use crate::api::send::SendError;
+    pub use crate::api::timeout::TimedOut;
     pub use crate::config::{ConfigError, NotLoopback};
     pub use crate::members::info::InfoError;
     pub use crate::node_core::join_error::{JoinError, TableError};

@@ -22,5 +22,6 @@ pub(crate) mod send;
 pub(crate) mod shutdown;
 mod stats;
 pub(crate) mod task;
+pub(crate) mod timeout;
 pub(crate) mod turn;
 pub(crate) mod unaccepted;

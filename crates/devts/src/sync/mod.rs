@@ -1,5 +1,6 @@
 //! Runtime-independent helpers for locking, timeouts, blocking work and waking tasks.
 
+pub(crate) mod backoff;
 pub(crate) mod feed;
 pub(crate) mod latch;
 pub(crate) mod oneshot;

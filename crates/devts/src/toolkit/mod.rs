@@ -32,6 +32,7 @@ mod seeds;
 mod shared_state;
 mod standby;
 
+pub use crate::sync::backoff::Backoff;
 pub use crate::sync::feed::FeedQueue;
 pub use crate::sync::ring::FeedRing;
 pub use crate::text::date::format_utc;
