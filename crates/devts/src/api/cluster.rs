@@ -45,6 +45,14 @@ impl Cluster {
         self.core.node
     }
 
+    /// Returns this node's kind, as other members see it in [`Member::kind`](crate::Member::kind).
+    ///
+    /// Unlike [`Node::kind`](crate::Node::kind), it includes the node's [name](crate::Builder::name). A
+    /// reusable node should therefore find its peers with this method.
+    pub fn kind(&self) -> &str {
+        &self.core.kind
+    }
+
     /// Returns the address that this node advertises to other members.
     pub fn address(&self) -> SocketAddr {
         *lock(&self.core.address)

@@ -1,6 +1,7 @@
 //! Cluster members, and the events that report changes to them.
 
 use crate::members::info::Infos;
+use crate::members::kind;
 use bytes::Bytes;
 use devts_codec::encode::{CodecError, DecodeError, decode};
 use devts_proto::claim::{Claim, GUEST};
@@ -19,7 +20,8 @@ pub struct Member {
     pub id: NodeId,
     /// The boot number, which increases with every restart.
     pub boot: u64,
-    /// The node's [kind](crate::Node::kind).
+    /// The node's [kind](crate::Node::kind), followed by `#` and its [name](crate::Builder::name) if it has
+    /// one.
     pub kind: String,
     /// The node's advertised address.
     pub address: SocketAddr,
@@ -71,6 +73,16 @@ impl Member {
     /// Returns the node id and boot number, which together identify the member's current process.
     pub fn life(&self) -> Life {
         Life { node: self.id, boot: self.boot }
+    }
+
+    /// Returns the [kind](crate::Node::kind) of the member's type, without its [name](Member::name).
+    pub fn base_kind(&self) -> &str {
+        kind::split(&self.kind).0
+    }
+
+    /// Returns the [name](crate::Builder::name) under which the member was joined, if it has one.
+    pub fn name(&self) -> Option<&str> {
+        kind::split(&self.kind).1
     }
 
     /// Returns `true` if the member is a [guest](crate::Builder::guest), such as a running `devts` command.

@@ -108,6 +108,7 @@ impl Options {
     fn new(seeds: Vec<String>, kind: String) -> Options {
         Options {
             kind,
+            name: None,
             seeds,
             must_join: false,
             cluster: None,
@@ -181,6 +182,15 @@ impl<N: Node> Builder<N> {
         self.options.kind = GUEST.into();
         (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
         self.must_join()
+    }
+
+    /// Joins the node under a name, so that it replicates only with nodes of the same type and name.
+    ///
+    /// The node's kind becomes that of its type, followed by `#` and the name: `counter#likes`. A name has 1
+    /// to 64 ASCII letters, digits, `_`, `.` or `-`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.options.name = Some(name.into());
+        self
     }
 
     /// Sets the expected number of nodes of this kind, so that they form a single cluster regardless of their
@@ -437,7 +447,10 @@ impl<N: Node> IntoFuture for Builder<N> {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Builder { node, events, turns, options, starter } = self;
+        let Builder { node, events, turns, mut options, starter } = self;
+        if let Err(error) = options.append_name() {
+            return Box::pin(async { Err(error) });
+        }
         let started = starter(options, NewNode::new(node, events, turns));
         Box::pin(async { Ok(NodeHandle::new(started.await?)) })
     }

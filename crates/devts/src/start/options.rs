@@ -6,11 +6,13 @@ use crate::data::Owner;
 use crate::diagnostics::monitor::Observer;
 use crate::driver::port::Port;
 use crate::members::info::{InfoError, Published};
+use crate::members::kind;
 use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::text::address;
 use devts_proto::NodeId;
+use devts_proto::claim::GUEST;
 use devts_rt::{Runtime, Transport};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +20,9 @@ use std::time::Duration;
 
 /// The part of a [`Builder`] that does not depend on the node's type.
 pub(crate) struct Options {
+    /// Includes the name once the builder is awaited.
     pub(crate) kind: String,
+    pub(crate) name: Option<String>,
     pub(crate) seeds: Vec<String>,
     pub(crate) must_join: bool,
     pub(crate) cluster: Option<String>,
@@ -45,6 +49,22 @@ pub(crate) struct Options {
     pub(crate) on_panic: OnPanic,
     pub(crate) data: Option<PathBuf>,
     pub(crate) monitor: Arc<dyn Observer>,
+}
+
+impl Options {
+    /// Makes the node's name a part of its kind.
+    pub(super) fn append_name(&mut self) -> Result<(), JoinError> {
+        let Some(name) = &self.name else { return Ok(()) };
+        if self.kind == GUEST {
+            return Err(JoinError::config("name", "omitted for a guest, which replicates nothing"));
+        }
+        if !kind::is_valid_name(name) {
+            let must = format!("1 to 64 ASCII letters, digits, `_`, `.` or `-`, and it is {name:?}");
+            return Err(JoinError::config("name", must));
+        }
+        self.kind = kind::named(&self.kind, name);
+        Ok(())
+    }
 }
 
 /// Copies the builder options that override settings into the `Config`, and validates the result.
