@@ -103,6 +103,15 @@ impl Engine {
         self.join.dials_back = false;
     }
 
+    /// Sets whether this node needs only the position of `origin`, and not its events.
+    ///
+    /// [`Output::Skipped`](super::Output::Skipped) then takes the place of those events where possible. Some
+    /// are still delivered, such as those of a broadcast tree. The setting is cleared whenever the origin adds
+    /// event types, so that none of them is skipped before the caller has seen them.
+    pub fn ignore(&mut self, origin: Life, ignores: bool) {
+        self.events.ignore(&mut self.env, origin, ignores);
+    }
+
     /// Appends event types to this node's type table, which holds at most 65 535 entries.
     pub fn add_types(&mut self, entries: Vec<TypeEntry>) {
         self.events.types.get_or_insert_with(self.env.own_life(), Vec::new).extend(entries);

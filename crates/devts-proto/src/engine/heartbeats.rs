@@ -28,6 +28,7 @@ pub(super) fn send(env: &mut Env, events: &mut EventDelivery) {
     for link in &beats {
         env.request_control_write(*link);
     }
+    events.release_skips(env);
     if !beats.is_empty() {
         events.announce_stable(env);
         events.announce_positions(env);

@@ -375,6 +375,9 @@ impl Engine {
         if !persistent.is_empty() {
             link.push_hint(&Hint::KeepData(persistent));
         }
+        if self.events.is_ignored(life) {
+            link.push_hint(&Hint::Ignores(true));
+        }
         credit::initial_credit(&mut self.env, id);
         if needs_all {
             view_sync::send_view(&mut self.env, id);

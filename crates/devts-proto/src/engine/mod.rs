@@ -31,7 +31,7 @@ pub use output::*;
 pub use rpc::RequestArgs;
 pub use stats::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
 
-use crate::claim::{Claim, Vector};
+use crate::claim::{Claim, TypeEntry, Vector};
 use crate::config::Config;
 use crate::id::{Life, LinkId, NodeId};
 use crate::member::{Fact, Known, Loss};
@@ -190,6 +190,11 @@ impl Engine {
     /// Returns a peer that has reported, since the last call, that it had removed this node from its view.
     pub fn take_removal(&mut self) -> Option<NodeId> {
         self.env.removed_by.take()
+    }
+
+    /// Returns the part of the type table of `origin` that this node has.
+    pub fn types_of(&self, origin: Life) -> &[TypeEntry] {
+        self.events.types.get(&origin).map_or(&[], |types| types)
     }
 
     /// Returns the highest contiguous sequence number received from `origin`.

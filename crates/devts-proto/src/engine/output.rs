@@ -89,6 +89,8 @@ pub enum Output {
     Ended { origin: Life },
     /// No reachable node has the events `first..=last` of `origin`. Delivery continues after them.
     Gap { origin: Life, first: u64, last: u64 },
+    /// The position in an [ignored](super::Engine::ignore) origin has advanced to `last`, without the events.
+    Skipped { origin: Life, last: u64 },
     /// The process departed so long ago that the engine has removed it from the event history. None of its
     /// events will follow.
     Forgotten { origin: Life },

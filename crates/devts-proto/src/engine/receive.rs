@@ -259,6 +259,8 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
         Hint::SeenAt { node, address } => paths::dial_observed_address(env, node, address),
         Hint::Ended(ages) => events.learn_ages(env, ages),
         Hint::Expired { has_state, positions } => events.learn_expired(env, id, has_state, positions),
+        Hint::Ignores(ignores) => events.on_ignores(env, id, ignores),
+        Hint::Skip { last } => events.on_skip(env, id, last),
         Hint::KeepData(nodes) => env.members.keep_data(nodes),
         Hint::Shape { of, shape } => {
             env.out.extend(link.active_peer().map(|by| Output::Shape { by, of, shape }));

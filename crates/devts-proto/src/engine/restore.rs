@@ -65,7 +65,8 @@ impl Engine {
                     link.flow.positions.get(&origin).copied()
                 }
             };
-            let shared = env.links.values().filter_map(has).max().unwrap_or(0);
+            let shared =
+                env.links.values().filter(|link| !link.flow.is_bystander).filter_map(has).max().unwrap_or(0);
             self.events
                 .history
                 .after(origin, shared)
@@ -117,7 +118,9 @@ impl Engine {
             .filter_map(|link| Some((link, self.env.members.alive(link.active_peer()?.node)?)));
         let met =
             peers.filter(|(link, claim)| claim.kind == *kind && !link.flow.positions.is_empty()).count();
-        let is_behind = |(origin, last): (&Life, &u64)| self.events.history.position(*origin) < *last;
+        let is_behind = |(origin, last): (&Life, &u64)| {
+            self.events.history.position(*origin) < *last && !self.events.is_ignored(*origin)
+        };
         met >= others && !self.env.links.values().any(|link| link.flow.positions.iter().any(is_behind))
     }
 

@@ -90,6 +90,8 @@ types! {
     Ended = 0xC6,
     KeepData = 0xC9,
     Expired = 0xCA,
+    Ignores = 0xCB,
+    Skip = 0xCC,
 }
 
 /// One protocol message on a link. Event and call payloads share the memory of the received bytes.

@@ -59,6 +59,10 @@ pub enum Hint {
         has_state: bool,
         positions: Vec<(Life, u64)>,
     },
+    /// Whether the sender ignores the receiver's events, and needs only their position.
+    Ignores(bool),
+    /// Takes the place of the sender's own events up to `last`, for a receiver that ignores them.
+    Skip { last: u64 },
 }
 
 /// The result of dialling a node at its advertised address.
@@ -115,6 +119,12 @@ impl Hint {
                 out.push(u8::from(*has_state));
                 parts::put_positions(out, &mut positions.iter().copied(), positions.len());
             }),
+            Hint::Ignores(ignores) => {
+                put_frame(checksum, out, HintTag::Ignores, |out| out.push(u8::from(*ignores)));
+            }
+            Hint::Skip { last } => {
+                put_frame(checksum, out, HintTag::Skip, |out| out.extend_from_slice(&last.to_le_bytes()));
+            }
         }
     }
 
@@ -145,6 +155,8 @@ impl Hint {
                 let has_state = parts::flags(&mut reader, 1, "has state").ok()? == 1;
                 Hint::Expired { has_state, positions: parts::positions(&mut reader, "position count").ok()? }
             }
+            HintTag::Ignores => Hint::Ignores(parts::flags(&mut reader, 1, "ignores").ok()? == 1),
+            HintTag::Skip => Hint::Skip { last: reader.u64().ok()? },
         };
         reader.end().ok().map(|()| hint)
     }

@@ -7,6 +7,7 @@
 
 mod acks;
 mod admission;
+mod bystanders;
 mod certificates;
 mod churn;
 mod cluster;

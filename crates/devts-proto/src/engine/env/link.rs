@@ -137,6 +137,8 @@ pub(crate) struct EventFlow {
     /// Origins that departed more than `forget_after` ago and whose events this node has missed, each with
     /// the peer's position.
     pub(crate) missed: Vec<(Life, u64)>,
+    /// The peer ignores this node's events.
+    pub(crate) is_bystander: bool,
     pub(crate) positions: Vector,
     /// How many origins in `positions` were unknown to this node when the peer listed them.
     pub(crate) unknown: usize,

@@ -67,6 +67,7 @@ impl EventDelivery {
         let behind = env.peers.values().filter(|peer| window::acked_upto(env, peer) < last);
         let links = behind.filter_map(|peer| peer.link).collect();
         request_acks(env, links, me, last);
+        self.release_skips(env);
     }
 
     /// If an acknowledgement request for the events of `origin` is pending, applies it also to a link that
@@ -157,6 +158,8 @@ impl EventDelivery {
         }
         if may_move_window {
             self.update_window(env);
+        } else {
+            self.release_skips(env);
         }
         starts_sending
     }

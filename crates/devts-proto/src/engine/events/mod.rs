@@ -6,6 +6,7 @@
 
 pub(super) mod acks;
 pub(super) mod ages;
+mod bystanders;
 pub(super) mod checksums;
 pub(super) mod credit;
 pub(super) mod expired;
@@ -32,8 +33,9 @@ use crate::time::Instant;
 use crate::wire::Frame;
 use acks::{ACK_BYTES, MAX_ORIGINS};
 use ages::ReceivedAge;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use bystanders::Skips;
 use bytes::Bytes;
 use checksums::ChecksumCache;
 use open_streams::OpenStreams;
@@ -59,6 +61,9 @@ pub(super) struct EventDelivery {
     /// How long ago processes departed, as reported by peers. An entry is kept until the position or
     /// membership claim of its process arrives.
     pub(super) received_ages: BTreeMap<Life, ReceivedAge>,
+    /// The origins of which this node needs only the position.
+    ignored: BTreeSet<Life>,
+    skips: Skips,
     pub(super) open_streams: OpenStreams,
     pub(super) window: SendWindow,
     /// Set if the send window must be recomputed. Deferring the recomputation batches the work when many
@@ -81,6 +86,8 @@ impl EventDelivery {
             forgotten: Forgotten::default(),
             takes_states: false,
             received_ages: BTreeMap::new(),
+            ignored: BTreeSet::new(),
+            skips: Skips::default(),
             open_streams: OpenStreams::default(),
             window: SendWindow::default(),
             window_outdated: false,
@@ -256,6 +263,7 @@ impl EventDelivery {
             let first = known.len() as u16;
             known.extend(new.iter().cloned());
             env.out.push_back(Output::Types { origin, first, entries: new });
+            self.ignore(env, origin, false);
         }
     }
 

@@ -6,8 +6,9 @@
 
 use super::EventDelivery;
 use super::acks::ACK_BYTES;
+use super::bystanders::is_awaited_recipient;
 use super::topology::topology;
-use super::window::{self, SendWindow, is_awaited};
+use super::window::{self, SendWindow};
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::id::LinkId;
@@ -179,17 +180,15 @@ impl EventDelivery {
         let mut receivers = 0;
         let mut done = 0;
         let mut fast = 0;
-        for peer in env.peers.values().filter(|peer| !peer.exclusion.is_excluded()) {
-            if is_awaited(&env.links, &env.members, &env.neighbours, peer) {
-                receivers += 1;
-                let receiver = peer.link.and_then(|link| throttling.receivers.get(&link));
-                if let Some(is_fast) =
-                    receiver.and_then(|receiver| throttling.is_much_faster(now, acked, receiver))
-                {
-                    done += 1;
-                    // A receiver that is itself about to be excluded does not count as a fast one.
-                    fast += usize::from(is_fast && !self.is_beyond_window(env, peer, window));
-                }
+        for peer in env.peers.values().filter(|peer| is_awaited_recipient(env, peer)) {
+            receivers += 1;
+            let receiver = peer.link.and_then(|link| throttling.receivers.get(&link));
+            if let Some(is_fast) =
+                receiver.and_then(|receiver| throttling.is_much_faster(now, acked, receiver))
+            {
+                done += 1;
+                // A receiver that is itself about to be excluded does not count as a fast one.
+                fast += usize::from(is_fast && !self.is_beyond_window(env, peer, window));
             }
         }
         // The slowest receiver is not counted among the receivers. `fast > 0` prevents the exclusion of a

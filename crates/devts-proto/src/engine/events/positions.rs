@@ -100,6 +100,7 @@ impl EventDelivery {
                 self.history.forget(*origin);
                 self.types.remove(origin);
                 self.repairs.remove(origin);
+                self.ignored.remove(origin);
                 self.tree.forget(*origin);
                 env.links.values_mut().for_each(|link| link.forget_origin(*origin));
                 env.out.push_back(Output::Forgotten { origin: *origin });

@@ -92,6 +92,9 @@ impl EventDelivery {
             None if origin == env.own_life() || self.is_arriving(env, origin) => return,
             _ => {}
         }
+        if self.is_ignored(origin) && topology(env).may_skip_events() {
+            return self.skip_departed(env, origin);
+        }
         if let Some(link) = self.peer_ahead(env, origin) {
             self.start_request(env, link, origin);
             // If the origin has restarted, its old events must be delivered before those of its new process.

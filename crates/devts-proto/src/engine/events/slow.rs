@@ -6,6 +6,7 @@
 //! left to the failure detector.
 
 use super::EventDelivery;
+use super::bystanders::is_awaited_recipient;
 use super::topology::topology;
 use super::tree::lag::{LAG_CHECKS, Positions};
 use super::window::{is_awaited, reached};
@@ -90,7 +91,7 @@ impl EventDelivery {
         // never catch up. In that case, and in a tree, a member that has reached `live` is readmitted
         // immediately.
         let has_direct_acks = topology(env).has_direct_acks();
-        let others = has_direct_acks && self.window.slowest_count > 0;
+        let others = has_direct_acks && env.peers.values().any(|peer| is_awaited_recipient(env, peer));
         let near = self.window_bytes(env) / 2;
         let mut slow = Vec::new();
         for (node, peer) in env.peers.iter_mut() {
@@ -98,7 +99,8 @@ impl EventDelivery {
             // A member is blamed only while the window is full and it has events left to acknowledge.
             let blocks = blocked
                 && !peer.exclusion.is_excluded()
-                && reached < self.window.last
+                && reached
+                    < self.skips.limit_for(&env.links, &env.neighbours, peer).unwrap_or(self.window.last)
                 && is_awaited(&env.links, &env.members, &env.neighbours, peer);
             let exclusion = &mut peer.exclusion;
             // The member's own position must advance. Merely being level with other stalled members is not
@@ -135,10 +137,8 @@ impl EventDelivery {
     /// Excludes the receivers that are behind by more than the send window.
     pub(super) fn exclude_beyond_window(&mut self, env: &mut Env) {
         let window = self.window_bytes(env);
-        let beyond = env.peers.iter().filter(|(_, peer)| {
-            let awaited = is_awaited(&env.links, &env.members, &env.neighbours, peer);
-            !peer.exclusion.is_excluded() && awaited && self.is_beyond_window(env, peer, window)
-        });
+        let recipients = env.peers.iter().filter(|(_, peer)| is_awaited_recipient(env, peer));
+        let beyond = recipients.filter(|(_, peer)| self.is_beyond_window(env, peer, window));
         let slow: Vec<NodeId> = beyond.map(|(node, _)| *node).collect();
         slow.iter().for_each(|node| exclude(env, *node));
     }

@@ -43,6 +43,12 @@ impl Topology {
         self == Topology::FullMesh
     }
 
+    /// Returns whether a node that ignores an origin can do without its events. Otherwise it may have to
+    /// forward them.
+    pub(super) fn may_skip_events(self) -> bool {
+        self == Topology::FullMesh
+    }
+
     /// Returns whether positions are exchanged for origins without events. In a large cluster most members
     /// never emit, and listing them all would be expensive.
     pub(super) fn tracks_idle_origins(self) -> bool {

@@ -10,6 +10,7 @@
 //!
 //! Events between the two watermarks are retained on a best-effort basis, until the history is full.
 
+use super::bystanders::is_awaited_recipient;
 use super::pace::Throttling;
 use super::topology::{Topology, topology};
 use super::tree::lag::ArrivalHistory;
@@ -152,7 +153,7 @@ impl EventDelivery {
     /// waited for.
     pub(crate) fn is_flushed(&self, env: &Env) -> bool {
         let is_fed = |peer: &Peer| is_awaited(&env.links, &env.members, &env.neighbours, peer);
-        let others_keep = env.peers.values().any(|peer| is_fed(peer) && !peer.exclusion.is_excluded());
+        let others_keep = env.peers.values().any(|peer| is_awaited_recipient(env, peer));
         let has_all = |peer: &Peer| {
             acked_upto(env, peer) >= self.window.last
                 || !is_fed(peer)
@@ -234,6 +235,7 @@ impl EventDelivery {
         {
             self.announce_stable(env);
         }
+        self.release_skips(env);
     }
 
     /// Evicts events from a full history. This node's events after `acked` are spared, because emitters are

@@ -1,6 +1,7 @@
 //! Writes events to links, and handles the `Want` frames with which a peer chooses where sending continues.
 
 use super::EventDelivery;
+use super::topology::topology;
 use crate::engine::env::Env;
 use crate::history::{Cursor, Piece};
 use crate::id::{Life, LinkId};
@@ -86,7 +87,13 @@ impl EventDelivery {
     ) -> StopReason {
         // Type entries must precede the events that refer to them.
         self.write_types(env, id, origin, out);
+        let may_skip =
+            self.skips.has_bystanders() && origin == env.own_life() && topology(env).may_skip_events();
         let Some(link) = env.links.get_mut(&id) else { return StopReason::NothingLeft };
+        if may_skip && link.flow.is_bystander {
+            self.skips.write(link, origin, env.config.checksum, out);
+            return StopReason::NothingLeft;
+        }
         let checksum = link.payload_checksum();
         let encrypted = link.encrypted;
         let flow = &mut link.flow;
