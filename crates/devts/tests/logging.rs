@@ -223,6 +223,25 @@ fn node_warns_about_expired_and_expiring_certificates() {
 
 /// An unmounted volume looks like a new directory, so operators need this line to notice it.
 #[test]
+fn second_node_of_one_kind_in_a_process_gets_a_warning_that_names_the_remedy() {
+    capture_log();
+    let world = devts_sim::World::new(1);
+    let process = devts::Process::new(());
+    let outcome = world.block_on(async {
+        let first = process.join(common::Ledger::default()).runtime(world.machine("n1")).await.unwrap();
+        process.join(common::Ledger::default()).name("other").await.unwrap();
+        process.join(common::Ledger::default()).await.unwrap();
+        info("devts", &first).replace("INFO", "WARN")
+    });
+    let line = format!(
+        "{} this process is joining a second node of kind `ledger`, and the two will replicate each other's \
+         state: to keep them apart, join each with its own `.name(..)`",
+        outcome.unwrap()
+    );
+    assert_eq!(logged(&line), 1, "{:?}", LINES.lock().unwrap());
+}
+
+#[test]
 fn each_start_logs_whether_persisted_data_was_found() {
     capture_log();
     let world = devts_sim::World::new(1);

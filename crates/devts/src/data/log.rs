@@ -160,9 +160,20 @@ impl Log {
         });
     }
 
+    /// Records the types of an origin whose events are not recorded, now and after every checkpoint.
+    pub(crate) fn keep_types(&self, origin: Life) {
+        self.add(|buffer| {
+            buffer.kept_types.insert(origin);
+            if buffer.mode() == Mode::Open {
+                buffer.write_types(origin);
+            }
+        });
+    }
+
     pub(crate) fn forget(&self, origin: Life) {
         let mut buffer = lock(&self.buffer);
         buffer.types.remove(&origin);
+        buffer.kept_types.remove(&origin);
         buffer.peer_types_written.remove(&origin);
     }
 
@@ -205,6 +216,11 @@ impl Log {
         (is_long || buffer.incomplete) && buffer.storing == 0 && buffer.mode() == Mode::Open
     }
 
+    /// Makes a checkpoint due, because the log is missing events that the state contains.
+    pub(crate) fn request_checkpoint(&self) {
+        lock(&self.buffer).incomplete = true;
+    }
+
     /// Returns whether a checkpoint is in progress. If so, schedules another checkpoint to follow it.
     pub(crate) fn defer_checkpoint(&self) -> bool {
         let mut buffer = lock(&self.buffer);
@@ -224,6 +240,7 @@ impl Log {
             buffer.peer_types_written.clear();
             buffer.skipped_at_cut = buffer.skipped;
             buffer.steps.extend([Step::Cut, Step::Records(repeated.bytes)]);
+            buffer.kept_types.clone().into_iter().for_each(|origin| buffer.write_types(origin));
         });
     }
 

@@ -15,6 +15,8 @@ pub(crate) trait Observer: Debug + Send + Sync {
     fn emitted(&self, _seq: u64) {}
     /// These events of a peer were handled. Events that were already in the state are not reported.
     fn handled(&self, _origin: Life, _first: u64, _last: u64) {}
+    /// The events of a peer up to `last` were skipped, because the node has no use for them.
+    fn skipped(&self, _origin: Life, _last: u64) {}
     /// These events are lost. The `gap` hook is called next.
     fn gap(&self, _origin: Life, _first: u64, _last: u64) {}
     /// These events are missing from a restored or merged state. The `gap` hook is called next.

@@ -166,7 +166,8 @@ impl Backlog {
 
 /// Returns the node that an item relates to. Returns `None` for events and gaps.
 fn related_node(item: &Item) -> Option<NodeId> {
-    item.life().map(|life| life.node).filter(|_| !matches!(item, Item::Events { .. } | Item::Gap { .. }))
+    let is_events = matches!(item, Item::Events { .. } | Item::Gap { .. } | Item::Skipped { .. });
+    item.life().map(|life| life.node).filter(|_| !is_events)
 }
 
 #[cfg(test)]

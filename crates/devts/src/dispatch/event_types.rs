@@ -12,11 +12,13 @@ impl Dispatch {
     pub(super) fn learn_types(&mut self, origin: Life, first: u16, entries: Vec<TypeEntry>) {
         self.event_set.position(origin);
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));
+        self.note_if_ignored(origin);
         let conflicts = self.targets.learn((origin, first), entries);
         self.report_conflicts(conflicts);
     }
 
-    fn report_conflicts(&mut self, conflicts: Vec<Incompatible>) {
+    fn report_conflicts(&mut self, mut conflicts: Vec<Incompatible>) {
+        conflicts.retain(|conflict| !self.core.origins.is_ignored_namesake(conflict.origin));
         for conflict in conflicts {
             self.core.log_line(Level::Warn, "devts::node", &conflict);
             self.backlog.push_front(Item::Peer(PeerEvent::Incompatible(conflict)));

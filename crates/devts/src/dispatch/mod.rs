@@ -7,6 +7,7 @@
 pub(crate) mod any_node;
 mod backlog;
 mod event_types;
+mod ignored;
 mod replay;
 mod run;
 mod stop;
@@ -212,19 +213,8 @@ impl Dispatch {
             }
             Item::OwnEvents { first, last, events } => self.own_events((first, last), events).await,
             Item::Gap { origin, first, last } => self.gap(Gap { origin, first, last }).await,
-            Item::Forgotten { origin } => {
-                if let Some(last) = self.event_set.listed.get(&origin).copied() {
-                    self.event_set.forget(origin, last);
-                    self.core
-                        .log
-                        .iter()
-                        .for_each(|log| log.record(|records| records.forgotten(origin, last)));
-                }
-                self.core.log.iter().for_each(|log| log.forget(origin));
-                self.targets.forget(origin);
-                self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
-                self.transfer.forget(origin);
-            }
+            Item::Skipped { origin, events } => self.skip_events(origin, events.take()),
+            Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
                 self.open((from, ty), body, endpoint).await;
@@ -258,6 +248,18 @@ impl Dispatch {
             Item::Stopping => self.prepare_stop().await,
             Item::Stop => self.stop().await,
         }
+    }
+
+    /// Drops the bookkeeping of a departed origin that the cluster no longer tracks.
+    fn forget_origin(&mut self, origin: Life) {
+        if let Some(last) = self.event_set.listed.get(&origin).copied() {
+            self.event_set.forget(origin, last);
+            self.core.log.iter().for_each(|log| log.record(|records| records.forgotten(origin, last)));
+        }
+        self.core.log.iter().for_each(|log| log.forget(origin));
+        self.targets.forget(origin);
+        self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
+        self.transfer.forget(origin);
     }
 
     /// Returns whether an item may run now.
@@ -427,6 +429,7 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Events { .. }
         | Item::OwnEvents { .. }
         | Item::Gap { .. }
+        | Item::Skipped { .. }
         | Item::Forgotten { .. }
         | Item::Calls { .. }
         | Item::Open { .. }

@@ -63,6 +63,11 @@ impl Dispatch {
         }
         let new = first.max(known + 1);
         let start = skip(&events, new - first);
+        if self.core.origins.is_ignored(origin) {
+            self.forward_ignored(origin, &events, start);
+            self.skip_events(origin, last);
+            return None;
+        }
         let (end, handled) = self.run_turns(Some(origin), events.clone(), start).await;
         // A handler panicked and the node is stopping. The batch is not recorded, so the next start does not
         // replay it.
@@ -80,7 +85,7 @@ impl Dispatch {
     /// handlers. Returns the last sequence number that had been processed before.
     pub(super) fn advance_to(&mut self, origin: Life, last: u64) -> u64 {
         let known = self.event_set.advance(origin, last);
-        if Some(origin) != self.life {
+        if self.reaches_subscribers(origin) {
             self.core.subscribers.skip(last.saturating_sub(known));
         }
         known
@@ -89,7 +94,7 @@ impl Dispatch {
     /// Notifies subscribers of how many events they will never receive because `snapshot` already contains
     /// them. Must be called before the snapshot is added to this node's event set.
     pub(super) fn skip_contained(&self, snapshot: &EventSet) {
-        let others = snapshot.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
+        let others = snapshot.listed.iter().filter(|(origin, _)| self.reaches_subscribers(**origin));
         let new = others.map(|(origin, last)| last.saturating_sub(self.event_set.last(*origin)));
         self.core.subscribers.skip(new.sum());
     }
@@ -223,6 +228,21 @@ impl Dispatch {
         self.node.turn().end_call(&self.core);
         if unfollowed != self.core.subscribers.types() {
             self.forward_to_subscribers(origin, ty);
+        }
+    }
+
+    /// Forwards events of an ignored origin to subscribers, starting at byte offset `at`. Types that have a
+    /// handler are left out, because their subscribers get exactly the events that the handler gets.
+    #[cold]
+    fn forward_ignored(&mut self, origin: Life, events: &Bytes, mut at: usize) {
+        while let Some((_, ty)) = events.get(at..).and_then(event_at) {
+            let reader = &mut self.node.turn().reader;
+            *reader = EventReader::run(events.clone(), at, ty, 0);
+            while reader.body().is_some() {}
+            (at, _) = reader.place();
+            if self.targets.get(Some(origin), ty).is_some_and(|target| target.handler.is_none()) {
+                self.forward_to_subscribers(Some(origin), ty);
+            }
         }
     }
 

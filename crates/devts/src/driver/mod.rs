@@ -26,6 +26,7 @@ mod outputs;
 pub(crate) mod port;
 pub(crate) mod resolver;
 mod reunion;
+mod routing;
 mod seeds;
 mod state_requests;
 mod stats;
@@ -58,6 +59,7 @@ use log::Level;
 use member_log::Remnants;
 use port::Registration;
 use reunion::Reunion;
+use routing::Routing;
 use seeds::Seed;
 use state_requests::StateRequests;
 use std::collections::{BTreeSet, VecDeque};
@@ -111,6 +113,7 @@ pub(crate) struct Driver {
     /// Items for dispatch, passed on at the end of a round.
     items: VecDeque<Item>,
     ended_lives: EndedLives,
+    routing: Routing,
     calls: Calls,
     state_requests: StateRequests,
     closing: Closing,
@@ -230,6 +233,7 @@ impl Driver {
             reports: Vec::new(),
             items: VecDeque::new(),
             ended_lives: EndedLives::default(),
+            routing: Routing::default(),
             calls: Calls::default(),
             state_requests: StateRequests::default(),
             closing: Closing::default(),
@@ -261,6 +265,7 @@ impl Driver {
         self.take_reports(now);
         self.take_handovers(now);
         self.take_commands(now);
+        self.review_subscriptions();
         self.ready.take(&mut self.to_read);
         self.read(now);
         if now >= self.engine_deadline {

@@ -65,6 +65,7 @@ impl Driver {
                     self.core.stop(Cause::Exhausted);
                 }
                 Output::Member(change) => {
+                    self.review_origin(change.member.life);
                     self.note_reunion(now, &change);
                     self.member_changed(now, &change);
                 }
@@ -93,6 +94,7 @@ impl Driver {
         match output {
             Output::Types { origin, first, entries } => {
                 self.learn_queries(origin, first, &entries);
+                self.review_origin(origin);
                 self.pass(Item::Types { origin, first, entries });
             }
             Output::Shape { by, of, shape: schema } => self.on_announcement(by, of, schema),
@@ -101,14 +103,16 @@ impl Driver {
             }
             Output::Events { origin, first, count, events, via } => {
                 self.lower_baseline(origin, first);
-                self.pass(Item::Events { origin, first, count, events, via: Some(via) });
+                self.route_events(origin, (first, count), events, via);
             }
             Output::Gap { origin, first, last } => {
                 self.lower_baseline(origin, first);
-                self.pass(Item::Gap { origin, first, last });
+                self.route_gap(origin, first, last);
             }
+            Output::Skipped { origin, last } => self.skip_events(origin, last),
             Output::Forgotten { origin } => {
                 self.answers.forget(origin);
+                self.forget_route(origin);
                 self.pass(Item::Forgotten { origin });
             }
             Output::Ending { origin } => self.await_last_events(origin),
@@ -221,6 +225,8 @@ impl Driver {
         self.initial_members = others.collect();
         self.publish_view();
         let baseline = self.engine.vector();
+        let origins = baseline.keys().copied().chain(self.core.origins.all());
+        origins.for_each(|origin| _ = self.review_origin(origin));
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
         let state_existed = self.state_existed(&baseline);
@@ -238,8 +244,9 @@ impl Driver {
     /// what other nodes have on disk.
     fn state_existed(&self, baseline: &Vector) -> bool {
         let kind = &self.engine.me().kind;
-        let is_forgotten =
-            |(origin, last): (&Life, &u64)| *last > 0 && self.engine.known_of(origin.node).is_none();
+        let is_forgotten = |(origin, last): (&Life, &u64)| {
+            *last > 0 && self.engine.known_of(origin.node).is_none() && !self.core.origins.is_ignored(*origin)
+        };
         self.engine.known().any(|known| known.claim.ready && known.claim.kind == *kind)
             || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
     }

@@ -39,6 +39,9 @@ pub(super) struct Reunion {
     size: Option<Ordering>,
     /// Whether this node is missing more events of a returned peer than that peer is missing of this node.
     is_further_behind: bool,
+    /// Whether `is_further_behind` comes from a peer of this node's kind. A peer of another kind may ignore
+    /// this node's events and skip them at once, so it counts only until such a peer has returned.
+    has_compared_own_kind: bool,
     round: Option<Round>,
 }
 
@@ -169,15 +172,17 @@ impl Driver {
         for (peer, positions) in links.into_values().flatten() {
             let mut missing_here: u64 = 0;
             let mut missing_there = self.engine.unacknowledged_by(peer.node);
-            for (origin, theirs) in positions.iter().filter(|(origin, _)| !self.engine.is_forgotten(**origin))
-            {
+            let matters =
+                |origin: Life| !self.engine.is_forgotten(origin) && !self.core.origins.is_ignored(origin);
+            for (origin, theirs) in positions.iter().filter(|(origin, _)| matters(**origin)) {
                 let ours = self.engine.position(*origin);
                 missing_here = missing_here.saturating_add(theirs.saturating_sub(ours));
                 missing_there = missing_there.saturating_add(ours.saturating_sub(*theirs));
                 let last = round.target.entry(*origin).or_default();
                 *last = (*theirs).max(*last);
             }
-            self.reunion.is_further_behind |= missing_here > missing_there;
+            let is_own_kind = view.member(peer.node).is_some_and(|member| member.kind == self.core.kind);
+            self.reunion.compared(is_own_kind, missing_here > missing_there);
         }
     }
 
@@ -199,6 +204,16 @@ impl Driver {
 }
 
 impl Reunion {
+    /// Records whether this node is further behind than a returned peer.
+    fn compared(&mut self, is_own_kind: bool, is_further_behind: bool) {
+        match (self.has_compared_own_kind, is_own_kind) {
+            (true, false) => {}
+            (false, true) => self.is_further_behind = is_further_behind,
+            _ => self.is_further_behind |= is_further_behind,
+        }
+        self.has_compared_own_kind |= is_own_kind;
+    }
+
     /// Records a failed instance. If `capacity` instances are recorded, the oldest is dropped.
     fn add_lost(&mut self, instance: SocketAddr, now: Instant, capacity: usize) {
         if self.lost.len() >= capacity

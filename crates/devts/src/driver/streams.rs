@@ -116,6 +116,8 @@ impl Driver {
             }
             self.engine.handle_certificate(id, names);
         }
+        // These bytes may concern an event that was emitted after a subscription had started.
+        self.review_subscriptions();
         self.engine.handle_received(now, id, bytes);
     }
 

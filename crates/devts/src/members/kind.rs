@@ -3,6 +3,9 @@
 //! The name travels as part of the kind. Everything that is limited to one kind, such as state transfer, the
 //! ownership of keys and the check of a data directory, therefore separates named nodes too.
 
+use crate::message::definitions::KIND;
+use devts_proto::claim::TypeEntry;
+
 const SEPARATOR: char = '#';
 
 /// Returns the kind of a node whose type has the kind `base`, and that is joined under `name`.
@@ -21,5 +24,55 @@ pub(crate) fn split(kind: &str) -> (&str, Option<&str>) {
     match kind.rsplit_once(SEPARATOR) {
         Some((base, name)) if is_valid_name(name) => (base, Some(name)),
         _ => (kind, None),
+    }
+}
+
+/// Identifies the kind of an origin. It is the first entry of the origin's type table.
+///
+/// Membership records name the kind too, but they are not persisted. After a restart of the whole cluster,
+/// nodes exchange the stored events of processes whose records no member has. The type table always precedes
+/// those events, so the tag keeps them from nodes of another name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KindTag {
+    /// The checksum of the whole kind.
+    kind: u32,
+    /// The checksum of the kind of the node's type, without the name.
+    base: u32,
+}
+
+impl KindTag {
+    /// Returns the tag of a kind that has no name. The kind of a type may contain `#` itself.
+    pub(crate) fn unnamed(kind: &str) -> KindTag {
+        let kind = crc32c::crc32c(kind.as_bytes());
+        KindTag { kind, base: kind }
+    }
+
+    /// Returns the tag of a kind that ends with a name, if it has one.
+    pub(crate) fn named(kind: &str) -> KindTag {
+        KindTag { base: crc32c::crc32c(split(kind).0.as_bytes()), ..KindTag::unnamed(kind) }
+    }
+
+    pub(crate) fn is_named(self) -> bool {
+        self.kind != self.base
+    }
+
+    pub(crate) fn is_same_kind(self, other: KindTag) -> bool {
+        self.kind == other.kind
+    }
+
+    /// Returns whether two nodes are of the same type, but have different names.
+    pub(crate) fn differs_only_in_name(self, other: KindTag) -> bool {
+        self.base == other.base && self.kind != other.kind
+    }
+
+    pub(crate) fn to_entry(self) -> TypeEntry {
+        let shape = u64::from(self.base) << 32 | u64::from(self.kind);
+        TypeEntry { name: "-".into(), version: u16::MAX, shape, codec: KIND }
+    }
+
+    /// Reads the tag from a type table. The tables of the last release have none.
+    pub(crate) fn in_table(types: &[TypeEntry]) -> Option<KindTag> {
+        let entry = types.first().filter(|entry| entry.codec == KIND)?;
+        Some(KindTag { kind: entry.shape as u32, base: (entry.shape >> 32) as u32 })
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod info;
 pub(crate) mod kind;
 pub(crate) mod member;
+pub(crate) mod origins;
 pub(crate) mod picks;
 mod placement;
 pub(crate) mod views;

@@ -116,6 +116,12 @@ impl Types {
         Some((id, Some(entry)))
     }
 
+    /// Starts the table with the entry that identifies the node's kind.
+    pub(crate) fn start_with_kind(&mut self, entry: TypeEntry) {
+        debug_assert!(self.names.is_empty() && entry.codec == KIND);
+        self.push(entry);
+    }
+
     /// Appends the [`HANDLED`] marker, which records in the journal that the node has handlers for all types
     /// added so far.
     pub(crate) fn end_handled(&mut self) {
@@ -168,6 +174,8 @@ const HANDLED: u8 = 252;
 /// A pseudo codec id. A table entry with this id records that the node failed to decode an event. The entry
 /// holds the event's name, and the event's version in place of the fingerprint.
 const UNDECODABLE: u8 = 251;
+/// A pseudo codec id. A table entry with this id identifies the node's kind: see `members::kind::KindTag`.
+pub(crate) const KIND: u8 = 250;
 
 /// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
 /// type itself.
@@ -178,7 +186,7 @@ pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
 /// Feeds the next table entry to `reader`. Returns the fingerprint, or `None` if the entry does not describe
 /// a type.
 pub(crate) fn next_type(reader: &mut TableReader, entry: &TypeEntry) -> Option<Fingerprint> {
-    if matches!(entry.codec, HANDLED | UNDECODABLE) { None } else { reader.read_entry(entry) }
+    if matches!(entry.codec, HANDLED | UNDECODABLE | KIND) { None } else { reader.read_entry(entry) }
 }
 
 /// Iterates over the types in a table, with their fingerprints.

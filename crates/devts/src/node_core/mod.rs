@@ -25,6 +25,7 @@ use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
 use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, TurnCounter};
 use crate::members::info::Infos;
+use crate::members::origins::Origins;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
 use crate::node_core::catch_up::CatchUp;
@@ -75,6 +76,7 @@ pub(crate) struct Core {
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
+    pub(crate) origins: Origins,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
@@ -153,6 +155,7 @@ pub(crate) struct Parts {
     pub(crate) address: SocketAddr,
     pub(crate) advertised: Option<(String, SocketAddr)>,
     pub(crate) kind: String,
+    pub(crate) origins: Origins,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
@@ -189,6 +192,7 @@ impl Core {
             not_ready_reason: Mutex::new(None),
             extensions: Mutex::default(),
             kind: parts.kind,
+            origins: parts.origins,
             on_panic: parts.on_panic,
             on_minority: parts.on_minority,
             may_bootstrap: parts.may_bootstrap,

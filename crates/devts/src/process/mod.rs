@@ -52,8 +52,9 @@ use std::time::Duration;
 /// Without any environment variable this program runs alone. With the variables of [`Process::from_env`], the
 /// same program is one instance of a cluster.
 ///
-/// Each node remains a member with its own id, mailbox and journal, so a slow handler in one node does not
-/// delay the others. Members that share an address are shown and counted as one instance.
+/// Each node remains a member with its own id, mailbox and journal, so a slow handler in one node delays
+/// only the emitters of events that this node handles or follows. Members that share an address are shown and
+/// counted as one instance.
 ///
 /// A `Process` is cheap to clone. Dropping it does not stop its nodes.
 #[derive(Clone)]

@@ -9,6 +9,7 @@ use crate::start::options::Options;
 use crate::start::start;
 use crate::sync::lock;
 use devts_proto::claim::GUEST;
+use log::Level;
 use std::sync::Arc;
 
 /// Counts a join as pending until it completes or is cancelled.
@@ -41,6 +42,7 @@ impl Process {
         if lock(&self.0.state).is_stopping {
             return Err(JoinError::Stopped);
         }
+        self.warn_if_kind_repeats(&options.kind);
         options.port = Some(self.0.port.clone());
         let inherited = lock(&self.0.state).inherited.clone();
         let address = self.0.port.endpoint().map(|endpoint| endpoint.address);
@@ -65,6 +67,17 @@ impl Process {
             return Err(JoinError::Stopped);
         }
         Ok(core)
+    }
+
+    /// Two nodes of one kind are replicas of each other, which is rarely intended within one process.
+    fn warn_if_kind_repeats(&self, kind: &str) {
+        if let Some(other) = self.nodes().iter().find(|node| node.kind == kind) {
+            let text = format!(
+                "this process is joining a second node of kind `{kind}`, and the two will replicate each \
+                 other's state: to keep them apart, join each with its own `.name(..)`"
+            );
+            other.log_line(Level::Warn, "devts", text);
+        }
     }
 
     async fn start_first(&self, mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {

@@ -6,6 +6,7 @@ use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
+use crate::queues::skipped::SkippedEvents;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use bytes::Bytes;
@@ -56,6 +57,8 @@ pub(crate) enum Item {
     OwnEvents { first: u64, last: u64, events: Vec<u8> },
     /// Events that no reachable member has any more.
     Gap { origin: Life, first: u64, last: u64 },
+    /// Events that the driver has dropped or never received, because this node has no use for them.
+    Skipped { origin: Life, events: SkippedEvents },
     /// The origin has departed and the cluster no longer tracks its events, so its bookkeeping can be
     /// dropped.
     Forgotten { origin: Life },
@@ -106,6 +109,7 @@ impl Item {
             | Item::StateSchema { of: life, .. }
             | Item::Events { origin: life, .. }
             | Item::Gap { origin: life, .. }
+            | Item::Skipped { origin: life, .. }
             | Item::Forgotten { origin: life }
             | Item::Calls { from: life, .. }
             | Item::Open { from: life, .. } => Some(*life),
@@ -116,7 +120,7 @@ impl Item {
 
     /// Returns whether the item is part of an origin's ordered event stream.
     pub(crate) fn concerns_events(&self) -> bool {
-        matches!(self, Item::Events { .. } | Item::Gap { .. } | Item::Forgotten { .. })
+        matches!(self, Item::Events { .. } | Item::Gap { .. } | Item::Skipped { .. } | Item::Forgotten { .. })
     }
 
     /// Returns whether the item reports a member's departure. Such an item must not overtake the events of

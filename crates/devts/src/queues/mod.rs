@@ -7,4 +7,5 @@ pub(crate) mod mailbox;
 pub(crate) mod messages;
 pub(crate) mod outbox;
 pub(crate) mod report;
+pub(crate) mod skipped;
 pub(crate) mod subscribers;

@@ -280,6 +280,11 @@ impl Observer for ProcessObserver {
         self.lost((origin, first, last), |_| Ok(()));
     }
 
+    fn skipped(&self, origin: Life, last: u64) {
+        let Some(life) = self.life() else { return };
+        self.recorder.check_delivery(|delivery| delivery.restored(life, &[(origin, last)].into()));
+    }
+
     fn restored(&self, vector: &Vector) {
         let Some(life) = self.life() else { return };
         self.record(What::Note { machine: self.machine, text: "took another's state".into() });

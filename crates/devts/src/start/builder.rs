@@ -109,6 +109,7 @@ impl Options {
         Options {
             kind,
             name: None,
+            events_from: None,
             seeds,
             must_join: false,
             cluster: None,
@@ -187,9 +188,46 @@ impl<N: Node> Builder<N> {
     /// Joins the node under a name, so that it replicates only with nodes of the same type and name.
     ///
     /// The node's kind becomes that of its type, followed by `#` and the name: `counter#likes`. A name has 1
-    /// to 64 ASCII letters, digits, `_`, `.` or `-`.
+    /// to 64 ASCII letters, digits, `_`, `.` or `-`. Nodes of one type that have different names, or of which
+    /// only one has a name, exchange neither events nor snapshots. The data directory records the name, so a
+    /// node cannot be renamed.
+    ///
+    /// ```no_run
+    /// # #[derive(Default)] struct Counter;
+    /// # #[devts::node("counter")] impl devts::Node for Counter {}
+    /// # async fn example(process: devts::Process) -> devts::Result {
+    /// let likes = process.join(Counter::default()).name("likes").await?;
+    /// let views = process.join(Counter::default()).name("views").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.options.name = Some(name.into());
+        self
+    }
+
+    /// Limits the emitted events that the node receives to those of its own kind, of the listed `kinds` and
+    /// of guests. By default it receives those of every kind.
+    ///
+    /// The events of other kinds do not reach the node's handlers or its journal, and missing them is no gap.
+    /// In a full mesh they are not even sent to it. Sends, requests and channels are not affected, and
+    /// [`follow`](crate::Cluster::follow) still yields the events of any kind if the node has no handler for
+    /// their type.
+    ///
+    /// List a [named](Builder::name) node with its name, as in `counter#likes`. Adding a kind later does not
+    /// deliver its earlier events.
+    ///
+    /// ```no_run
+    /// # struct Chat;
+    /// # #[devts::node("chat")] impl devts::Node for Chat {}
+    /// # struct Audit;
+    /// # #[devts::node("audit")] impl devts::Node for Audit {}
+    /// # async fn example(process: devts::Process) -> devts::Result {
+    /// let chat = process.join(Chat).events_from(&[]).await?;
+    /// let audit = process.join(Audit).events_from(&["chat"]).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn events_from(mut self, kinds: &[&str]) -> Self {
+        self.options.events_from = Some(kinds.iter().map(|kind| (*kind).to_owned()).collect());
         self
     }
 

@@ -43,6 +43,7 @@ pub(super) fn launch(
     fault.map_or(Ok(()), |fault| Err(JoinError::Events(fault)))?;
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
+    let origins = options.origins();
     let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
     let mut config = options.config;
@@ -56,7 +57,7 @@ pub(super) fn launch(
         engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
     }
     let (journal, mut stored) = data.unzip();
-    let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, stored));
+    let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, &origins, stored));
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.evaluate(claim, names));
     }
@@ -65,6 +66,7 @@ pub(super) fn launch(
         address,
         advertised: advertised_name,
         kind: options.kind,
+        origins,
         config,
         on_panic: options.on_panic,
         on_minority: options.on_minority,
@@ -134,9 +136,11 @@ fn announce_schemas(engine: &mut Engine, info_schema: &str, hooks: &StateHooks) 
     }
 }
 
-/// Registers the event types that the node handles. They must be the first entries in its type table.
+/// Registers the node's kind and the event types that it handles. They must be the first entries in its type
+/// table.
 fn declare_handled(core: &Core, entries: &[Entry]) {
     let mut declared = core.outbox();
+    declared.types.start_with_kind(core.origins.own().to_entry());
     for ty in entries.iter().filter_map(|entry| entry.ty) {
         declared.types.add(ty.id, definitions::entries(&ty), None);
     }

@@ -6,7 +6,8 @@ use crate::data::Owner;
 use crate::diagnostics::monitor::Observer;
 use crate::driver::port::Port;
 use crate::members::info::{InfoError, Published};
-use crate::members::kind;
+use crate::members::kind::{self, KindTag};
+use crate::members::origins::Origins;
 use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
@@ -23,6 +24,7 @@ pub(crate) struct Options {
     /// Includes the name once the builder is awaited.
     pub(crate) kind: String,
     pub(crate) name: Option<String>,
+    pub(crate) events_from: Option<Vec<String>>,
     pub(crate) seeds: Vec<String>,
     pub(crate) must_join: bool,
     pub(crate) cluster: Option<String>,
@@ -64,6 +66,12 @@ impl Options {
         }
         self.kind = kind::named(&self.kind, name);
         Ok(())
+    }
+
+    /// Returns the table in which the node decides whose events it takes.
+    pub(super) fn origins(&self) -> Origins {
+        let own = if self.name.is_some() { KindTag::named(&self.kind) } else { KindTag::unnamed(&self.kind) };
+        Origins::new(own, self.events_from.as_deref())
     }
 }
 

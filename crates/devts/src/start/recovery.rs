@@ -4,6 +4,8 @@
 use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
+use crate::members::kind::KindTag;
+use crate::members::origins::{Origins, Uses};
 use crate::node_core::join_error::JoinError;
 use crate::text::date::format_utc;
 use devts_proto::NodeId;
@@ -67,8 +69,13 @@ fn read(
     Journal::open_with(disk, owner, new, Recovered::read)
 }
 
-/// Restores the engine, and returns the write buffer that continues the journal.
-pub(super) fn resume(engine: &mut Engine, stored: &mut Recovered) -> Arc<Log> {
+/// Restores the engine and the kinds of the stored origins, and returns the write buffer that continues the journal.
+pub(super) fn resume(engine: &mut Engine, origins: &Origins, stored: &mut Recovered) -> Arc<Log> {
+    for (origin, types) in &stored.types {
+        if let Some(kind) = KindTag::in_table(types) {
+            origins.classify(*origin, kind, Uses::default());
+        }
+    }
     restore(engine, stored);
     let log = Log::after(stored);
     log.set_ended(engine.ended().collect());

@@ -24,6 +24,7 @@ mod data_directories;
 mod disk_writes;
 mod errors;
 mod events;
+mod events_by_kind;
 mod false_reports;
 mod following;
 mod following_changes;

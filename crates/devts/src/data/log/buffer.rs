@@ -4,7 +4,7 @@ use crate::data::record::{Records, TypeTables};
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// No handler starts while this many bytes are buffered. This limit plus the most that one handler can emit
@@ -58,6 +58,8 @@ pub(super) struct Buffer {
     /// How many types of each peer have been recorded since the last checkpoint was started. Types are
     /// recorded lazily, because most peers never emit an event.
     pub(super) peer_types_written: BTreeMap<Life, usize>,
+    /// The peers whose types are recorded although their events are not.
+    pub(super) kept_types: BTreeSet<Life>,
     /// For each departed process, how long ago it left the cluster.
     pub(super) ended: Vec<(Life, Duration)>,
     pub(super) steps: Vec<Step>,

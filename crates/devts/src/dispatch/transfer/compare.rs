@@ -20,8 +20,9 @@ use devts_proto::claim::Vector;
 
 impl Dispatch {
     /// Returns the events that this node's state contains, plus every event that this process has emitted.
+    /// Ignored origins are left out.
     pub(super) fn local_events(&self) -> EventSet {
-        let mut local = self.event_set.clone();
+        let mut local = self.without_ignored(self.event_set.clone());
         local.listed.extend(self.life.map(|life| (life, self.core.outbox().count())));
         local
     }
@@ -31,6 +32,7 @@ impl Dispatch {
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {
         let unapplied = |origin: Life, last: u64| Gap::between(origin, self.event_set.last(origin), last);
         let baseline = self.transfer.join.baseline.iter();
+        let baseline = baseline.filter(|(origin, _)| !self.core.origins.is_ignored(**origin));
         let before_join = baseline.filter_map(move |(origin, last)| unapplied(*origin, *last));
         let search_gap = self.transfer.search.as_ref().and_then(|search| search.gap);
         before_join.chain(search_gap.and_then(|gap| unapplied(gap.origin, gap.last)))
@@ -96,7 +98,7 @@ impl Dispatch {
     /// handler has run since, so the current state is only a copy of another member's. Overwriting the copy
     /// cannot destroy data, so `snapshot` only has to contain the events in `original` to be safe.
     fn improves_on_restored(&self, snapshot: &EventSet, original: &EventSet) -> bool {
-        let restored = &self.event_set;
+        let restored = &self.without_ignored(self.event_set.clone());
         // `count` is the total number of missing events, not the number of ranges.
         let has_fewer_gaps = snapshot.gaps.count() < restored.gaps.count();
         // A late response can be older than the restored snapshot, and have fewer gaps only for that reason.
@@ -113,7 +115,7 @@ impl Dispatch {
     fn without_events_in_flight(&self, snapshot: &EventSet, local: &EventSet) -> EventSet {
         let view = self.core.views.view();
         let last_missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
-        let mut capped = snapshot.clone();
+        let mut capped = self.without_ignored(snapshot.clone());
         for (origin, position) in &mut capped.listed {
             // During a join, the position of an origin that is no longer a member is not capped. The cluster
             // may have stopped tracking that origin, in which case its events are not in the join baseline

@@ -86,11 +86,12 @@ impl Dispatch {
     }
 
     /// Returns whether the state's version vector dominates `vector`. `own_position` is used as the version
-    /// vector's entry for this node's own events.
+    /// vector's entry for this node's own events. Ignored origins cannot change the state, so they do not
+    /// count.
     fn contains(&self, vector: &Vector, own_position: u64) -> bool {
         vector.iter().all(|(origin, last)| {
             let have = if self.life == Some(*origin) { own_position } else { self.event_set.last(*origin) };
-            have >= *last
+            have >= *last || self.core.origins.is_ignored(*origin)
         })
     }
 
@@ -104,6 +105,13 @@ impl Dispatch {
             Some(Ok((mut state, schema))) => {
                 let mut vector = self.event_set.listed.clone();
                 vector.extend(self.event_set.forgotten.in_order());
+                // The requester may not ignore these origins, and refuses a snapshot that is behind in them.
+                for (origin, last) in &request.vector {
+                    if self.core.origins.is_ignored(*origin) {
+                        let known = vector.entry(*origin).or_default();
+                        *known = (*last).max(*known);
+                    }
+                }
                 if let Some(life) = self.life {
                     // A snapshot that this node restored may contain more of its own events.
                     let known = vector.entry(life).or_default();

@@ -22,8 +22,14 @@ impl Dispatch {
     /// Starts a search for a snapshot that contains the missing events. Reports the gap immediately if no
     /// donor or hook is available.
     pub(in crate::dispatch) async fn gap(&mut self, gap: Gap) {
-        if self.event_set.position(gap.origin) >= gap.last {
+        let known = self.event_set.position(gap.origin);
+        if known >= gap.last {
             return;
+        }
+        if self.core.origins.is_ignored(gap.origin) {
+            // Only subscribers have missed these events, and no snapshot can help them.
+            self.core.subscribers.skip(gap.last - known);
+            return self.skip_events(gap.origin, gap.last);
         }
         let donors = self.transfer.candidates.donors_after_gap(&self.core.views.view(), gap.origin);
         let restores = self.hooks.restore;

@@ -45,6 +45,7 @@ impl Dispatch {
         let JoinPoint { baseline, state_existed, was_away } = join;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
+        self.core.origins.ignored().into_iter().for_each(|origin| self.note_if_ignored(origin));
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
@@ -296,6 +297,7 @@ impl Dispatch {
             self.transfer.candidates.clear_rank(from);
             return self.advance().await;
         };
+        self.core.origins.ignored().into_iter().for_each(|origin| snapshot.gaps.forget(origin));
         self.note_answer(from, &snapshot);
         // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
@@ -450,7 +452,11 @@ impl Dispatch {
     /// as gaps if the cluster had a state but no member supplied it. Returns whether any events were skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
-        self.transfer.join.baseline = Vector::new();
+        for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
+            if self.core.origins.is_ignored(origin) {
+                self.skip_events(origin, last);
+            }
+        }
         for gap in &gaps {
             self.advance_to(gap.origin, gap.last);
             if self.transfer.join.state_existed && !restored {
