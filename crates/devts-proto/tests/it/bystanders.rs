@@ -141,6 +141,8 @@ fn bystander_that_stops_ignoring_gets_every_later_event() {
         world.run(Duration::from_millis(switch_after_ms));
         let skipped = position(&world, 1);
         ignore(&mut world, 1, false);
+        world.run(2 * SECOND);
+        assert_eq!(position(&world, 1), 5, "a skip in flight was discarded for good");
         emit(&mut world, 5);
         world.run(2 * SECOND);
         assert_eq!(world.events(1, 0), (skipped + 1..=10).collect::<Vec<_>>());

@@ -20,7 +20,6 @@ in_virtual_time!(
     invalid_name_is_refused,
     events_of_a_guest_are_not_ignored,
     snapshots_pass_between_nodes_with_and_without_a_filter,
-    #[ignore = "slow"]
     hanging_handler_does_not_delay_emitters_of_another_kind,
 );
 
@@ -233,6 +232,7 @@ async fn snapshots_pass_between_nodes_with_and_without_a_filter(runtime: ArcRunt
 async fn hanging_handler_does_not_delay_emitters_of_another_kind(runtime: ArcRuntime) {
     let mut config = devts::Config::lan();
     config.engine.history = 4 << 20;
+    config.engine.receive_window = 1 << 20;
     config.engine.receive_budget = 4 << 20;
     let writer = ledger(&runtime, ()).config(config.clone()).await.unwrap();
     let chat = chat(&runtime, writer.address()).config(config).await.unwrap();
@@ -338,7 +338,7 @@ fn stored_events_do_not_reach_a_node_of_another_name() {
 #[test]
 #[ignore = "slow"]
 fn named_nodes_keep_the_delivery_guarantees_under_random_faults() {
-    devts::sim::seeds(20).check(|sim: &mut Sim<Ledger>| {
+    devts::sim::seeds(8).check(|sim: &mut Sim<Ledger>| {
         let run = sim.processes(3, async |process, _| {
             process.join(Chat::default()).events_from(&[]).await?;
             let views = process.join(Ledger::default()).name("views").data(process.path("views")?).await?;

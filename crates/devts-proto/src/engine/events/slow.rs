@@ -96,11 +96,11 @@ impl EventDelivery {
         let mut slow = Vec::new();
         for (node, peer) in env.peers.iter_mut() {
             let reached = reached(&env.links, &env.neighbours, me, peer);
+            let offered = self.skips.limit_for(&env.links, &env.neighbours, peer).unwrap_or(self.window.last);
             // A member is blamed only while the window is full and it has events left to acknowledge.
             let blocks = blocked
                 && !peer.exclusion.is_excluded()
-                && reached
-                    < self.skips.limit_for(&env.links, &env.neighbours, peer).unwrap_or(self.window.last)
+                && reached < offered
                 && is_awaited(&env.links, &env.members, &env.neighbours, peer);
             let exclusion = &mut peer.exclusion;
             // The member's own position must advance. Merely being level with other stalled members is not
