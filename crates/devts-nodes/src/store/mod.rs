@@ -27,6 +27,7 @@
 //! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
 //! | run a cron job on one node | [`LeaseBuilder::schedule`] |
 //! | replicate your own state | [`Machine`], [`StoreHandle::apply`] |
+//! | apply a command at a later time | [`At::timers`] |
 //! | use the map from a node of another kind | [`RemoteStore`] |
 //! | inspect the cluster | [`status()`], [`leases()`] |
 //!
@@ -64,6 +65,7 @@ pub use api::lease::Lease;
 pub use api::lease_builder::LeaseBuilder;
 pub use api::node::Store;
 pub use api::schedule::Schedule;
+pub use api::timers::Timers;
 pub use cron::schedule::{Due, ScheduleError};
 pub use error::StoreError;
 pub use lease_state::jobs::Missed;
@@ -71,6 +73,7 @@ pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
 #[doc(hidden)]
 pub use machine::Never;
 pub use machine::check::Check;
+pub use machine::timers::TimerError;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
 pub(crate) use server::restore::replace::{Condition, Replace, Upload};

@@ -37,7 +37,7 @@ assert_types! { is_plain:
     nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::CausalContext, nodes::Snapshot,
     nodes::Stamp, nodes::Version, nodes::Write, nodes::WriteError, nodes::Written,
     store::At, store::Change, store::Check<Counter>, store::Due, store::LeaseInfo, store::Leases, store::Missed,
-    store::ScheduleError, store::Status, store::StoreError, store::Versioned,
+    store::ScheduleError, store::Status, store::StoreError, store::TimerError, store::Versioned,
 }
 
 assert_types! { is_shared:

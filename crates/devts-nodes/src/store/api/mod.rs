@@ -11,3 +11,4 @@ pub(crate) mod node;
 pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
+pub(super) mod timers;

@@ -116,7 +116,7 @@ impl Store {
         STORE
     }
 
-    /// Returns whether nodes of this kind belong to a store, with or without a state machine.
+    /// Returns whether nodes of this kind belong to a store, with or without a state machine or a name.
     #[doc(hidden)]
     pub fn is_kind(kind: &str) -> bool {
         is_store_kind(kind)
@@ -152,8 +152,16 @@ impl<M: Machine> Store<M> {
 /// Starts the periodic turns and the tasks of a node that has joined.
 fn start_timers(cx: &Cx) {
     let mut abandoned_runs = AbandonedRuns::default();
-    cx.every(TICK, Box::new(Server::tick));
-    cx.every(GAUGES, Box::new(Server::publish_gauges));
+    let tick = |server: &mut Server, cx: &mut Cx| {
+        server.tick(cx);
+        server.fire_timers(cx);
+    };
+    let publish_gauges = |server: &mut Server, cx: &mut Cx| {
+        server.publish_gauges(cx);
+        server.publish_timer_gauges(cx);
+    };
+    cx.every(TICK, Box::new(tick));
+    cx.every(GAUGES, Box::new(publish_gauges));
     cx.every(GAUGES, Box::new(move |server, cx| abandoned_runs.close(server, cx)));
     cx.every(COMPARE_INTERVAL, Box::new(Server::compare_maps));
     cx.every(COMPARE_INTERVAL, Box::new(Server::poll_peers));
@@ -163,6 +171,7 @@ fn start_timers(cx: &Cx) {
 #[devts::node("raft-store", kind = Self::KIND)]
 impl<M: Machine> devts::Node for Store<M> {
     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
+        self.server().set_kind(cx.kind());
         self.server().start(cx).await?;
         start_timers(cx);
         Ok(())

@@ -1,9 +1,11 @@
 //! `Check`: a linearizability checker for simulation tests. The Raft log supplies the order to verify, so no
 //! search is needed.
 
-use super::erased::{AnyMachine, AnyReply, downcast_state};
-use super::format::decode;
-use super::{At, Machine};
+use super::Machine;
+use super::digest::Digest;
+use super::erased::{AnyReply, downcast_state};
+use super::replay::{DecodedMachine, Input};
+use super::timers::PendingTimers;
 use crate::hash::{hash_bytes, hash_words};
 use crate::store::error::StoreError;
 use devts::codecs::Cbor;
@@ -15,8 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Give it to every node with [`Store::check`](crate::store::Store::check). Clones share their state. It
 /// verifies that:
 ///
-/// - After each command, every node has the same state and reply as a reference instance, even across
-///   restarts.
+/// - After each command, every node has the same state, reply and pending timers as a reference instance,
+///   even across restarts. So no timer is lost, and none fires twice.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
 ///
@@ -44,7 +46,8 @@ pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
 struct Record<M> {
     /// The reference instance. It applies each command when the first node does.
     model: M,
-    /// A hash of the state and the reply after each command, by its index.
+    model_timers: PendingTimers,
+    /// A hash of the state, the timers and the reply after each command, by its index.
     results: BTreeMap<u64, u64>,
     /// For each command id, the highest index that any caller had seen when the call started.
     seen_at_start: BTreeMap<u64, u64>,
@@ -81,6 +84,13 @@ impl<M: Machine> Check<M> {
         self.lock().violation.clone().map_or(Ok(()), Err)
     }
 
+    /// Returns the number of timers that are pending after the last command that any node has applied.
+    ///
+    /// Use it with `Sim::eventually` to check that all timers fire.
+    pub fn pending_timers(&self) -> usize {
+        self.lock().model_timers.len()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -94,8 +104,8 @@ pub(crate) trait Verifier: Send + Sync {
     fn highest_seen(&self) -> u64;
     /// A caller submits the command with this id.
     fn call_started(&self, id: u64);
-    /// The node has applied a command.
-    fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply);
+    /// The node has applied a command or a tick.
+    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply);
     /// A caller has received its reply, or this error.
     fn call_ended(&self, id: u64, error: Option<&StoreError>);
     /// A read that started when `highest_seen` was the highest index seen has observed the state at `index`.
@@ -117,14 +127,14 @@ impl<M: Machine> Verifier for Check<M> {
         record.seen_at_start.insert(id, highest_seen);
     }
 
-    fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply) {
-        let index = at.index;
+    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply) {
+        let Input { id, index, .. } = *input;
         let mut record = self.lock();
-        let result = result(downcast_state::<M>(state), reply);
+        let result = result(downcast_state::<M>(&*machine.state), &machine.timers, reply);
         if !record.results.contains_key(&index) {
-            let Ok(command) = decode::<M::Command>(command) else { return };
-            let reply = record.model.apply(command, &mut at.clone());
-            let expected = self::result(&record.model, &reply);
+            let Record { model, model_timers, .. } = &mut *record;
+            let Ok((reply, _)) = input.apply_to(model, model_timers) else { return };
+            let expected = self::result(model, model_timers, &*reply);
             record.results.insert(index, expected);
             let seen_at_start = record.seen_at_start.get(&id).copied();
             let earlier = record.applied_at.insert(id, index);
@@ -168,7 +178,8 @@ impl<M: Machine> Verifier for Check<M> {
     }
 }
 
-fn result<M: Machine>(state: &M, reply: &dyn AnyReply) -> u64 {
+fn result<M: Machine>(state: &M, timers: &PendingTimers, reply: &dyn AnyReply) -> u64 {
     let state = postcard::to_allocvec(&Cbor(state)).unwrap_or_default();
-    hash_words(&[hash_bytes(&state), hash_bytes(format!("{reply:?}").as_bytes())])
+    let timers = timers.extend_digest(Digest::default()).content;
+    hash_words(&[hash_bytes(&state), timers, hash_bytes(format!("{reply:?}").as_bytes())])
 }

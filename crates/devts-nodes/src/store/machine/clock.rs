@@ -66,3 +66,60 @@ impl Clocks {
         if earlier < agreed.saturating_sub(TOLERANCE) { times[times.len() / 2] } else { earlier }
     }
 }
+
+/// Keeps the time running for timers while it is far ahead of the clocks.
+///
+/// That is the case after the clocks have jumped forward and were corrected. The time would stand still until
+/// they catch up, which can take years. So the leader measures such a period with its monotonic clock. It
+/// advances the time itself, instead of a separate clock for timers, so that a fired command never sees a
+/// time before its deadline. The time runs slightly slow, so that the clocks catch up in the end.
+#[derive(Debug, Default)]
+pub(crate) struct Stall {
+    /// The time of the store, and our monotonic clock, when the measurement started.
+    start: Option<(Duration, Duration)>,
+}
+
+/// During a [`Stall`], the time loses one part in this many.
+const SLEW: u32 = 100;
+
+impl Stall {
+    pub(crate) fn is_active(&self) -> bool {
+        self.start.is_some()
+    }
+
+    /// Returns the time for a tick. `agreed` is the time of the last command.
+    pub(crate) fn time(&mut self, median: Duration, agreed: Duration, now: Duration) -> Duration {
+        if agreed.saturating_sub(median) <= TOLERANCE {
+            self.start = None;
+            return median.max(agreed);
+        }
+        let measured =
+            self.start.map(|(time, since)| time.saturating_add(now - since - (now - since) / SLEW));
+        measured.filter(|measured| *measured >= agreed).unwrap_or_else(|| {
+            self.start = Some((agreed, now));
+            agreed
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Stall};
+
+    #[test]
+    fn stalled_time_runs_slightly_slow_until_the_clocks_have_caught_up() {
+        let seconds = Duration::from_secs;
+        let mut stall = Stall::default();
+        let mut agreed = seconds(60);
+        for now in 0..=6000 {
+            agreed = stall.time(seconds(now), agreed, seconds(now));
+            assert!(now != 1000 || agreed == seconds(1050), "{agreed:?}");
+        }
+        assert_eq!((agreed, stall.is_active()), (seconds(6000), false));
+
+        assert_eq!(stall.time(seconds(0), seconds(6000), seconds(7000)), seconds(6000));
+        assert_eq!(stall.time(seconds(100), seconds(6000), seconds(7100)), seconds(6099));
+        assert_eq!(stall.time(seconds(100), seconds(9000), seconds(7100)), seconds(9000), "a second jump");
+        assert_eq!(stall.time(seconds(200), seconds(9000), seconds(7200)), seconds(9099));
+    }
+}

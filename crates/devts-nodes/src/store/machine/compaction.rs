@@ -3,10 +3,9 @@
 //! A compaction also measures the size of the state, and produces the digest that nodes compare.
 
 use super::digest::Sample;
-use super::replay::DecodedMachine;
+use super::replay::{DecodedMachine, EncodedState};
 use crate::store::error::StoreError;
 use crate::store::storage::encoded::EncodedMachine;
-use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ const SAMPLES: usize = 64;
 struct Sampling {
     index: u64,
     /// The encoding of the running state after that command, unless the state is too large.
-    served: Option<Bytes>,
+    served: Option<EncodedState>,
 }
 
 /// The compaction schedule of a state. It is reset when the state is replaced.
@@ -73,7 +72,7 @@ pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
 pub(crate) struct NextCompaction {
     /// The last command to fold into the state.
     pub(crate) index: u64,
-    pub(crate) served: Option<Bytes>,
+    pub(crate) served: Option<EncodedState>,
     pub(crate) takes_sample: bool,
 }
 
@@ -158,7 +157,7 @@ impl Compaction {
     }
 
     fn plan(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, max_len: usize) {
-        let served = (running_len(encoded) <= max_len).then(|| running.state.encode().ok()).flatten();
+        let served = (running_len(encoded) <= max_len).then(|| running.encode().ok()).flatten();
         self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
         self.planned = Some(Sampling { index: encoded.last(), served });
     }

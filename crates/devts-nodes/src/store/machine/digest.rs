@@ -37,7 +37,7 @@ impl Digest {
         next(&mut value)
     }
 
-    fn then(self, next: Digest) -> Digest {
+    pub(super) fn then(self, next: Digest) -> Digest {
         Digest {
             content: hash_words(&[self.content, next.content]),
             order: hash_words(&[self.order, next.order]),

@@ -6,9 +6,11 @@ use super::{At, Machine};
 use bytes::Bytes;
 use devts::Cluster;
 use devts::toolkit::schema_of;
-use std::any::Any;
+use std::any::{Any, TypeId};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The reply to a command. Only the caller knows its type.
@@ -30,6 +32,7 @@ pub(crate) trait AnyMachine: Any + Send {
 
 impl<M: Machine> AnyMachine for M {
     fn apply_encoded(&mut self, command: &[u8], at: &mut At) -> Result<Box<dyn AnyReply>, String> {
+        at.command_type = Some(TypeId::of::<M::Command>());
         Ok(Box::new(self.apply(decode(command)?, at)))
     }
 
@@ -60,7 +63,7 @@ type DecodeState = fn(&[u8], &dyn Fn(Field<'_>) -> bool) -> Result<Box<dyn AnyMa
 pub(crate) struct MachineType {
     /// Empty for a store without a state machine.
     pub(crate) name: &'static str,
-    /// The kind of the store's nodes.
+    /// The kind of the store's nodes. Once a node has joined, this includes the name under which it did.
     pub(crate) kind: &'static str,
     pub(crate) max_bytes: usize,
     pub(crate) default: fn() -> Box<dyn AnyMachine>,
@@ -89,6 +92,22 @@ impl MachineType {
                 _ => [schema_of::<M::Command>(), schema_of::<M>()],
             },
         }
+    }
+
+    /// Adopts the kind of a running node, which differs if the node was joined under a name.
+    pub(crate) fn set_kind(&mut self, kind: &str) {
+        // Interning keeps this type `Copy`. It costs one string for each name that the process ever uses.
+        static NAMED_KINDS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+        if self.kind != kind {
+            let mut kinds = NAMED_KINDS.lock().unwrap_or_else(PoisonError::into_inner);
+            self.kind = kinds.get(kind).copied().unwrap_or_else(|| Box::leak(Box::<str>::from(kind)));
+            kinds.insert(self.kind);
+        }
+    }
+
+    /// Returns whether this binary can decode a command.
+    pub(crate) fn can_decode(self, command: &[u8]) -> bool {
+        (self.makes_room)(command).is_some()
     }
 
     /// Returns whether this is `()`, which stands for a store without a state machine.
@@ -127,7 +146,7 @@ impl<M: Machine> Kind<M> {
     };
 }
 
-/// Returns whether nodes of this kind belong to a store, with or without a state machine.
+/// Returns whether nodes of this kind belong to a store, with or without a state machine or a name.
 pub(crate) fn is_store_kind(kind: &str) -> bool {
-    kind.strip_prefix(STORE).is_some_and(|name| name.is_empty() || name.starts_with('/'))
+    kind.strip_prefix(STORE).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '#']))
 }

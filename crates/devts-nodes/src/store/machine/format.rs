@@ -23,6 +23,12 @@ pub(crate) enum CommandEnvelope {
         /// The user's command, encoded as CBOR.
         command: Bytes,
     },
+    /// Advances the time, and fires the first timer if it is due then. Only a store with timers has these.
+    Tick {
+        /// The seed of the fired command's random numbers.
+        id: u64,
+        time: Duration,
+    },
 }
 
 /// Runs user code, and turns a panic into an error with the panic's message.
@@ -108,8 +114,17 @@ mod tests {
         assert_eq!(Codec::Cbor.decode::<Head>(STATE).unwrap(), head);
         assert_eq!(Codec::Cbor.decode::<Head>(LATER_STATE).unwrap(), head);
         assert_eq!(decode(&head.state), Ok(Stock { tea: 2 }));
-        let mut at = At { index: 1, time, random: 7 };
+        let mut at = At::seeded(1, time, 7);
         assert_eq!([at.random(), at.random()], [0x896c_0d1a_9bb5_b720, 0x08f6_64b1_7b9b_e7c7]);
+    }
+
+    /// All future releases must be able to read these bytes.
+    #[test]
+    fn tick_keeps_its_format() {
+        const TICK: &[u8] = b"\xa1\x64Tick\xa2\x62id\x07\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
+        let tick = CommandEnvelope::Tick { id: 7, time: Duration::new(300, 5) };
+        assert_eq!(encode(&tick).unwrap(), TICK);
+        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(TICK).unwrap(), tick);
     }
 
     /// All future releases must be able to read these bytes.

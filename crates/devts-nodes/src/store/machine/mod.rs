@@ -12,22 +12,27 @@ pub(crate) mod erased;
 pub(crate) mod fields;
 mod filter;
 pub(crate) mod format;
+mod head;
 pub(crate) mod replay;
 pub(crate) mod running;
 pub(crate) mod served;
+pub(crate) mod timers;
 
 use crate::hash::hash_words;
 use devts::Cluster;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::any::TypeId;
 use std::fmt;
 use std::time::Duration;
+use timers::{PendingTimers, Refusals};
 
 /// A deterministic state machine that a store replicates with Raft.
 ///
 /// Every node applies the same commands in the same order. Add it with
 /// [`Store::machine`](crate::store::Store::machine), change it with [`StoreHandle::apply`], and query it with
-/// [`StoreHandle::read`](super::StoreHandle::read).
+/// [`StoreHandle::read`](super::StoreHandle::read). A command can also schedule later commands, with
+/// [`At::timers`].
 ///
 /// # Examples
 ///
@@ -94,7 +99,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
     /// `raft-store/<NAME>`.
     const NAME: &'static str;
-    /// The maximum size of the state, encoded as CBOR. The default is 256 MiB, and it can be raised to 2 GiB.
+    /// The maximum size of the state and its timers, encoded as CBOR. The default is 256 MiB, and it can be
+    /// raised to 2 GiB.
     ///
     /// This is a soft limit. The size is measured at each compaction, and in between each command is assumed
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
@@ -153,13 +159,27 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-/// The deterministic context of a command: its log index, its time and random numbers. It is the same on all
-/// nodes.
-#[derive(Clone, Debug)]
+/// The deterministic context of a command: its log index, its time, random numbers and the pending timers. It
+/// is the same on all nodes.
+///
+/// A clone has its own copy of the timers, so changing them there has no effect on the store.
+#[derive(Clone)]
 pub struct At {
     index: u64,
     time: Duration,
     random: u64,
+    /// The timers of the state machine, which are moved here while it applies the command.
+    pub(crate) timers: PendingTimers,
+    pub(crate) refusals: Refusals,
+    /// The type of the commands in `timers`. In a unit test, the first use of the timers determines it.
+    pub(crate) command_type: Option<TypeId>,
+}
+
+impl fmt::Debug for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let At { index, time, random, .. } = self;
+        f.debug_struct("At").field("index", index).field("time", time).field("random", random).finish()
+    }
 }
 
 impl At {
@@ -191,7 +211,12 @@ impl At {
     /// assert_eq!(seen.apply((), &mut At::new(2, Duration::from_secs(65))), Duration::from_secs(5));
     /// ```
     pub fn new(index: u64, time: Duration) -> At {
-        At { index, time, random: index }
+        At::seeded(index, time, index)
+    }
+
+    fn seeded(index: u64, time: Duration, random: u64) -> At {
+        let timers = PendingTimers::default();
+        At { index, time, random, timers, refusals: Refusals::default(), command_type: None }
     }
 
     /// Returns the command's index in the Raft log. Indexes are unique and increasing, so they make good ids.
@@ -203,6 +228,9 @@ impl At {
     ///
     /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong
     /// clock does not move it. It never goes back: if an earlier command had a later time, this is that time.
+    ///
+    /// After most clocks have been set back, the time therefore stands still until they catch up. While a
+    /// [timer](At::timers) is pending it keeps running instead, 1 % slower than real time.
     pub fn time(&self) -> Duration {
         self.time
     }

@@ -6,8 +6,10 @@ use super::digest::Digest;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{CommandEnvelope, encode, guard};
-use crate::compat::store::head::{self, BaseContents, Head};
+use super::format::{CommandEnvelope, guard};
+use super::head;
+use super::timers::{PendingTimers, Refusals};
+use crate::compat::store::head::BaseContents;
 use crate::store::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use bytes::Bytes;
 use devts::codecs::Codec;
@@ -19,6 +21,7 @@ use std::time::Duration;
 pub(crate) struct DecodedMachine {
     machine_type: MachineType,
     pub(crate) state: Box<dyn AnyMachine>,
+    pub(crate) timers: PendingTimers,
     /// The time of the last command.
     pub(crate) time: Duration,
 }
@@ -29,19 +32,60 @@ impl fmt::Debug for DecodedMachine {
     }
 }
 
-/// A command that was applied.
-pub(crate) struct AppliedCommand {
+/// An encoded state, and the timers that were pending in it.
+pub(crate) struct EncodedState {
+    state: Bytes,
+    timers: PendingTimers,
+}
+
+impl EncodedState {
+    fn digest(&self) -> Digest {
+        self.timers.extend_digest(Digest::of(&self.state))
+    }
+}
+
+/// What a log entry gives to the state machine.
+pub(crate) struct Input {
     /// The id of its call.
     pub(crate) id: u64,
-    pub(crate) command: Bytes,
-    pub(crate) at: At,
+    pub(crate) index: u64,
+    time: Duration,
+    /// `None` for a tick, which takes its command from a timer.
+    command: Option<Bytes>,
+}
+
+impl Input {
+    pub(super) fn apply_to(
+        &self,
+        state: &mut dyn AnyMachine,
+        timers: &mut PendingTimers,
+    ) -> Result<(Box<dyn AnyReply>, Refusals), String> {
+        let Some(command) = self.command.clone().or_else(|| timers.take_due(self.time)) else {
+            return Ok((Box::new(()), Refusals::default()));
+        };
+        let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
+        let reply = state.apply_encoded(&command, &mut at);
+        *timers = at.timers;
+        Ok((reply?, at.refusals))
+    }
+}
+
+/// A command or a tick that was applied.
+pub(crate) struct AppliedCommand {
+    pub(crate) input: Input,
     pub(crate) reply: Box<dyn AnyReply>,
+    pub(crate) refusals: Refusals,
 }
 
 impl DecodedMachine {
     /// Returns the default state, before any command.
     pub(crate) fn initial(machine_type: MachineType) -> DecodedMachine {
-        DecodedMachine { machine_type, state: (machine_type.default)(), time: Duration::ZERO }
+        let timers = PendingTimers::default();
+        DecodedMachine { machine_type, state: (machine_type.default)(), timers, time: Duration::ZERO }
+    }
+
+    pub(super) fn encode(&self) -> Result<EncodedState, String> {
+        Ok(EncodedState { state: self.state.encode()?, timers: self.timers.clone() })
     }
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
@@ -61,7 +105,7 @@ impl DecodedMachine {
             };
         }
         if !encoded.has_base() {
-            let initial = || (machine_type.default)().encode();
+            let initial = || DecodedMachine::initial(machine_type).encode();
             let (base, _) =
                 guard(|| to_base(machine_type, initial()?, Duration::ZERO, 0, FieldSet::default())).map_err(
                     |why| format!("cannot store the initial state of `{}`: {why}", machine_type.name),
@@ -86,12 +130,13 @@ impl DecodedMachine {
         if written.len() == base.state.len() {
             return None;
         }
-        let contents = head::read::<FieldUsage>(base).ok()?;
+        let (contents, timers) = head::read(base).ok()?;
         let (_, stored) = decode_with_fields(self.machine_type, &contents.state, true).ok()?;
         let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
         if current.iter().all(|field| stored.contains(field)) {
             return None;
         }
+        let written = EncodedState { state: written, timers };
         to_base(self.machine_type, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
     }
 
@@ -114,7 +159,10 @@ impl DecodedMachine {
     }
 
     fn decode(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
-        let BaseContents { state: bytes, time, fields } = head::read(base)?;
+        let (BaseContents { state: bytes, time, fields }, timers) = head::read(base)?;
+        if let Some((key, _)) = timers.iter().find(|(_, timer)| !machine_type.can_decode(&timer.command)) {
+            return Err(format!("this binary cannot decode the command of the pending timer {key:?}"));
+        }
         let (state, in_use) = match &fields {
             Some(FieldUsage { defaults, in_use }) => {
                 let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
@@ -122,18 +170,21 @@ impl DecodedMachine {
             }
             None => decode_with_fields(machine_type, &bytes, false)?,
         };
-        Ok((DecodedMachine { machine_type, state, time }, in_use))
+        Ok((DecodedMachine { machine_type, state, timers, time }, in_use))
     }
 
-    /// Applies the command in the log entry at `index`.
+    /// Applies the command or the tick in the log entry at `index`.
     pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<AppliedCommand, String> {
         let applied = guard(|| {
-            let CommandEnvelope::Command { id, time, command } =
-                Codec::Cbor.decode(value).map_err(|_| "it was written by a newer release of devts")?;
+            let (id, time, command) = match Codec::Cbor.decode(value) {
+                Ok(CommandEnvelope::Command { id, time, command }) => (id, time, Some(command)),
+                Ok(CommandEnvelope::Tick { id, time }) => (id, time, None),
+                Err(_) => return Err("it was written by a newer release of devts".into()),
+            };
             self.time = self.time.max(time);
-            let at = At { index, time: self.time, random: id };
-            let reply = self.state.apply_encoded(&command, &mut at.clone())?;
-            Ok(AppliedCommand { id, command, at, reply })
+            let input = Input { id, index, time: self.time, command };
+            let (reply, refusals) = input.apply_to(&mut *self.state, &mut self.timers)?;
+            Ok(AppliedCommand { input, reply, refusals })
         });
         applied.map_err(|why| {
             format!(
@@ -159,13 +210,13 @@ pub(super) fn compact(
     machine_type: MachineType,
     encoded: &EncodedMachine,
     index: u64,
-    served: Option<Bytes>,
+    served: Option<EncodedState>,
 ) -> Result<Compacted, String> {
     let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
     loaded.replay(encoded, index)?;
-    let DecodedMachine { state, time, .. } = loaded;
-    let written = into_bytes(state)?;
-    let replayed = served.is_some().then(|| Digest::of(&written));
+    let DecodedMachine { state, timers, time, .. } = loaded;
+    let written = EncodedState { state: into_bytes(state)?, timers };
+    let replayed = served.is_some().then(|| written.digest());
     let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
     Ok(Compacted { base, digest, replayed })
 }
@@ -185,7 +236,7 @@ pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
 /// Each value is dropped before the next one is made, to keep the peak memory low.
 pub(super) fn to_base(
     machine_type: MachineType,
-    written: Bytes,
+    EncodedState { state: written, timers }: EncodedState,
     time: Duration,
     index: u64,
     in_use: FieldSet,
@@ -198,8 +249,8 @@ pub(super) fn to_base(
         return Err("it changes when it is serialized and deserialized".into());
     }
     let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
-    let head = encode(&Head::new(time, fields))?;
-    Ok((BaseState { head, state, index }, digest))
+    let head = head::write(time, fields, &timers)?;
+    Ok((BaseState { head, state, index }, timers.extend_digest(digest)))
 }
 
 /// Decodes a state, and collects the fields that occur in it.
@@ -224,11 +275,10 @@ fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, compact, encode,
-    };
+    use super::{At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, compact};
     use crate::store::Machine;
     use crate::store::machine::erased::downcast_state;
+    use crate::store::machine::format::encode;
     use serde::{Deserialize, Serialize};
     use std::time::Duration;
 

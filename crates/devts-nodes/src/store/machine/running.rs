@@ -8,6 +8,7 @@ use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::format::{catch, guard};
 use super::replay::{AppliedCommand, Compacted, DecodedMachine, compact, not_reproduced};
 use super::served::ServedState;
+use super::timers::PendingTimers;
 use crate::hash::hash_bytes;
 use crate::store::error::StoreError;
 use crate::store::raft::replica::{Applied, Effect};
@@ -40,6 +41,8 @@ pub(crate) struct RunningMachine {
     observers: Vec<Observer>,
     /// The highest log index that local readers and observers have seen.
     observed_index: u64,
+    /// How many timers the commands that this node has applied could not set.
+    refused_timers: u64,
     check: Option<Arc<dyn Verifier>>,
 }
 
@@ -70,6 +73,7 @@ impl RunningMachine {
             callers: Callers::default(),
             observers: Vec::new(),
             observed_index: 0,
+            refused_timers: 0,
             check: None,
         }
     }
@@ -87,6 +91,14 @@ impl RunningMachine {
     /// Returns the timestamp of the last command.
     pub(crate) fn time(&self) -> Duration {
         self.running.time
+    }
+
+    pub(crate) fn timers(&self) -> &PendingTimers {
+        &self.running.timers
+    }
+
+    pub(crate) fn refused_timers(&self) -> u64 {
+        self.refused_timers
     }
 
     pub(crate) fn fingerprints(&self) -> [u64; 2] {
@@ -119,7 +131,7 @@ impl RunningMachine {
         let is_needed = self.has_diverged || (!self.machine_type.is_none() && can_encode_in_turn(encoded));
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
-            state: self.running.state.encode(),
+            state: self.running.encode(),
             time: self.running.time,
             has_diverged: self.has_diverged,
         })
@@ -149,12 +161,17 @@ impl RunningMachine {
     ) -> Result<(), String> {
         let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
-        let AppliedCommand { id, command, at, reply } =
+        let AppliedCommand { input, reply, refusals } =
             self.running.apply(applied.position.index, payload)?;
         if let Some(check) = &self.check {
-            check.applied(id, &at, &command, self.state(), &*reply);
+            check.applied(&input, &self.running, &*reply);
         }
-        self.callers.end(id, Ok(reply));
+        if let Some(error) = refusals.last {
+            self.refused_timers += refusals.count;
+            let text = format!("command {} of `{}`: {error}", input.index, self.machine_type.name);
+            warn_throttled(node, module_path!(), "refused timer", text);
+        }
+        self.callers.end(input.id, Ok(reply));
         self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
         Ok(())
     }
@@ -235,13 +252,12 @@ impl RunningMachine {
             warn_throttled(node, module_path!(), "replay", &text);
             self.check.iter().for_each(|check| check.fail(&text));
         }
-        if base.state.len() > self.machine_type.max_bytes {
+        let len = base.head.len() + base.state.len();
+        if len > self.machine_type.max_bytes {
             let text = format!(
                 "the state of `{}` has {} bytes and exceeds its `MAX_BYTES` of {}: only commands for which \
                  `makes_room` is true are accepted",
-                self.machine_type.name,
-                base.state.len(),
-                self.machine_type.max_bytes
+                self.machine_type.name, len, self.machine_type.max_bytes
             );
             warn_throttled(node, module_path!(), "full", text);
         }

@@ -5,10 +5,9 @@
 
 use super::erased::MachineType;
 use super::fields::FieldSet;
-use super::replay::{Compacted, compact, not_reproduced, to_base};
+use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
 use crate::store::error::StoreError;
 use crate::store::storage::encoded::EncodedMachine;
-use bytes::Bytes;
 use devts::Cluster;
 use devts::toolkit::{unblock_disk, warn_throttled};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use std::time::Duration;
 /// The encoding of a node's running state.
 pub(crate) struct ServedState {
     pub(super) machine_type: MachineType,
-    pub(super) state: Result<Bytes, String>,
+    pub(super) state: Result<EncodedState, String>,
     /// The time of the last command.
     pub(super) time: Duration,
     /// Whether the node has seen two different states after the same command.

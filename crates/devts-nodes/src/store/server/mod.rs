@@ -43,6 +43,7 @@ use crate::store::waiters::writers::Writers;
 use availability::Shortfall;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
+use machine::timers::Ticker;
 use readiness::Readiness;
 use restore::replace::Replacement;
 use rollback::Rollback;
@@ -85,6 +86,7 @@ pub(crate) struct Server {
     members: Members,
     reconfiguration: Reconfiguration,
     clocks: Clocks,
+    ticker: Ticker,
     timer: ElectionTimer,
     transfers: Transfers,
     writers: Writers,
@@ -121,6 +123,7 @@ impl Server {
             members: Members::default(),
             reconfiguration: Reconfiguration::default(),
             clocks: Clocks::default(),
+            ticker: Ticker::default(),
             timer: ElectionTimer::default(),
             transfers: Transfers::default(),
             writers: Writers::default(),
@@ -136,6 +139,11 @@ impl Server {
     /// Returns the directory and the disk of a server that has not started.
     pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
         (self.directory, self.disk)
+    }
+
+    /// Sets the kind by which the server finds its peers, its data and its section of a backup.
+    pub(crate) fn set_kind(&mut self, kind: &str) {
+        self.machine_type.set_kind(kind);
     }
 
     pub(crate) fn set_neighbours(&mut self, directories: Vec<PathBuf>) {

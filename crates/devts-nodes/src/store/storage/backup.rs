@@ -100,11 +100,14 @@ impl StoreData {
 /// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
 ///
 /// If the file has no store of this kind, its first one is used. That is how a store gains a state machine.
-/// The data of another state machine is refused when it is decoded.
+/// The data of another state machine is refused when it is decoded. Stores that differ only in their names
+/// would accept each other's data, so there is no such guess among several stores if one of them has a name.
 pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
     let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
     let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));
-    let section = exact.or(stores.first());
+    let has_name = |section: &&Section| section.kind.as_ref().is_some_and(|kind| kind.contains('#'));
+    let is_ambiguous = stores.len() > 1 && (kind.contains('#') || stores.iter().any(has_name));
+    let section = exact.or(stores.first().filter(|_| !is_ambiguous));
     let section = section.ok_or_else(|| format!("has no store of the kind `{kind}`"))?;
     let (index, map) = postcard::from_bytes(&section.data).map_err(|_| DAMAGED)?;
     let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());

@@ -58,12 +58,10 @@ impl Server {
         if !(call.is_known || self.sees_quorum() && self.members.unverified().is_empty()) {
             return Ok(Admission::Unconfirmed);
         }
-        let clocks = &self.clocks;
-        let has_clock = |disk| disk == self.me || clocks.has_reading(disk);
-        if !self.replica.as_ref().is_some_and(|replica| replica.is_quorum(has_clock)) {
+        if !self.has_quorum_of_clocks() {
             return Ok(Admission::Retry(StoreError::NoMajority));
         }
-        let time = clocks.median(cx.wall(), cx.now(), self.machine.time());
+        let time = self.clocks.median(cx.wall(), cx.now(), self.machine.time());
         let id = cx.random();
         let check = self.machine.verifier().cloned();
         check.iter().for_each(|check| check.call_started(id));
@@ -75,6 +73,12 @@ impl Server {
         );
         self.advance(cx);
         Ok(Admission::Accepted { id, receiver, check })
+    }
+
+    /// Returns whether this node has read enough clocks that one wrong clock cannot move their median.
+    pub(super) fn has_quorum_of_clocks(&self) -> bool {
+        let has_clock = |disk| disk == self.me || self.clocks.has_reading(disk);
+        self.replica.as_ref().is_some_and(|replica| replica.is_quorum(has_clock))
     }
 
     /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode

@@ -1,8 +1,9 @@
-//! How the server drives the state machine: it admits and proposes commands, compacts the stored state, and
-//! compares that state with its peers.
+//! How the server drives the state machine: it admits and proposes commands, fires timers, compacts the
+//! stored state, and compares that state with its peers.
 
 pub(crate) mod admission;
 pub(crate) mod commands;
 mod compaction;
 mod divergence;
 pub(crate) mod polling;
+pub(super) mod timers;

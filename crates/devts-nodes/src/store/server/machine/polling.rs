@@ -23,6 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct MachineInfoRequest {
     /// The command index for which a sample is requested.
     index: u64,
+    /// The commands of the timers that the sender is about to fire.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    due_commands: Vec<Bytes>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +43,8 @@ pub(crate) struct MachineInfo {
     is_served: bool,
     /// The node's wall clock.
     wall: Duration,
+    /// Whether the node supports timers, and can decode all due commands of the request.
+    pub(super) can_fire: bool,
 }
 
 impl MachineInfo {
@@ -66,11 +71,19 @@ pub(crate) struct CanDecodeQuery {
 
 impl CanDecodeQuery {
     pub(crate) fn respond(&self, server: &Server) -> bool {
-        (server.machine_type.makes_room)(&self.command).is_some()
+        server.machine_type.can_decode(&self.command)
     }
 }
 
 impl MachineInfoRequest {
+    fn for_sample(index: u64) -> MachineInfoRequest {
+        MachineInfoRequest { index, due_commands: Vec::new() }
+    }
+
+    pub(super) fn for_timers(due_commands: Vec<Bytes>) -> MachineInfoRequest {
+        MachineInfoRequest { index: 0, due_commands }
+    }
+
     pub(crate) fn respond(&self, server: &Server, wall: Duration) -> MachineInfo {
         let [command_schema, state_schema] = server.machine.fingerprints();
         let sample = server.machine.compaction().sample(self.index);
@@ -80,6 +93,7 @@ impl MachineInfoRequest {
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
             wall,
+            can_fire: self.due_commands.iter().all(|command| server.machine_type.can_decode(command)),
         }
     }
 }
@@ -93,14 +107,16 @@ impl Server {
         let disks = self.members.of_store(replica.founders());
         let voters = replica.voters();
         self.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
-        let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
-        let others: Vec<(DiskId, Life)> =
-            disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
+        self.ticker.retain(|disk| disks.contains(&disk));
+        let others = self.peers(cx);
         let responses = async move {
             let query = async |(disk, life): (DiskId, Life)| {
                 let requested = node.now();
-                let info =
-                    node.request(life.node, MachineInfoRequest { index }).timeout(TIMEOUT).await.ok()?;
+                let info = node
+                    .request(life.node, MachineInfoRequest::for_sample(index))
+                    .timeout(TIMEOUT)
+                    .await
+                    .ok()?;
                 Some(Response { disk, life, info, requested, received: node.now() })
             };
             join_all(others.into_iter().map(query)).await
@@ -110,14 +126,24 @@ impl Server {
         });
     }
 
+    /// Returns the disk and the process of each other running node of the store.
+    pub(super) fn peers(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
+        let disks = self.replica.iter().flat_map(|replica| self.members.of_store(replica.founders()));
+        let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
+        disks.filter_map(|disk| Some((disk, life(disk)?))).collect()
+    }
+
     fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
-        let local = MachineInfoRequest { index }.respond(self, cx.wall());
+        let local = MachineInfoRequest::for_sample(index).respond(self, cx.wall());
         let mut samples = Vec::new();
         for Response { disk, life, info, requested, received } in responses {
             // The node may have restarted with another binary since it responded.
             let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
             if is_running && info.command_schema == local.command_schema {
                 self.members.mark_verified(life.node);
+                if info.can_fire {
+                    self.ticker.mark_verified(disk, life);
+                }
             }
             self.clocks.record(disk, Reading { wall: info.wall, requested, received });
             if info.state_schema == local.state_schema {
@@ -152,12 +178,30 @@ impl Server {
         // This can only happen in a single-node store, or with a majority of wrong clocks.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
         if ahead > clock::TOLERANCE {
+            let effect = match self.machine.timers().is_empty() {
+                true => "stands still until then",
+                false => "stays ahead while timers are pending",
+            };
             let text = format!(
-                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
-                 then. Check the time synchronisation of the store's machines",
+                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` {effect}. \
+                 Check the time synchronisation of the store's machines",
                 self.machine_type.name
             );
             warn_throttled(cx, module_path!(), "frozen time", text);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MachineInfo, MachineInfoRequest};
+    use devts::codecs::Codec;
+    use devts::toolkit::to_cbor;
+
+    #[test]
+    fn release_without_timers_gets_the_same_poll_and_cannot_fire() {
+        assert_eq!(to_cbor(&MachineInfoRequest::for_sample(7)).unwrap(), b"\xa1\x65index\x07");
+        let info: MachineInfo = Codec::Cbor.decode(b"\xa1\x68commands\x07").unwrap();
+        assert_eq!((info.command_schema, info.can_fire), (7, false));
     }
 }
