@@ -1,9 +1,11 @@
 //! The `Node` implementation of `Kv`: its handlers, its snapshots and its periodic work. No handler awaits.
 
 use super::backup::{Export, Import, Imported, SavedEntry};
-use super::event::Written;
+use super::event::{NamedWritten, Written};
 use super::everywhere::events::{ConfirmWrite, ConfirmWrites};
+use super::map::Write;
 use super::map::deadlines::{DeadlineSource, RemainingTtl};
+use super::name::map_name;
 use super::node::{Kv, KvInfo};
 use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
@@ -35,13 +37,16 @@ impl Node for Kv {
 
     #[on]
     fn written(&mut self, event: Written, cx: &mut Context<Self>) {
-        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
-        // arrival says nothing about when the TTL started.
-        let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
-            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
-        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        event.writes.into_iter().for_each(|write| self.apply(write, source));
-        self.confirmations.applied(cx.from(), &self.map);
+        if map_name(cx).is_none() {
+            self.apply_remote(event.writes, cx);
+        }
+    }
+
+    #[on]
+    fn named_written(&mut self, event: NamedWritten, cx: &mut Context<Self>) {
+        if map_name(cx) == Some(&event.map) {
+            self.apply_remote(event.writes, cx);
+        }
     }
 
     #[on]
@@ -135,6 +140,16 @@ impl Node for Kv {
 }
 
 impl Kv {
+    fn apply_remote(&mut self, writes: Vec<Write>, cx: &Context<Self>) {
+        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
+        // arrival says nothing about when the TTL started.
+        let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
+            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
+        writes.into_iter().for_each(|write| self.apply(write, source));
+        self.confirmations.applied(cx.from(), &self.map);
+    }
+
     fn merge_snapshot(&mut self, snapshot: NodeSnapshot) -> devts::Result {
         let NodeSnapshot { map, newest_evicted, countdowns, extra_writes } = snapshot;
         self.map.merge_with_outcomes(map, |map, key, outcome| self.notifier.applied(map, &key, outcome))?;

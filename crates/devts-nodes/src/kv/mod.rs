@@ -10,7 +10,7 @@
 //! |---|---|
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
 //! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
-//! | [`event`], [`operation`], [`error`], [`notice`], [`config`] | the inputs and outputs of a node |
+//! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`] | the inputs and outputs of a node |
 //! | [`remote`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`node`] | the state of a node, and its puts and deletes |
 //! | [`conditional`], [`ttl`], [`execute`] | creates and updates, expiry, and running an operation |
@@ -29,6 +29,7 @@ mod execute;
 pub(crate) mod handle;
 mod handlers;
 pub(crate) mod map;
+mod name;
 pub(crate) mod node;
 pub(crate) mod notice;
 mod operation;

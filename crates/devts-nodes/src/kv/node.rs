@@ -2,11 +2,12 @@
 
 use super::config::KvConfig;
 use super::error::KvError;
-use super::event::Written;
+use super::event::{NamedWritten, Written};
 use super::everywhere::pending::PendingConfirmations;
 use super::everywhere::rounds::Rounds;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
+use super::name::map_name;
 use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
@@ -58,6 +59,9 @@ pub struct KvInfo {
 /// A key can have up to 1 KiB, and a value up to 1 MiB. By default the map accepts a million keys and 256 MiB
 /// in total, which [`KvConfig::limits`] can raise. The map is lost when the last node stops, unless the nodes
 /// have a [data directory](devts::Builder::data).
+///
+/// A cluster can have several maps. A `Kv` that is joined under a [name](devts::Builder::name) replicates only
+/// with those of the same name.
 ///
 /// # Examples
 ///
@@ -193,7 +197,12 @@ impl Kv {
         writes: Vec<Write>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        cx.emit(Written { writes: writes.clone() })?;
+        match map_name(cx).map(str::to_owned) {
+            None => cx.emit(Written { writes: writes.clone() })?,
+            Some(map) => cx
+                .emit(NamedWritten { map, writes: writes.clone() })
+                .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes }))?,
+        }
         writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! `RemoteKv`: a client for nodes that hold no replica, and the requests that it sends to a `Kv` node.
 
 use super::map::{Change, KvMap};
+use super::name::{closest_replica, is_replica};
 use bytes::Bytes;
 use devts::errors::{ChannelError, RequestError};
+use devts::toolkit::warn_throttled;
 use devts::{Channel, Cluster, Event, Feed, FeedItem, NodeId};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
@@ -142,19 +144,61 @@ pub(crate) async fn forward_changes<T>(
 pub struct RemoteKv {
     cluster: Cluster,
     node: NodeId,
+    /// The name of the map that `node` must replicate, if the caller has given one.
+    name: Option<String>,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteKv {
     /// Creates a client that sends its requests to `node`.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteKv {
-        RemoteKv { cluster: cluster.clone(), node }
+        RemoteKv { cluster: cluster.clone(), node, name: None }
+    }
+
+    /// Addresses the map that was joined under this [name](devts::Builder::name).
+    ///
+    /// The client keeps its node if that is a replica of the map. Otherwise it switches to the replica in the
+    /// same process, or to any other in the current view. It never uses another map: if no member has this
+    /// name, every call fails with `NoHandler`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(guest: &devts::Cluster, member: devts::NodeId) -> devts::Result {
+    /// let carts = devts_nodes::RemoteKv::new(guest, member).named("carts");
+    /// carts.put("ada", "tea").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn named(self, name: &str) -> RemoteKv {
+        let node = closest_replica(&self.cluster, self.node, name).unwrap_or(self.node);
+        RemoteKv { node, name: Some(name.to_owned()), ..self }
+    }
+
+    /// Returns the node to send a call to. Fails if it is not a replica of the requested map, because it
+    /// would apply the call to its own map.
+    fn receiver(&self, event: &'static str) -> Result<NodeId, RequestError> {
+        let to = self.node;
+        let Some(name) = &self.name else { return Ok(to) };
+        if is_replica(self.cluster.view().member(to).ok_or(RequestError::NotMember { to })?, name) {
+            return Ok(to);
+        }
+        let text = format!(
+            "cannot reach the map {name:?}: no `Kv` had this name when the client was created. Check the name, \
+             or call `RemoteKv::named` again once the map has joined"
+        );
+        warn_throttled(&self.cluster, "devts::kv", "no such map", text);
+        Err(RequestError::NoHandler { to, name: event })
+    }
+
+    async fn request<E: Event>(&self, request: E) -> Result<E::Reply, RequestError> {
+        self.cluster.request(self.receiver(E::NAME)?, request).await
     }
 
     /// Returns the value of a key.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, RequestError> {
         let read = ReadRequest { key: key.into(), is_prefix: false, after: None };
-        Ok(self.cluster.request(self.node, read).await?.entries.pop().map(|(_, value)| value))
+        Ok(self.request(read).await?.entries.pop().map(|(_, value)| value))
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key.
@@ -165,7 +209,7 @@ impl RemoteKv {
         loop {
             let after = entries.last().map(|(key, _)| key.clone());
             let read = ReadRequest { key: prefix.into(), is_prefix: true, after };
-            let page = self.cluster.request(self.node, read).await?;
+            let page = self.request(read).await?;
             entries.extend(page.entries);
             if !page.has_more {
                 return Ok(entries);
@@ -176,7 +220,7 @@ impl RemoteKv {
     /// Sets the value of a key.
     pub async fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<(), RequestError> {
         let put = PutRequest { key: key.into(), value: Some(value.into()) };
-        self.cluster.request(self.node, put).await.map(drop)
+        self.request(put).await.map(drop)
     }
 
     /// Sets the value of a key, which expires after `ttl`.
@@ -187,18 +231,18 @@ impl RemoteKv {
         ttl: Duration,
     ) -> Result<(), RequestError> {
         let put = PutWithTtlRequest { key: key.into(), value: Some(value.into()), ttl };
-        self.cluster.request(self.node, put).await.map(drop)
+        self.request(put).await.map(drop)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value. See
     /// [`Kv::touch`](crate::Kv::touch).
     pub async fn touch(&self, key: &str, ttl: Duration) -> Result<bool, RequestError> {
-        self.cluster.request(self.node, PutWithTtlRequest { key: key.into(), value: None, ttl }).await
+        self.request(PutWithTtlRequest { key: key.into(), value: None, ttl }).await
     }
 
     /// Deletes a key, and returns whether it had a value.
     pub async fn delete(&self, key: &str) -> Result<bool, RequestError> {
-        self.cluster.request(self.node, PutRequest { key: key.into(), value: None }).await
+        self.request(PutRequest { key: key.into(), value: None }).await
     }
 
     /// Streams all later changes of keys that start with `prefix`.
@@ -206,8 +250,11 @@ impl RemoteKv {
     /// Returns once the node has registered the watcher, so no later change is missed.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
-        let changes =
-            RemoteChanges(self.cluster.open(self.node, WatchRequest { prefix: prefix.into() }).await?);
+        let node = self.receiver(WatchRequest::NAME).map_err(|error| match error {
+            RequestError::NotMember { to } => ChannelError::NotMember { to },
+            _ => ChannelError::NoHandler { peer: self.node },
+        })?;
+        let changes = RemoteChanges(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {

@@ -102,6 +102,22 @@ impl<E> EmitError<E> {
         }
     }
 
+    /// Converts the event that the error gives back, and keeps the reason.
+    pub fn map<T>(self, convert: impl FnOnce(E) -> T) -> EmitError<T> {
+        let convert = |event: Unsent<E>| Unsent::new(convert(event.into_inner()));
+        match self {
+            EmitError::Full(event) => EmitError::Full(convert(event)),
+            EmitError::TooLarge { len, max, event } => {
+                EmitError::TooLarge { len, max, event: convert(event) }
+            }
+            EmitError::Encode { source, event } => EmitError::Encode { source, event: convert(event) },
+            EmitError::Name { name, event } => EmitError::Name { name, event: convert(event) },
+            EmitError::StorageFull(event) => EmitError::StorageFull(convert(event)),
+            EmitError::Stopped(event) => EmitError::Stopped(convert(event)),
+            EmitError::Unacknowledged(event) => EmitError::Unacknowledged(convert(event)),
+        }
+    }
+
     /// Always returns `false`, because `emit` has no timeout.
     pub fn is_timeout(&self) -> bool {
         false

@@ -1,6 +1,7 @@
 //! Queries every member until it has confirmed a batch of writes, has left or has run out of time.
 
 use super::events::{ConfirmWrite, ConfirmWrites, WriteId};
+use crate::kv::name::replica_kind;
 use devts::errors::RequestError;
 use devts::{Cluster, Member, NodeId};
 use futures_util::future::{join_all, try_join_all};
@@ -54,8 +55,11 @@ impl Query {
     pub(super) async fn run(&mut self, calls: &[Writes], method: Method) {
         loop {
             let view = self.cluster.view();
-            let is_new =
-                |member: &&Member| member.kind == "kv" && member.ready && !self.queried.contains(&member.id);
+            let is_new = |member: &&Member| {
+                member.kind == replica_kind(&self.cluster)
+                    && member.ready
+                    && !self.queried.contains(&member.id)
+            };
             let members: Vec<NodeId> = view.iter().filter(is_new).map(|member| member.id).collect();
             if members.is_empty() {
                 return;

@@ -4,9 +4,10 @@
 //! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
 use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::version::Version;
-use devts::{Cluster, Context, Event, Member, Node, NodeId};
+use devts::{Cluster, Context, Event, Member, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -81,10 +82,11 @@ impl Kv {
     }
 }
 
-/// Returns the other `Kv` nodes that are ready, longest-running first.
+/// Returns the other replicas of this map that are ready, longest-running first.
 fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
     let view = cluster.view();
-    let is_peer = |member: &&Member| member.kind == Kv::kind() && member.ready && member.id != cluster.id();
+    let is_peer =
+        |member: &&Member| member.kind == replica_kind(cluster) && member.ready && member.id != cluster.id();
     let mut peers: Vec<&Member> = view.iter().filter(is_peer).collect();
     peers.sort_by_key(|member| member.boot);
     peers.iter().take(MAX_PEERS).map(|member| member.id).collect()

@@ -12,10 +12,11 @@ use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
 use crate::kv::map::Write;
 use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::snapshot::{Countdown, Countdowns};
 use bytes::Bytes;
-use devts::{Cluster, Context, Member, Node};
+use devts::{Cluster, Context, Member};
 use std::time::Duration;
 
 /// A node delays expiry by this much for each longer-running node, so that normally only one node emits a
@@ -153,10 +154,11 @@ impl Kv {
         }
     }
 
-    /// Returns the number of `Kv` nodes that have been running longer than this one.
+    /// Returns the number of replicas of this map that have been running longer than this one.
     fn longer_running_nodes(&self, cluster: &Cluster) -> u32 {
         let seniority = (self.boot, cluster.id());
-        let is_older = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < seniority;
+        let is_older =
+            |member: &&Member| member.kind == replica_kind(cluster) && (member.boot, member.id) < seniority;
         cluster.view().iter().filter(is_older).count() as u32
     }
 }
