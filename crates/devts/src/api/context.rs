@@ -4,6 +4,7 @@ use crate::api::channel::{Channel, ChannelError};
 use crate::api::cluster::Cluster;
 use crate::api::emit::{self, EmitError};
 use crate::api::event_reader::EventReader;
+use crate::api::everywhere::confirmation::Confirmation;
 use crate::api::handle::NodeHandle;
 use crate::api::reply::{Deferred, Reply};
 use crate::api::send::{self, SendError};
@@ -11,6 +12,8 @@ use crate::api::task::Task;
 use crate::api::turn::Turn;
 use crate::message::event::Event;
 use crate::node_core::Core;
+use crate::node_core::outgoing::AnyEvent;
+use crate::queues::outbox::Caller;
 use crate::sync::oneshot::oneshot;
 use crate::sync::scope::untraced;
 use crate::sync::{lock, unblock};
@@ -130,6 +133,39 @@ impl<N> Context<N> {
     /// large or cannot be encoded, if the disk is full, or if the node has stopped.
     pub fn emit<E: Event>(&mut self, event: E) -> Result<(), EmitError<E>> {
         emit::emit_now(self.core(), event)
+    }
+
+    /// Like [`Context::emit`], and returns a future that completes when every member of this node's kind has
+    /// applied the event. See [`Emit::everywhere`](crate::operations::Emit::everywhere) for the guarantees.
+    ///
+    /// Pass the future to [`Context::then`] or to a task. Awaited in a turn, it fails immediately, because two
+    /// handlers that wait for each other's node would deadlock.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Context::emit`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
+    /// # #[event("tick")]
+    /// # struct Tick(u32);
+    /// # struct Clock { ticks: u32 }
+    /// # #[devts::node("clock")]
+    /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let node = devts::join((), Clock { ticks: 0 }).await?;
+    /// let tick = node.with(|clock, cx| cx.emit_everywhere(Tick(1)).inspect(|_| clock.ticks += 1));
+    /// let confirmation = tick.await??;
+    /// confirmation.await?;
+    /// # Ok(node.stop().await?) }) }
+    /// ```
+    pub fn emit_everywhere<E: Event>(&mut self, event: E) -> Result<Confirmation, EmitError<E>> {
+        match self.core().emit_numbered(&AnyEvent::new(&event), false, Caller::Turn) {
+            Ok(emitted) => Ok(Confirmation::start(Cluster::clone(self), emitted, false)),
+            Err(refused) => Err(EmitError::new(refused, event)),
+        }
     }
 
     /// Sends an event to one node without waiting. See [`Cluster::send`] for the delivery guarantees.

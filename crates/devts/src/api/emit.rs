@@ -1,5 +1,6 @@
 //! The future and the errors of `emit`, which broadcasts an event to all other nodes.
 
+use crate::api::everywhere::future::Everywhere;
 use crate::api::unaccepted::Unaccepted;
 use crate::error;
 use crate::message::event::Event;
@@ -10,7 +11,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 /// An event that an error gives back to the caller, because it was not accepted or not confirmed.
@@ -77,7 +78,7 @@ pub enum EmitError<E> {
 }
 
 impl<E> EmitError<E> {
-    fn new(refused: Refused, event: E) -> EmitError<E> {
+    pub(crate) fn new(refused: Refused, event: E) -> EmitError<E> {
         let event = Unsent::new(event);
         match refused {
             Refused::TooLarge { len, max } => EmitError::TooLarge { len, max, event },
@@ -169,6 +170,7 @@ impl<E> StdError for EmitError<E> {
 /// The future returned by [`Cluster::emit`](crate::Cluster::emit).
 #[must_use = "nothing is emitted until this is awaited"]
 pub struct Emit<'a, E> {
+    core: &'a Arc<Core>,
     event: Unaccepted<'a, E>,
     to_self: bool,
     /// Completes once the accepted event has been persisted.
@@ -181,8 +183,8 @@ type Synced<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 impl<E> Unpin for Emit<'_, E> {}
 
 impl<'a, E: Event> Emit<'a, E> {
-    pub(crate) fn new(core: &'a Core, event: E) -> Emit<'a, E> {
-        Emit { event: Unaccepted::new(core, event), to_self: false, synced: None }
+    pub(crate) fn new(core: &'a Arc<Core>, event: E) -> Emit<'a, E> {
+        Emit { core, event: Unaccepted::new(core, event), to_self: false, synced: None }
     }
 
     /// Also delivers the event to this node. The node handles its own events in the order in which it emitted
@@ -190,6 +192,49 @@ impl<'a, E: Event> Emit<'a, E> {
     pub fn include_self(mut self) -> Emit<'a, E> {
         self.to_self = true;
         self
+    }
+
+    /// Waits until the event is durable on this node, and every ready member of this node's
+    /// [kind](crate::Cluster::kind) has applied it: its handler has succeeded, or it has restored a snapshot
+    /// that contains the event.
+    ///
+    /// This normally takes one round trip, which concurrent calls share. A member that leaves or fails in the
+    /// meantime is no longer waited for. In a handler, use
+    /// [`Context::emit_everywhere`](crate::Context::emit_everywhere).
+    ///
+    /// # Errors
+    ///
+    /// The future returns [`EverywhereError::Unconfirmed`](crate::errors::EverywhereError::Unconfirmed) with
+    /// the members that could not apply the event, or did not confirm it within the
+    /// [time limit](Everywhere::timeout). After any other error, the event was not emitted.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the event may have been emitted, and is then replicated
+    /// as usual.
+    ///
+    /// # Panics
+    ///
+    /// Panics if this future has already emitted its event.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
+    /// # #[event("tick")]
+    /// # struct Tick(u32);
+    /// # struct Clock { ticks: u32 }
+    /// # #[devts::node("clock")]
+    /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let node = devts::join((), Clock { ticks: 0 }).await?;
+    /// node.emit(Tick(1)).include_self().everywhere().await?;
+    /// assert_eq!(node.with(|clock, _| clock.ticks).await?, 1);
+    /// # Ok(node.stop().await?) }) }
+    /// ```
+    pub fn everywhere(self) -> Everywhere<'a, E> {
+        assert!(self.synced.is_none(), "`everywhere` must be called before the future is polled");
+        Everywhere::new(self.core, self.event, self.to_self)
     }
 }
 

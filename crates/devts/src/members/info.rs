@@ -2,6 +2,8 @@
 //! decoded.
 
 use crate::error;
+use crate::members::legacy_digest;
+use crate::members::status::Statuses;
 use crate::sync::lock;
 use bytes::Bytes;
 use devts_codec::encode::{self, CodecError, EncodeError};
@@ -19,12 +21,8 @@ use std::sync::Mutex;
 /// The maximum size of each per-node map and cache: twice the largest supported cluster.
 const MAX_ENTRIES: usize = 4096;
 
-/// The kind of `devts_nodes::Kv`, and the schema of its `KvInfo`.
-const KV_KIND: &str = "kv";
-const KV_DIGEST_SCHEMA: &str = "{entries:u64,digest:u64}";
-
-/// An encoded info and its schema.
-#[derive(Clone, Debug, Default)]
+/// An encoded info or status, and its schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Published {
     pub(crate) info: Bytes,
     pub(crate) schema: String,
@@ -32,17 +30,25 @@ pub(crate) struct Published {
 
 /// Encodes a node's info, and checks it against the size limit.
 pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError> {
+    encode_within(info, MAX_INFO)
+}
+
+pub(crate) fn encode_within(info: &impl Serialize, max: usize) -> Result<Published, InfoError> {
     let mut body = Vec::new();
-    match encode::append(&mut body, [], info, MAX_INFO) {
+    match encode::append(&mut body, [], info, max) {
         Ok(_) => Ok(Published { info: body.into(), schema: Layout::of_value(info).to_string() }),
         Err(EncodeError::TooLarge { len, max }) => Err(InfoError::TooLarge { len, max }),
         Err(EncodeError::Serde(error)) => Err(InfoError::Encode(error)),
     }
 }
 
-/// The schemas of the members' infos, used to prevent an info from being decoded as the wrong type.
+/// What is known about the members beyond their membership records.
 #[derive(Debug, Default)]
-pub(crate) struct Infos(Mutex<Schemas>);
+pub(crate) struct Infos {
+    /// Prevents an info from being decoded as the wrong type.
+    schemas: Mutex<Schemas>,
+    pub(crate) statuses: Statuses,
+}
 
 #[derive(Debug, Default)]
 struct Schemas {
@@ -69,36 +75,36 @@ impl Infos {
     /// Records the schema of a node's info, which is identified by its checksum. `is_known` returns whether a
     /// node is a member or may rejoin.
     pub(crate) fn learn(&self, node: NodeId, info: u32, schema: String, is_known: impl Fn(&NodeId) -> bool) {
-        let schemas = &mut lock(&self.0).schemas;
+        let schemas = &mut lock(&self.schemas).schemas;
         evict_for(schemas, &node, is_known);
         schemas.insert(node, (info, schema));
     }
 
     /// Records the schema of this node's own info. The engine also reports it, but only after the update.
     pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], schema: &str) {
-        lock(&self.0).schemas.insert(node, (crc32c::crc32c(info), schema.to_owned()));
+        lock(&self.schemas).schemas.insert(node, (crc32c::crc32c(info), schema.to_owned()));
     }
 
-    /// Returns whether a member's info is the digest of a `Kv`, which changes with every write.
-    ///
-    /// Applications read that digest with `Member::info`, so it has to be published as info, and membership
-    /// records have no flag to mark it. It is recognised by the node's kind and the info's schema instead.
-    pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
-        let is_digest = |(checksum, schema): &(u32, String)| {
-            schema == KV_DIGEST_SCHEMA && *checksum == crc32c::crc32c(&claim.info)
-        };
-        claim.kind == KV_KIND && lock(&self.0).schemas.get(&claim.life.node).is_some_and(is_digest)
+    /// Returns whether a member's info is a [`legacy_digest`].
+    pub(crate) fn is_legacy_digest(&self, claim: &Claim) -> bool {
+        lock(&self.schemas).schemas.get(&claim.life.node).is_some_and(|(checksum, schema)| {
+            legacy_digest::matches(&claim.kind, schema) && *checksum == crc32c::crc32c(&claim.info)
+        })
     }
 
     /// Returns a description of the mismatch if decoding this node's info as `T` would produce wrong values.
     pub(crate) fn misread<T: DeserializeOwned>(&self, node: NodeId, info: &[u8]) -> Option<String> {
-        let known = lock(&self.0);
-        let (_, schema) = known.schemas.get(&node).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
-        let key = (schema.clone(), type_name::<T>());
-        if let Some(misread) = known.misread.get(&key) {
+        let (checksum, schema) = lock(&self.schemas).schemas.get(&node)?.clone();
+        (checksum == crc32c::crc32c(info)).then(|| self.misread_schema::<T>(schema))?
+    }
+
+    /// Like [`Infos::misread`], for a value with this schema.
+    pub(crate) fn misread_schema<T: DeserializeOwned>(&self, schema: String) -> Option<String> {
+        let key = (schema, type_name::<T>());
+        if let Some(misread) = lock(&self.schemas).misread.get(&key) {
             return misread.clone();
         }
-        drop(known); // computing the schema runs the user's `Deserialize`
+        // The lock is not held here, because computing the schema runs the user's `Deserialize`.
         let misread = Layout::parse(&key.0).misread_as(&Layout::parse(&schema::of_decoded::<T>()));
         let misread = misread.filter(|misread| misread.is_certain).map(|misread| {
             format!(
@@ -106,18 +112,19 @@ impl Infos {
                 misread.what
             )
         });
-        let known = &mut lock(&self.0).misread;
+        let known = &mut lock(&self.schemas).misread;
         evict_for(known, &key, |_| true);
         known.insert(key, misread.clone());
         misread
     }
 }
 
-/// An error from setting a node's info or advertised address.
+/// An error from setting a node's info, status or advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InfoError {
-    /// The encoded info exceeds 4 KiB. The limit is small because every member stores a copy.
+    /// The encoded info exceeds 4 KiB, or the status 256 bytes. The limits are small because every member
+    /// stores a copy.
     TooLarge {
         /// The encoded length in bytes.
         len: usize,

@@ -1,6 +1,6 @@
 //! Cluster members, and the events that report changes to them.
 
-use crate::members::info::Infos;
+use crate::members::info::{Infos, Published};
 use crate::members::kind;
 use bytes::Bytes;
 use devts_codec::encode::{CodecError, DecodeError, decode};
@@ -34,8 +34,8 @@ pub struct Member {
 #[derive(Clone)]
 struct Info {
     bytes: Bytes,
-    /// See [`Infos::is_kv_digest`].
-    is_kv_digest: bool,
+    /// See [`legacy_digest`](super::legacy_digest).
+    is_legacy_digest: bool,
     infos: Arc<Infos>,
 }
 
@@ -57,16 +57,16 @@ impl Member {
             ready: claim.ready,
             info: Info {
                 bytes: claim.info.clone(),
-                is_kv_digest: infos.is_kv_digest(claim),
+                is_legacy_digest: infos.is_legacy_digest(claim),
                 infos: infos.clone(),
             },
         }
     }
 
-    /// Returns whether the only difference from `previous` is the digest of a `Kv`.
+    /// Returns whether the only difference from `previous` is a [`legacy_digest`](super::legacy_digest).
     pub(crate) fn is_digest_update_of(&self, previous: &Member) -> bool {
-        self.info.is_kv_digest
-            && previous.info.is_kv_digest
+        self.info.is_legacy_digest
+            && previous.info.is_legacy_digest
             && (self.life(), self.address, self.ready) == (previous.life(), previous.address, previous.ready)
     }
 
@@ -92,18 +92,47 @@ impl Member {
     }
 
     /// Decodes the metadata that the member has published with [`Builder::info`](crate::Builder::info) or
-    /// [`Cluster::set_info`](crate::Cluster::set_info).
+    /// [`Cluster::set_info`](crate::Cluster::set_info). For a member that has published only a
+    /// [status](Member::status), this decodes the status.
     ///
     /// # Errors
     ///
     /// Fails if the member has published nothing, or a value that is not a `T`.
     pub fn info<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         let Info { bytes, infos, .. } = &self.info;
-        let info = decode(bytes)?;
-        match infos.misread::<T>(self.id, bytes) {
-            Some(misread) => Err(DecodeError::Serde(CodecError::Misread(misread.into()))),
-            None => Ok(info),
+        if bytes.is_empty()
+            && let Ok(Some(status)) = self.status()
+        {
+            return Ok(status);
         }
+        checked(decode(bytes)?, infos.misread::<T>(self.id, bytes))
+    }
+
+    /// Decodes the latest value that this node has received from the member's
+    /// [`Cluster::set_status`](crate::Cluster::set_status). Returns `None` if there is none yet.
+    ///
+    /// A status is not part of a view, so two calls can return different values.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the status is not a `T`.
+    pub fn status<T: DeserializeOwned>(&self) -> Result<Option<T>, DecodeError> {
+        let infos = &self.info.infos;
+        match infos.statuses.get(self.life()) {
+            Some(Published { info, schema }) => {
+                checked(Some(decode(&info)?), infos.misread_schema::<T>(schema))
+            }
+            None if self.info.is_legacy_digest => self.info().map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+/// Returns a decoded value, unless its schema shows that it was `misread`.
+fn checked<T>(value: T, misread: Option<String>) -> Result<T, DecodeError> {
+    match misread {
+        Some(misread) => Err(DecodeError::Serde(CodecError::Misread(misread.into()))),
+        None => Ok(value),
     }
 }
 
@@ -122,7 +151,8 @@ pub enum PeerEvent {
     /// A node joined. Members that joined before this node are not reported; they are part of its initial
     /// view.
     Joined(Member),
-    /// The member became ready, or its info or address changed. A new digest of a `Kv` is not reported.
+    /// The member became ready, or its info or address changed. A new [status](Member::status) is not
+    /// reported.
     Updated(Member),
     /// The member left the cluster.
     Left(Member),
@@ -219,7 +249,7 @@ pub(super) mod tests {
     pub(in crate::members) fn member(number: u64) -> Member {
         let id = NodeId::new(number).unwrap();
         let address = ([127, 0, 0, 1], 1).into();
-        let info = Info { bytes: Bytes::from_static(&[5]), is_kv_digest: false, infos: Arc::default() };
+        let info = Info { bytes: Bytes::from_static(&[5]), is_legacy_digest: false, infos: Arc::default() };
         Member { id, boot: 1, kind: "k".into(), address, ready: true, info }
     }
 

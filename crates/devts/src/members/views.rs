@@ -52,7 +52,7 @@ impl View {
         Arc::make_mut(&mut self.0).0 = version;
     }
 
-    /// Returns whether this event changes only the digest of a `Kv`.
+    /// Returns whether this event changes only a [`legacy_digest`](super::legacy_digest).
     fn is_digest_update(&self, event: &PeerEvent) -> bool {
         let PeerEvent::Updated(member) = event else { return false };
         self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
@@ -194,7 +194,7 @@ struct ViewState {
     subscribers: Slab<Arc<Changes>>,
     /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
-    /// The number of changes so far that only updated the digest of a `Kv`. Subscribers do not see these, but
+    /// The number of changes so far that only updated a legacy digest. Subscribers do not see these, but
     /// the engine's view versions count them. They are subtracted to keep the subscribers' versions
     /// consecutive.
     unreported: u64,
@@ -246,8 +246,8 @@ impl Views {
         self.notify(state, changes);
     }
 
-    /// Applies changes to the view and publishes each with its version. Changes that only update the digest
-    /// of a `Kv` are applied, but not published.
+    /// Applies changes to the view and publishes each with its version. Changes that only update a legacy
+    /// digest are applied, but not published.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
         let mut state = lock(&self.0);
         let mut reported = Vec::new();
@@ -263,7 +263,7 @@ impl Views {
         self.notify(state, &reported);
     }
 
-    /// Returns whether the last of the `pending` changes only updates the digest of a `Kv`.
+    /// Returns whether the last of the `pending` changes only updates a legacy digest.
     pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
         let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
             return false;

@@ -1,0 +1,67 @@
+//! Queries a member until it has reported on some events, or is gone.
+
+use crate::api::cluster::Cluster;
+use crate::api::request::RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
+use crate::members::member::Member;
+use crate::message::applied::{AppliedQuery, UnappliedCause};
+use crate::node_core::rounds::{Response, Responses};
+use crate::sync::backoff::Backoff;
+use crate::sync::lock;
+use devts_proto::Life;
+use std::sync::Arc;
+use std::time::Duration;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+
+/// Returns the other members of this node's kind that are ready.
+///
+/// A member that is not ready serves nothing yet, and may be waiting for a snapshot for a long time.
+pub(super) fn peers(cluster: &Cluster) -> Vec<Life> {
+    let is_peer =
+        |member: &&Member| member.kind == cluster.kind() && member.ready && member.id != cluster.id();
+    cluster.view().iter().filter(is_peer).map(Member::life).collect()
+}
+
+/// Adds the response of a member to `responses`. The callers own the time limits, so this retries for as long
+/// as one of them has a reference to `responses` too.
+pub(super) async fn query_member(
+    cluster: &Cluster,
+    member: Life,
+    query: &AppliedQuery,
+    responses: &Arc<Responses>,
+) {
+    let mut backoff = BACKOFF;
+    while Arc::strong_count(responses) > 1 {
+        if let Some(response) = attempt(cluster, member, query).await {
+            lock(responses).insert(member, response);
+            return;
+        }
+        cluster.sleep(backoff.next_delay()).await;
+    }
+}
+
+async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Option<Response> {
+    if lock(&cluster.core.rounds).unsupported.contains(&member) {
+        return Some(Response::Unsupported);
+    }
+    match cluster.request(member.node, query.clone()).await {
+        Ok(report) => {
+            // A slow concurrent handler must not hold up the other events of a round. Its caller continues
+            // with a query for that event alone.
+            let is_single = query.first == query.last;
+            let report = report?;
+            let is_running = report.cause(query.first) == Some(UnappliedCause::Running);
+            (!is_single || !is_running).then_some(Response::Report(report))
+        }
+        Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => Some(Response::Gone),
+        Err(NoHandler { .. }) => {
+            let peers = peers(cluster);
+            let unsupported = &mut lock(&cluster.core.rounds).unsupported;
+            unsupported.retain(|known| peers.contains(known));
+            unsupported.insert(member);
+            Some(Response::Unsupported)
+        }
+        Err(Stopped) => Some(Response::Stopped),
+        Err(_) => None,
+    }
+}

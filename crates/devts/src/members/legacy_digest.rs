@@ -1,0 +1,16 @@
+//! The one status that travels as info: the digest of an unnamed `Kv`. Only the last release needs this.
+//!
+//! A `Kv` of that release publishes its digest with `set_info`, and its programs read it with `Member::info`.
+//! Membership records have no flag that marks such an info, so both releases recognise it by the node's kind
+//! and the info's schema, and do not report its updates as membership changes.
+//!
+//! Once no supported release does that, delete this file, and with it `Info::is_legacy_digest` and the code of
+//! `Views` that leaves digest updates unreported.
+
+const KIND: &str = "kv";
+const SCHEMA: &str = "{entries:u64,digest:u64}";
+
+/// Returns whether a value with this schema, published by a node of this kind, is such a digest.
+pub(crate) fn matches(kind: &str, schema: &str) -> bool {
+    kind == KIND && schema == SCHEMA
+}
