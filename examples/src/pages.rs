@@ -15,6 +15,9 @@ struct Guide;
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
 
+#[doc = include_str!("../../docs/replication.md")]
+struct Replication;
+
 #[doc = include_str!("../../docs/one-owner.md")]
 struct OneOwner;
 

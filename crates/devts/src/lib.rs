@@ -228,6 +228,7 @@ pub mod codecs {
 pub mod errors {
     pub use crate::api::channel::ChannelError;
     pub use crate::api::emit::{EmitError, Unsent};
+    pub use crate::api::everywhere::error::{EverywhereError, Unconfirmed, UnconfirmedReason};
     pub use crate::api::handle::{StopError, TurnError};
     pub use crate::api::request::RequestError;
     pub use crate::api::send::SendError;
@@ -271,6 +272,8 @@ pub mod membership {
 pub mod operations {
     pub use crate::api::channel::Open;
     pub use crate::api::emit::Emit;
+    pub use crate::api::everywhere::confirmation::Confirmation;
+    pub use crate::api::everywhere::future::Everywhere;
     pub use crate::api::request::Request;
     pub use crate::api::send::{Delivered, SendEvent};
     pub use crate::api::shutdown::StopGuard;

@@ -132,6 +132,11 @@ impl Engine {
         }
     }
 
+    /// Stops announcing a schema on new links. Peers that have received it keep it.
+    pub fn remove_shape(&mut self, of: &str) {
+        self.rpc.shapes.remove(of);
+    }
+
     /// Emits a batch of encoded events, and returns the sequence number of the last event. `marks` divides
     /// the batch into runs.
     ///

@@ -4,6 +4,7 @@
 use crate::api::event_reader::EventReader;
 use crate::api::reply::{Replier, UNTYPED};
 use crate::node_core::Core;
+use crate::node_core::outcomes::EventId;
 use crate::queues::command::Command;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::PeerCall;
@@ -107,6 +108,17 @@ impl Turn {
             }
         }
         false
+    }
+
+    /// Returns the broadcast event that is being handled. Returns `None` for a call, and during replay.
+    pub(crate) fn event(&self, core: &Core) -> Option<EventId> {
+        let (_, passed) = self.reader.place();
+        (self.reader.is_run() && !core.is_replay()).then(|| (self.from, core.outcomes.number_after(passed)))
+    }
+
+    /// Records that the current event was not applied, so that it is never confirmed to its emitter.
+    pub(crate) fn note_failure(&self, core: &Core) {
+        self.event(core).into_iter().for_each(|event| core.outcomes.failed(event));
     }
 
     /// Finishes the current call.

@@ -1,6 +1,7 @@
 //! The built-in diagnostic queries that every member responds to, and their wire names.
 
 use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
+use crate::message::applied::AppliedQuery;
 use crate::message::bytes::Bytes;
 use crate::message::event::Event;
 use devts_codec::encode::Codec;
@@ -90,6 +91,7 @@ pub(crate) fn is_query(ty: TypeId) -> bool {
         TypeId::of::<StatsQuery>(),
         TypeId::of::<EventsQuery>(),
         TypeId::of::<EchoQuery>(),
+        TypeId::of::<AppliedQuery>(),
     ];
     queries.contains(&ty)
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod any_node;
 mod backlog;
+mod confirmations;
 mod event_types;
 mod replay;
 mod run;
@@ -31,6 +32,7 @@ use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
 use any_node::AnyNode;
 use backlog::Backlog;
+use confirmations::HeldQueries;
 use devts_proto::{Life, NodeId};
 use log::Level;
 use std::any::Any;
@@ -82,6 +84,7 @@ pub(crate) struct Dispatch {
     /// Items that are held back until the node has joined, or has finished waiting for a snapshot.
     held: VecDeque<Item>,
     transfer: StateTransfer,
+    held_queries: HeldQueries,
     /// The number of bytes that have been handled, but not yet returned to their senders as credit.
     consumed: Consumed,
     /// Set when dispatch must exit.
@@ -131,6 +134,7 @@ impl Dispatch {
             arrived: VecDeque::new(),
             held: VecDeque::new(),
             transfer: StateTransfer::new(core.clone()),
+            held_queries: HeldQueries::default(),
             consumed: Consumed::default(),
             ended: None,
             stopping: false,
@@ -178,6 +182,7 @@ impl Dispatch {
                 break;
             }
             self.answer_state_requests();
+            self.answer_applied_queries();
             if self.handled >= YIELD_EVERY || self.now >= self.last_yield + YIELD_AFTER {
                 self.yield_now().await;
             }
@@ -222,6 +227,7 @@ impl Dispatch {
                 }
                 self.core.log.iter().for_each(|log| log.forget(origin));
                 self.targets.forget(origin);
+                self.core.outcomes.forget(origin);
                 self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
                 self.transfer.forget(origin);
             }

@@ -63,6 +63,7 @@ impl Dispatch {
         }
         let new = first.max(known + 1);
         let start = skip(&events, new - first);
+        self.core.outcomes.begin_batch(new);
         let (end, handled) = self.run_turns(Some(origin), events.clone(), start).await;
         // A handler panicked and the node is stopping. The batch is not recorded, so the next start does not
         // replay it.
@@ -102,6 +103,7 @@ impl Dispatch {
         self.core.subscribers.skip(contained.min(last + 1 - first));
         let start = skip(&events, contained);
         let events = Bytes::from(events);
+        self.core.outcomes.begin_batch(first.max(known + 1));
         let (end, handled) = self.run_turns(None, events.clone(), start).await;
         let next = first.max(known + 1) + u64::from(handled);
         self.release_own(HandledOwn::Events { bytes: end, last: last.min(next - 1) });
@@ -253,6 +255,7 @@ impl Dispatch {
     #[cold]
     async fn turn_panicked(&mut self, name: String, text: String) {
         self.panicked(&text);
+        self.node.turn().note_failure(&self.core);
         self.unreadable.panicked = Some(name.clone());
         match self.node.turn().replier.take() {
             Some(replier) => replier.refuse(Outcome::Remote, &format!("panicked: {text}")),
@@ -271,6 +274,9 @@ impl Dispatch {
         let is_event = self.node.turn().replier.is_none() && self.node.turn().opened.is_none();
         if is_event && self.targets.get(origin, ty).is_some_and(|target| target.ty.name == TRACEPARENT) {
             return self.receive_trace_context(origin);
+        }
+        if !is_event && self.take_applied_query(origin, ty) {
+            return;
         }
         let mut count = 0;
         while self.node.turn().reader.body().is_some() {

@@ -29,6 +29,7 @@ mod reunion;
 mod seeds;
 mod state_requests;
 mod stats;
+mod statuses;
 mod streams;
 mod untrusted;
 

@@ -6,6 +6,7 @@ use crate::diagnostics::awaited::{GAPS, NO_STATE};
 use crate::driver::dial::{DialTarget, dial};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::picks::UNAVAILABLE;
+use crate::members::status::STATUS;
 use crate::members::views::View;
 use crate::message::rejected::Rejected;
 use crate::node_core::Cause;
@@ -164,6 +165,7 @@ impl Driver {
             GAPS => self.items.extend(value.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
             UNAVAILABLE => self.core.picks.learn_hint(by, &value, self.core.runtime.now()),
             NO_STATE => self.core.awaited.announced(by.node, value),
+            key if key.starts_with(STATUS) => self.learn_status(by, key, &value),
             _ => self.core.messages.learn(by, key, &value, |node| self.engine.known_of(*node).is_some()),
         }
     }
@@ -348,6 +350,7 @@ impl Driver {
         self.changes.iter().for_each(|(event, _)| self.core.monitor.member(event));
         self.changes.clear();
         self.calls.forget_idle();
+        self.update_relayed_statuses();
     }
 
     // ---- Calls ----

@@ -2,7 +2,9 @@
 
 pub(crate) mod info;
 pub(crate) mod kind;
+pub(crate) mod legacy_digest;
 pub(crate) mod member;
 pub(crate) mod picks;
 mod placement;
+pub(crate) mod status;
 pub(crate) mod views;

@@ -1,6 +1,7 @@
 //! Events: the `Event` trait, type definitions on the wire, wrappers for payloads, and reports of rejected
 //! events.
 
+pub(crate) mod applied;
 pub(crate) mod bytes;
 #[cfg(feature = "cbor")]
 pub(crate) mod cbor;

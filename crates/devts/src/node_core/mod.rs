@@ -9,7 +9,9 @@ mod journal;
 mod lifecycle;
 mod logs;
 pub(crate) mod lookups;
+pub(crate) mod outcomes;
 pub(crate) mod outgoing;
+pub(crate) mod rounds;
 pub(crate) mod seed_fault;
 mod stop_guards;
 pub(crate) mod tasks;
@@ -32,6 +34,8 @@ use crate::node_core::driver_waker::DriverWaker;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
+use crate::node_core::outcomes::Outcomes;
+use crate::node_core::rounds::Rounds;
 use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
@@ -106,6 +110,8 @@ pub(crate) struct Core {
     pub(crate) turn_counter: TurnCounter,
     pub(crate) awaited: Awaited,
     pub(crate) catch_up: CatchUp,
+    pub(crate) outcomes: Outcomes,
+    pub(crate) rounds: Mutex<Rounds>,
     pub(crate) monitor: Arc<dyn Observer>,
     counted: Mutex<NodeCounters>,
     /// The gauges that the user's node has set, by name.
@@ -212,6 +218,8 @@ impl Core {
             turn_counter: TurnCounter::default(),
             awaited: Awaited::default(),
             catch_up: CatchUp::default(),
+            outcomes: Outcomes::default(),
+            rounds: Mutex::default(),
             monitor: parts.monitor,
             counted: Mutex::default(),
             gauges: Mutex::default(),

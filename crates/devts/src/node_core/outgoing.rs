@@ -3,6 +3,7 @@
 use super::Core;
 use crate::data::log::Mode;
 use crate::diagnostics::queries::is_query;
+use crate::message::applied::Emitted;
 use crate::message::definitions::{self, EventType};
 use crate::message::event::Event;
 use crate::queues::command::CallKind;
@@ -165,13 +166,32 @@ impl Core {
         let mut outbox = self.outbox();
         let Some(ty) = outbox.types.get::<E>().filter(|_| context.is_none()) else {
             drop(outbox);
-            return self.emit_any(&AnyEvent::new(event), context, to_self, caller);
+            return self.emit_any(&AnyEvent::new(event), context, to_self, caller).map(drop);
         };
         let appended =
             self.append((&mut outbox, ty), &ValueToSend::Unencoded(E::CODEC, event), to_self, caller)?;
         drop(outbox);
         self.emitted(appended);
         Ok(())
+    }
+
+    /// Like [`Core::emit`], and identifies the event. Returns `None` during replay, when nothing is emitted.
+    pub(crate) fn emit_numbered(
+        &self,
+        event: &AnyEvent<'_>,
+        to_self: bool,
+        caller: Caller<'_>,
+    ) -> Result<Option<Emitted>, Refused> {
+        let mut emitted = None;
+        match self.log.as_ref().map_or(Mode::Open, |log| log.mode()) {
+            Mode::Open => self.queue((event.ty.id, event.ty.codec), caller, |caller| {
+                emitted = Some(self.emit_any(event, trace_context(event.ty.id), to_self, caller)?);
+                Ok(())
+            })?,
+            Mode::Replay => {}
+            Mode::Full => return Err(Refused::StorageFull),
+        }
+        Ok(emitted)
     }
 
     /// The slow path of `emit`, for an event that needs a check or carries a trace context. It is not
@@ -183,7 +203,7 @@ impl Core {
         context: Option<Box<TraceContext>>,
         to_self: bool,
         mut caller: Caller<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<Emitted, Refused> {
         let (mut outbox, ty, event) = self.outbox_for(event)?;
         let mut appended = Vec::new();
         let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
@@ -193,7 +213,7 @@ impl Core {
         let last = preceded.and_then(|()| self.append((&mut outbox, ty), &event, to_self, caller));
         drop(outbox);
         appended.into_iter().for_each(|context| self.emitted(context)); // even if the event is refused
-        last.map(|last| self.emitted(last))
+        last.inspect(|last| self.emitted(*last)).map(|(_, number)| Emitted { number, ty })
     }
 
     /// Notifies the monitor and the driver of an appended event. Must be called after the outbox lock is

@@ -11,6 +11,7 @@ use crate::api::turn::BoxTurn;
 use crate::config::OnPanic;
 use crate::message::bytes::Bytes;
 use crate::message::event::{Event, Older};
+use crate::node_core::outcomes::RunningHandler;
 use crate::node_core::turn::{Guarded, TurnMarker, guard};
 use crate::node_core::{Cause, Core};
 use crate::start::builder::Builder;
@@ -306,6 +307,7 @@ where
                     Err(error) => settle::<_, R>(Err(Failure::Decode(error)), cx),
                 };
                 if let Err(failure) = result {
+                    cx.turn.note_failure(cx.core());
                     reject(node, cx, self.name.to_string(), failure).await;
                 }
                 if cx.must_yield() {
@@ -355,6 +357,7 @@ where
     cx.turn.deferred = replier.as_ref().and_then(crate::api::reply::Replier::request);
     let core = cx.core().clone();
     let mark = TurnMarker::concurrent(&core);
+    let running = cx.turn.event(&core).map(|event| core.outcomes.running(event));
     cx.spawn(async move {
         let _permit = permit;
         // Send the reply right away instead of holding it across an await, because it need not be `Sync`.
@@ -363,6 +366,7 @@ where
         let answer = Guarded::new(&core, &mut now, (&name, mark), future).await;
         let text = match answer {
             Ok(Ok(crate::api::node::Answer::Now(reply))) => {
+                running.into_iter().for_each(RunningHandler::succeed);
                 let answered = guard(mark, || replier.into_iter().for_each(|to| to.answer(&reply)));
                 return answered.err().into_iter().for_each(|text| _ = panicked(&core, text));
             }
