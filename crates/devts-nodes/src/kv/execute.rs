@@ -2,7 +2,8 @@
 
 use super::error::KvError;
 use super::event::Written;
-use super::everywhere::rounds::Confirmation;
+use super::everywhere::Replication;
+use super::name::replica_kind;
 use super::node::Kv;
 use super::operation::Operation;
 use devts::Context;
@@ -23,14 +24,21 @@ impl Kv {
         }
     }
 
-    /// Starts confirming the current version of each key of an operation that has just returned `result`.
-    pub(super) fn confirm(&mut self, operation: &Operation, result: bool, cx: &Context<Kv>) -> Confirmation {
-        // The keys travel in one event, but one of them cannot stand for the others: a member also confirms a
-        // key if it has a later write of that key from another node.
+    /// Like [`Kv::execute`], and starts confirming the result with the other replicas.
+    pub(super) fn execute_everywhere(
+        &mut self,
+        operation: &Operation,
+        cx: &mut Context<Kv>,
+    ) -> Result<(bool, Replication), KvError> {
+        // A guest is not of the kind of the replicas, so it cannot confirm an event with them.
+        if cx.kind() == replica_kind(cx) {
+            self.emitter.start_confirming();
+        }
+        let result = self.execute(operation, cx);
+        let confirmation = self.emitter.finish_confirming();
         let write_id = |key: &str| Some((key.to_owned(), self.map.entry(key)?.version));
         let writes = operation.keys().into_iter().filter_map(write_id).collect();
-        let has_emitted = result || matches!(operation, Operation::Delete { .. });
-        if has_emitted { self.rounds.confirm(writes, cx) } else { Confirmation::for_existing(writes) }
+        Ok((result?, Replication { writes, confirmation }))
     }
 
     /// Performs the write of a remote client, after those that are already queued.

@@ -269,8 +269,8 @@ impl KvHandle {
     ///
     /// This method is cancel safe. If the future is dropped, the key may or may not have been renewed.
     pub async fn get_and_renew(&self, key: &str, ttl: Duration) -> Result<Option<Bytes>, KvError> {
-        let Some((value, remaining)) = self.get_unexpired(key).await? else { return Ok(None) };
-        match Renewal::choose(remaining, ttl) {
+        let Some((value, remaining)) = self.get_with_ttl(key).await? else { return Ok(None) };
+        match Renewal::choose(remaining.unwrap_or(Duration::MAX), ttl) {
             Renewal::Skip => {}
             Renewal::Extend => self.extend_ttl(key, ttl).await?,
             Renewal::Shorten => _ = self.renew_if_due(key, ttl).await?,
@@ -278,11 +278,42 @@ impl KvHandle {
         Ok(Some(value))
     }
 
+    /// Keeps a key from expiring for about `ttl`, like [`get_and_renew`](KvHandle::get_and_renew). Returns
+    /// `false` if the key has no value or has expired.
+    ///
+    /// A call that shortens the TTL waits for [all replicas](Writing::everywhere), so that none of them keeps
+    /// a credential for longer than requested. A call that extends it never waits for another node.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// let is_alive = kv.renew("token/7", std::time::Duration::from_secs(30 * 60)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get_and_renew`], and [`KvError::Unconfirmed`] if a shorter TTL is not confirmed
+    /// in time.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If the future is dropped, the key may or may not have been renewed.
+    pub async fn renew(&self, key: &str, ttl: Duration) -> Result<bool, KvError> {
+        let Some((_, remaining)) = self.get_with_ttl(key).await? else { return Ok(false) };
+        match Renewal::choose(remaining.unwrap_or(Duration::MAX), ttl) {
+            Renewal::Skip => Ok(true),
+            Renewal::Extend => self.extend_ttl(key, ttl).await.map(|()| true),
+            Renewal::Shorten => self.touch(key, ttl).everywhere().await,
+        }
+    }
+
     /// Extends the TTL of a key that was just read.
     ///
     /// On a full disk the renewal is left to a later read, here or on another node, so that reads keep
     /// working. The node has already logged that the disk is full.
-    pub(crate) async fn extend_ttl(&self, key: &str, ttl: Duration) -> Result<(), KvError> {
+    async fn extend_ttl(&self, key: &str, ttl: Duration) -> Result<(), KvError> {
         // Even a turn that emits nothing waits for earlier events, which a full disk may not have taken yet.
         if self.node.is_disk_full() {
             return Ok(());
@@ -298,13 +329,33 @@ impl KvHandle {
         Writing::new(&self.node, Operation::RenewIfDue { key: key.to_owned(), ttl }, |is_renewed| is_renewed)
     }
 
-    /// Returns the value of a key and its remaining TTL, which is `Duration::MAX` if it has none.
-    pub(crate) async fn get_unexpired(&self, key: &str) -> Result<Option<(Bytes, Duration)>, KvError> {
+    /// Returns the value of a key and its remaining TTL, which is `None` if the key never expires.
+    ///
+    /// Unlike [`get`](KvHandle::get), this does not return a key in the short time between its deadline and its
+    /// removal.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// if let Some((_, Some(remaining))) = kv.get_with_ttl("token/7").await? {
+    ///     println!("the token expires in {remaining:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn get_with_ttl(&self, key: &str) -> Result<Option<(Bytes, Option<Duration>)>, KvError> {
         self.read(key, |map, key, cluster| {
             let (entry, remaining) = map.entry_with_ttl(key, cluster.now())?;
-            let remaining = remaining.unwrap_or(Duration::MAX);
             // An entry outlives its deadline until a node emits the tombstone.
-            Some((entry.value.clone()?, remaining)).filter(|_| !remaining.is_zero())
+            Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
         })
         .await
     }

@@ -1,8 +1,8 @@
 //! The `Node` implementation of `Kv`: its handlers, its snapshots and its periodic work. No handler awaits.
 
 use super::backup::{Export, Import, Imported, SavedEntry};
+use super::confirm::ConfirmWrite;
 use super::event::{NamedWritten, Written};
-use super::everywhere::events::{ConfirmWrite, ConfirmWrites};
 use super::map::Write;
 use super::map::deadlines::{DeadlineSource, RemainingTtl};
 use super::name::map_name;
@@ -10,6 +10,7 @@ use super::node::{Kv, KvInfo};
 use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
+use crate::compat::kv::confirm::ConfirmWrites;
 use crate::compat::kv::snapshot::EncodedSnapshot;
 use devts::handlers::Deferred;
 use devts::toolkit::{log_line, share_state};
@@ -166,7 +167,7 @@ impl Kv {
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.confirmations.flush(&self.map);
-        self.publish_info(cx);
+        self.publish_digest(cx);
         self.set_gauges(cx);
     }
 
@@ -177,12 +178,12 @@ impl Kv {
         cx.set_gauge("devts_kv_bytes", "total size of those keys and their values", bytes);
     }
 
-    fn publish_info(&mut self, cx: &mut Context<Self>) {
+    fn publish_digest(&mut self, cx: &mut Context<Self>) {
         let info = KvInfo { entries: self.map.entries() as u64, digest: self.map.digest() };
         if self.published == Some(info) {
             return;
         }
-        match cx.set_info(&info) {
+        match cx.set_status(&info) {
             Ok(()) => self.published = Some(info),
             Err(error) => {
                 log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));

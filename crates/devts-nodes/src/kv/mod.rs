@@ -11,7 +11,7 @@
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
 //! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`] | the inputs and outputs of a node |
-//! | [`remote`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
+//! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`node`] | the state of a node, and its puts and deletes |
 //! | [`conditional`], [`ttl`], [`execute`] | creates and updates, expiry, and running an operation |
 //! | [`writing`], [`handle`], [`backup`] | access from other tasks |
@@ -20,6 +20,7 @@
 pub(crate) mod backup;
 mod conditional;
 pub(crate) mod config;
+pub(crate) mod confirm;
 pub(crate) mod context;
 pub(crate) mod entry;
 pub(crate) mod error;

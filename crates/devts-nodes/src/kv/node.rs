@@ -3,8 +3,7 @@
 use super::config::KvConfig;
 use super::error::KvError;
 use super::event::{NamedWritten, Written};
-use super::everywhere::pending::PendingConfirmations;
-use super::everywhere::rounds::Rounds;
+use super::everywhere::Emitter;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
 use super::name::map_name;
@@ -12,6 +11,7 @@ use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
 use super::version::Version;
+use crate::compat::kv::pending::PendingConfirmations;
 use crate::limits::KEY_MAX;
 use bytes::Bytes;
 use devts::handlers::Reply;
@@ -21,12 +21,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The member info that a `Kv` publishes, at most half a second after a change. Nodes with equal digests hold
+/// The status that a `Kv` publishes, at most half a second after a change. Nodes with equal digests hold
 /// the same map.
 ///
-/// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so
-/// neither [`devts::Cluster::membership`] nor the `peer` hook reports it.
-// `devts` recognises this info by the names and types of its fields, so they must not change.
+/// Read it with [`devts::Member::status`] from a current view.
+// The last release recognises this type by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, including tombstones.
@@ -82,9 +81,8 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) published: Option<KvInfo>,
-    /// The confirmations that this node's writers wait for.
-    pub(super) rounds: Rounds,
-    /// The confirmations that other nodes wait for.
+    pub(super) emitter: Emitter,
+    /// The confirmations that nodes of the last release wait for.
     pub(super) confirmations: PendingConfirmations,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
@@ -118,7 +116,7 @@ impl Kv {
             expiry: ExpiryState::default(),
             boot: 0,
             published: None,
-            rounds: Rounds::default(),
+            emitter: Emitter::default(),
             confirmations: PendingConfirmations::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
@@ -198,9 +196,10 @@ impl Kv {
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
         match map_name(cx).map(str::to_owned) {
-            None => cx.emit(Written { writes: writes.clone() })?,
-            Some(map) => cx
-                .emit(NamedWritten { map, writes: writes.clone() })
+            None => self.emitter.emit(Written { writes: writes.clone() }, cx)?,
+            Some(map) => self
+                .emitter
+                .emit(NamedWritten { map, writes: writes.clone() }, cx)
                 .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes }))?,
         }
         writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));

@@ -48,7 +48,7 @@ impl<'a, T> Writing<'a, T> {
         Writing { node, operation: Arc::new(operation), is_everywhere: false, output, running: None }
     }
 
-    /// Makes the write wait until every current `Kv` member has applied it. A read on any of them then
+    /// Makes the write wait until every current replica of the map has applied it. A read on any of them then
     /// returns this write or a later one.
     ///
     /// A member that fails in the meantime is not waited for. Nodes that join later receive the write with
@@ -96,7 +96,7 @@ impl<'a> WritingIf<'a> {
         self
     }
 
-    /// Makes the write wait until every current `Kv` member has applied it, or a concurrent write that
+    /// Makes the write wait until every current replica of the map has applied it, or a concurrent write that
     /// replaces it. See [`Writing::everywhere`].
     pub fn everywhere(self) -> WritingIf<'a> {
         WritingIf(self.0.everywhere())
@@ -136,14 +136,14 @@ async fn write(
 ) -> Result<bool, KvError> {
     loop {
         let operation = operation.clone();
-        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had_value = kv.execute(&operation, cx)?;
-            Ok((had_value, is_everywhere.then(|| kv.confirm(&operation, had_value, cx))))
+        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| match is_everywhere {
+            true => kv.execute_everywhere(&operation, cx).map(|(had_value, wait)| (had_value, Some(wait))),
+            false => kv.execute(&operation, cx).map(|had_value| (had_value, None)),
         };
         match node.with(turn).await? {
             Ok((had_value, None)) => return Ok(had_value),
-            Ok((had_value, Some(confirmation))) => {
-                let unconfirmed = confirmation.wait(node).await;
+            Ok((had_value, Some(replication))) => {
+                let unconfirmed = replication.wait(node).await;
                 return if unconfirmed.is_empty() {
                     Ok(had_value)
                 } else {

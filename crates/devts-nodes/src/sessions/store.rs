@@ -2,14 +2,13 @@
 
 use super::data::{Baseline, StoredSession};
 use super::expiry::{date_after, ttl_until};
-use crate::hash::hash_words;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
-use crate::kv::ttl::renewal::Renewal;
 use async_trait::async_trait;
 use devts::rt::Runtime;
 use devts::toolkit::{extension, warn_throttled};
 use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -124,8 +123,9 @@ impl SessionStore {
     }
 
     async fn read(&self, id: &Id) -> Result<Option<LiveSession>> {
-        let found = self.kv.get_unexpired(&key(id)).await.map_err(|error| backend_error("read", error))?;
+        let found = self.kv.get_with_ttl(&key(id)).await.map_err(|error| backend_error("read", error))?;
         let Some((value, remaining)) = found else { return Ok(None) };
+        let remaining = remaining.unwrap_or(Duration::MAX);
         Ok(Some(LiveSession { stored: StoredSession::decode(&value)?, remaining }))
     }
 
@@ -160,18 +160,9 @@ impl SessionStore {
     fn next_load_id(&self) -> u64 {
         let node = self.kv.node();
         // The time distinguishes the processes of a node, each of which counts from zero.
-        hash_words(&[node.id().get(), node.wall().as_nanos() as u64, self.loads.0.fetch_add(1, Relaxed)])
-    }
-
-    /// Renews the value that the replica has by now, which may be newer than the one that the request read.
-    async fn renew(&self, id: &Id, remaining: Duration, ttl: Duration) -> Result<()> {
-        let touched = match Renewal::choose(remaining, ttl) {
-            Renewal::Skip => return Ok(()),
-            // Not confirmed, so that an unreachable instance never delays a request that only reads.
-            Renewal::Extend => self.kv.extend_ttl(&key(id), ttl).await,
-            Renewal::Shorten => self.kv.touch(&key(id), ttl).everywhere().await.map(drop),
-        };
-        touched.map_err(|error| backend_error("renew", error))
+        let mut hasher = DefaultHasher::new();
+        (node.id().get(), node.wall(), self.loads.0.fetch_add(1, Relaxed)).hash(&mut hasher);
+        hasher.finish()
     }
 
     /// An error would turn every request that races with a logout into a server error, so this only logs.
@@ -218,7 +209,9 @@ impl tower_sessions_core::SessionStore for SessionStore {
             return Ok(());
         };
         if !new.must_overwrite(baseline.as_ref(), &current.stored) {
-            return self.renew(&record.id, current.remaining, ttl).await;
+            // This renews the value that the replica has by now, which may be newer than `current`.
+            let renewed = self.kv.renew(&key(&record.id), ttl).await;
+            return renewed.map(drop).map_err(|error| backend_error("renew", error));
         }
         // The session may have been deleted since it was read, here or on another instance. An update loses
         // against that delete: `kv::order` explains why.

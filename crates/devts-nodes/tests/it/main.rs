@@ -11,6 +11,7 @@ mod countdowns;
 mod deployment;
 mod digests;
 mod everywhere;
+mod everywhere_mixed;
 mod expiry;
 mod first_starts;
 #[path = "../../src/store/from_seeds.rs"]
@@ -37,6 +38,7 @@ mod services;
 mod sessions;
 mod sessions_axum;
 mod sessions_faults;
+mod sessions_public_api;
 mod simulated;
 mod starting_alone;
 mod store;
@@ -63,3 +65,5 @@ mod store_status;
 mod store_traffic;
 mod store_upgrades;
 mod updates;
+
+use sessions_public_api::kv;

@@ -3,7 +3,7 @@
 use devts::errors::{ChannelError, RequestError};
 use devts::sim::World;
 use devts::{Node, Result};
-use devts_nodes::{Kv, KvHandle, RemoteKv, Written};
+use devts_nodes::{Kv, KvHandle, KvInfo, RemoteKv, Written};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -77,6 +77,25 @@ fn remote_client_reaches_the_named_map_and_never_another() {
         assert!(matches!(missing.put("k", "v").await, Err(RequestError::NoHandler { .. })));
         assert!(matches!(missing.watch("").await, Err(ChannelError::NoHandler { .. })));
         assert_eq!(client.get("k").await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn digests_of_all_maps_are_readable_and_cause_no_membership_change() {
+    run(async |world, maps| {
+        let observer = maps[0].node();
+        let version = observer.view().version();
+        maps[0].put("a", "v").await?;
+        maps[2].put_all([("a", "v"), ("b", "v")]).await?;
+        world.sleep(2 * SECOND).await;
+        let view = observer.view();
+        for (map, entries) in maps.iter().zip([1, 1, 2, 2, 0, 0]) {
+            let expected = KvInfo { entries, digest: map.node().with(|kv, _| kv.store().digest()).await? };
+            let member = view.member(map.node().id()).unwrap();
+            assert_eq!((member.status(), member.info()), (Ok(Some(expected)), Ok(expected)));
+        }
+        assert_eq!(view.version(), version);
         Ok(())
     });
 }

@@ -1,6 +1,7 @@
-//! The [`ConfirmWrites`] requests that a node holds until their writes have arrived.
+//! The [`ConfirmWrites`] requests of the last release, which a node holds until their writes have arrived.
 
-use super::events::{ConfirmWrites, WriteId};
+use super::confirm::ConfirmWrites;
+use crate::kv::confirm::WriteId;
 use crate::kv::map::KvMap;
 use devts::NodeId;
 use devts::handlers::Reply;

@@ -1,0 +1,45 @@
+//! A `Kv` responds to the requests with which the last release confirms its writes.
+
+use devts::sim::World;
+use devts::{Event, Node, Result};
+use devts_nodes::{Kv, KvHandle, Version};
+use futures_util::future::join;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("kv.has_all", reply = bool)]
+struct HasAll {
+    writes: Vec<(String, Version)>,
+}
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("kv.has", codec = "cbor", reply = bool)]
+struct Has {
+    key: String,
+    version: Version,
+}
+
+struct Quiet;
+
+#[devts::node("quiet")]
+impl Node for Quiet {}
+
+#[test]
+fn requests_of_the_last_release_confirm_only_applied_writes() {
+    let world = World::new(1);
+    let ran = world.block_on(async {
+        let node = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
+        let old = devts::join(node.address(), Quiet).runtime(world.machine("b")).await?;
+        world.sleep(Duration::from_secs(1)).await;
+        KvHandle::from(node.clone()).put("k", "v").await?;
+        let version = node.with(|kv, _| kv.store().entry("k").unwrap().version).await?;
+        for (key, is_applied) in [("k", true), ("other", false)] {
+            let one = old.request(node.id(), Has { key: key.into(), version });
+            let all = old.request(node.id(), HasAll { writes: vec![(key.into(), version)] });
+            assert_eq!(join(one, all).await, (Ok(is_applied), Ok(is_applied)));
+        }
+        Result::Ok(())
+    });
+    ran.unwrap().unwrap();
+}

@@ -1,0 +1,38 @@
+//! The session store is also an example of what users can build on a `Kv`. Its source is compiled again here,
+//! outside of its crate, where any use of a private item or method is a compile error.
+
+use devts::sim::World;
+use devts_nodes::Kv;
+use tower_sessions_core::SessionStore as _;
+use tower_sessions_core::session::{Id, Record};
+
+#[allow(dead_code, unreachable_pub, reason = "the test uses only a part of the store")]
+#[path = "../../src/sessions/mod.rs"]
+mod copy;
+
+/// The paths below `crate::kv` that the store imports.
+pub(crate) mod kv {
+    pub(crate) mod error {
+        pub(crate) use devts_nodes::KvError;
+    }
+
+    pub(crate) mod handle {
+        pub(crate) use devts_nodes::KvHandle;
+    }
+}
+
+#[test]
+fn session_store_works_with_only_the_public_api() {
+    let world = World::new(1);
+    let ran = world.block_on(async {
+        let store =
+            copy::SessionStore::new(devts::join((), Kv::default()).runtime(world.machine("a")).await?.into());
+        let expiry_date = time::OffsetDateTime::now_utc() + time::Duration::HOUR;
+        let mut record =
+            Record { id: Id::default(), data: [("user".into(), "Ada".into())].into(), expiry_date };
+        store.create(&mut record).await?;
+        assert_eq!(store.load(&record.id).await?.unwrap().data["user"], "Ada");
+        devts::Result::Ok(())
+    });
+    ran.unwrap().unwrap();
+}
