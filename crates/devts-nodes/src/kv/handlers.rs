@@ -1,13 +1,16 @@
 //! The `Node` implementation of `Kv`: its handlers, its snapshots and its periodic work. No handler awaits.
 
 use super::backup::{Export, Import, Imported, SavedEntry};
-use super::event::Written;
-use super::everywhere::events::{ConfirmWrite, ConfirmWrites};
+use super::confirm::ConfirmWrite;
+use super::event::{NamedWritten, Written};
+use super::map::Write;
 use super::map::deadlines::{DeadlineSource, RemainingTtl};
+use super::name::map_name;
 use super::node::{Kv, KvInfo};
 use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
+use crate::compat::kv::confirm::ConfirmWrites;
 use crate::compat::kv::snapshot::EncodedSnapshot;
 use devts::handlers::Deferred;
 use devts::toolkit::{log_line, share_state};
@@ -35,13 +38,16 @@ impl Node for Kv {
 
     #[on]
     fn written(&mut self, event: Written, cx: &mut Context<Self>) {
-        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
-        // arrival says nothing about when the TTL started.
-        let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
-            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
-        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        event.writes.into_iter().for_each(|write| self.apply(write, source));
-        self.confirmations.applied(cx.from(), &self.map);
+        if map_name(cx).is_none() {
+            self.apply_remote(event.writes, cx);
+        }
+    }
+
+    #[on]
+    fn named_written(&mut self, event: NamedWritten, cx: &mut Context<Self>) {
+        if map_name(cx) == Some(&event.map) {
+            self.apply_remote(event.writes, cx);
+        }
     }
 
     #[on]
@@ -135,6 +141,16 @@ impl Node for Kv {
 }
 
 impl Kv {
+    fn apply_remote(&mut self, writes: Vec<Write>, cx: &Context<Self>) {
+        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
+        // arrival says nothing about when the TTL started.
+        let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
+            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
+        writes.into_iter().for_each(|write| self.apply(write, source));
+        self.confirmations.applied(cx.from(), &self.map);
+    }
+
     fn merge_snapshot(&mut self, snapshot: NodeSnapshot) -> devts::Result {
         let NodeSnapshot { map, newest_evicted, countdowns, extra_writes } = snapshot;
         self.map.merge_with_outcomes(map, |map, key, outcome| self.notifier.applied(map, &key, outcome))?;
@@ -151,7 +167,7 @@ impl Kv {
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.confirmations.flush(&self.map);
-        self.publish_info(cx);
+        self.publish_digest(cx);
         self.set_gauges(cx);
     }
 
@@ -162,12 +178,12 @@ impl Kv {
         cx.set_gauge("devts_kv_bytes", "total size of those keys and their values", bytes);
     }
 
-    fn publish_info(&mut self, cx: &mut Context<Self>) {
+    fn publish_digest(&mut self, cx: &mut Context<Self>) {
         let info = KvInfo { entries: self.map.entries() as u64, digest: self.map.digest() };
         if self.published == Some(info) {
             return;
         }
-        match cx.set_info(&info) {
+        match cx.set_status(&info) {
             Ok(()) => self.published = Some(info),
             Err(error) => {
                 log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));

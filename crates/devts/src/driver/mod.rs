@@ -30,6 +30,7 @@ mod routing;
 mod seeds;
 mod state_requests;
 mod stats;
+mod statuses;
 mod streams;
 mod untrusted;
 
