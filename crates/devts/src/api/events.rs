@@ -351,6 +351,7 @@ pub(crate) async fn reject<N: Node>(node: &mut N, cx: &mut Context<N>, name: Str
     if let Failure::Decode(error) = &failure {
         cx.turn.undecodable.get_or_insert_with(|| error.to_string());
     }
+    cx.turn.note_failure(cx.core());
     let rejected = failure.rejected(cx, name);
     cx.core().log_line(Level::Debug, "devts::node", &rejected);
     node.rejected(rejected, cx).await;

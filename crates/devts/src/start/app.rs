@@ -307,7 +307,6 @@ where
                     Err(error) => settle::<_, R>(Err(Failure::Decode(error)), cx),
                 };
                 if let Err(failure) = result {
-                    cx.turn.note_failure(cx.core());
                     reject(node, cx, self.name.to_string(), failure).await;
                 }
                 if cx.must_yield() {
