@@ -141,3 +141,16 @@ fn malformed_input_never_panics() {
         node::node(arguments, node_input());
     }
 }
+
+#[test]
+fn part_needs_a_field_and_a_name_of_its_own() {
+    let expand = |list| node::node(quote!("k", parts(#list)), quote!(impl Node for K {}));
+    assert!(!has_errors(&expand(quote!(a = "k.a", 0 = "k.b",))));
+    for (list, error) in [
+        (quote!(a), "needs a wire name"),
+        (quote!(a = "x", b = "x"), "two parts have this name"),
+        (quote!(a = "x", a = "y"), "listed twice"),
+    ] {
+        assert!(expand(list).to_string().contains(error), "{error}");
+    }
+}

@@ -2,11 +2,10 @@
 
 use crate::hub::node::Hub;
 use crate::hub::support::error::HubError;
-use crate::hub::support::payload::encode;
-use crate::hub::topics::Message;
 use crate::presence::Presence;
 use crate::rate_limit::RateLimiter;
 use crate::topics::Subscription;
+use devts::parts::Encoded;
 use devts::{Cluster, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -79,7 +78,7 @@ impl HubHandle {
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        Subscription::new(Cluster::clone(&self.node), topic.as_ref())
+        Subscription::new(Hub::subscribe(&self.node, topic.as_ref()))
     }
 
     /// Publishes a message to the subscribers of `topic` on all instances, including this one.
@@ -101,11 +100,12 @@ impl HubHandle {
     where
         T: Serialize + DeserializeOwned,
     {
-        let message = Message::new(topic.as_ref(), encode(&message)?)?;
-        self.publish_encoded(message).await
+        let message = Encoded::new(&message).map_err(HubError::Encode)?;
+        self.publish_encoded(topic.as_ref().to_owned(), message).await
     }
 
-    async fn publish_encoded(&self, message: Message) -> Result<(), HubError> {
-        Ok(self.node.with(|hub, cx| hub.router.publish(message, cx)).await?)
+    async fn publish_encoded(&self, topic: String, message: Encoded) -> Result<(), HubError> {
+        let turn = self.node.with(move |hub, _| hub.topics.broadcast.publish(&topic, &message));
+        turn.await?.map_err(HubError::of_part)
     }
 }

@@ -8,25 +8,26 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Attribute, Path, ReturnType, Type, parse_quote};
 
-use super::Parts;
+use super::NodeImpl;
+use super::fields::PartField;
 use super::method::{Handler, Role, State, cfgs};
 
-pub(super) fn expand(parts: &Parts) -> TokenStream {
-    let methods = methods(parts);
-    let node = node(parts);
-    let handlers = parts.handlers.iter().map(|handler| handler_impl(parts, handler));
+pub(super) fn expand(parsed: &NodeImpl) -> TokenStream {
+    let methods = methods(parsed);
+    let node = node(parsed);
+    let handlers = parsed.handlers.iter().map(|handler| handler_impl(parsed, handler));
     quote!(#methods #node #(#handlers)*)
 }
 
 /// Generates an inherent impl with the annotated methods, so that user code can call them directly.
-fn methods(parts: &Parts) -> TokenStream {
-    if parts.methods.is_empty() {
+fn methods(parsed: &NodeImpl) -> TokenStream {
+    if parsed.methods.is_empty() {
         return TokenStream::new();
     }
-    let attributes = inherited_attributes(parts);
-    let this = &parts.node.self_ty;
-    let methods = &parts.methods;
-    let (parameters, _, conditions) = parts.node.generics.split_for_impl();
+    let attributes = inherited_attributes(parsed);
+    let this = &parsed.node.self_ty;
+    let methods = &parsed.methods;
+    let (parameters, _, conditions) = parsed.node.generics.split_for_impl();
     quote! {
         #(#attributes)*
         impl #parameters #this #conditions {
@@ -36,19 +37,20 @@ fn methods(parts: &Parts) -> TokenStream {
 }
 
 /// Generates `impl Node` from the user's hooks, adding the `kind` and `events` methods.
-fn node(parts: &Parts) -> TokenStream {
-    let krate = &parts.krate;
-    let kind = &parts.kind;
+fn node(parsed: &NodeImpl) -> TokenStream {
+    let krate = &parsed.krate;
+    let kind = &parsed.kind;
     let table = Ident::new("on", Span::mixed_site());
-    let handlers = parts.handlers.iter().map(|handler| {
+    let handlers = parsed.handlers.iter().map(|handler| {
         let Handler { cfgs, event, .. } = handler;
         let call = located_at(quote!(#table.event::<#event>();), event.span());
         quote!(#(#cfgs)* #call)
     });
-    let states = parts.states.iter().map(|state| state_call(parts, &table, state));
-    let calls = quote!(#(#handlers)* #(#states)*);
+    let states = parsed.states.iter().map(|state| state_call(parsed, &table, state));
+    let fields = parsed.fields.iter().map(|field| part_call(krate, &table, field));
+    let calls = quote!(#(#handlers)* #(#states)* #(#fields)*);
     let use_table = calls.is_empty().then(|| quote!(let _ = #table;));
-    let mut node = parts.node.clone();
+    let mut node = parsed.node.clone();
     node.items.push(parse_quote! {
         fn kind() -> &'static str {
             #kind
@@ -63,8 +65,21 @@ fn node(parts: &Parts) -> TokenStream {
     quote!(#node)
 }
 
-fn state_call(parts: &Parts, table: &Ident, state: &State) -> TokenStream {
-    let (krate, State { role, name, cfgs, state: state_type, fallible, output }) = (&parts.krate, state);
+/// Registers a part. Its name is a constant of a type that exists only for this purpose.
+fn part_call(krate: &Path, table: &Ident, PartField { field, name }: &PartField) -> TokenStream {
+    let node = Ident::new("node", Span::mixed_site());
+    let call = located_at(quote!(#table.part::<__Name, _>(|#node| &mut #node.#field);), field.span());
+    quote! {{
+        struct __Name;
+        impl #krate::parts::PartName for __Name {
+            const NAME: &'static str = #name;
+        }
+        #call
+    }}
+}
+
+fn state_call(parsed: &NodeImpl, table: &Ident, state: &State) -> TokenStream {
+    let (krate, State { role, name, cfgs, state: state_type, fallible, output }) = (&parsed.krate, state);
     let node = Ident::new("node", Span::mixed_site());
     let value = Ident::new("state", Span::mixed_site());
     let verb = Ident::new(role.name(), Span::call_site());
@@ -79,7 +94,7 @@ fn state_call(parts: &Parts, table: &Ident, state: &State) -> TokenStream {
     };
     match role {
         Role::Snapshot => {
-            let checked = check_snapshot_type(parts, state, &value, call);
+            let checked = check_snapshot_type(parsed, state, &value, call);
             let done = finish(quote!(#value));
             quote!(#(#cfgs)* #table.#verb(|#node: &Self| -> #krate::Result<_> { #checked #done });)
         }
@@ -95,9 +110,9 @@ fn state_call(parts: &Parts, table: &Ident, state: &State) -> TokenStream {
 }
 
 /// Makes rustc check that `snapshot` returns the type that `restore` and `merge` take.
-fn check_snapshot_type(parts: &Parts, snapshot: &State, value: &Ident, call: TokenStream) -> TokenStream {
+fn check_snapshot_type(parsed: &NodeImpl, snapshot: &State, value: &Ident, call: TokenStream) -> TokenStream {
     let snapshot_value = located_at(quote!(#value), snapshot.output);
-    let consumers = parts.states.iter().filter(|other| other.role != Role::Snapshot);
+    let consumers = parsed.states.iter().filter(|other| other.role != Role::Snapshot);
     let checks = consumers.map(|State { state, cfgs, .. }| {
         let expected = match snapshot.fallible {
             true => quote!(::core::result::Result<#state, _>),
@@ -108,12 +123,12 @@ fn check_snapshot_type(parts: &Parts, snapshot: &State, value: &Ident, call: Tok
     quote!(let #value = #call; #(#checks)*)
 }
 
-fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
-    let krate = &parts.krate;
-    let this = &parts.node.self_ty;
-    let attributes = inherited_attributes(parts);
+fn handler_impl(parsed: &NodeImpl, handler: &Handler) -> TokenStream {
+    let krate = &parsed.krate;
+    let this = &parsed.node.self_ty;
+    let attributes = inherited_attributes(parsed);
     let Handler { cfgs, event, context, .. } = handler;
-    let (parameters, _, conditions) = parts.node.generics.split_for_impl();
+    let (parameters, _, conditions) = parsed.node.generics.split_for_impl();
     // If the type does not implement `Event`, rustc should point at the type's name.
     let handles = as_user_tokens(quote!(#krate::handlers::Handler<#event>), event.span());
     let event_arg = Ident::new("event", Span::mixed_site());
@@ -217,13 +232,13 @@ fn respan(tokens: TokenStream, span: &dyn Fn(Span) -> Span) -> TokenStream {
 /// levels.
 ///
 /// `#[expect]` becomes `#[allow]`, because an expected lint fires in only one of the impls.
-fn inherited_attributes(parts: &Parts) -> Vec<Attribute> {
+fn inherited_attributes(parsed: &NodeImpl) -> Vec<Attribute> {
     let lint = |attribute: &&Attribute| {
         ["allow", "warn", "deny", "forbid"].iter().any(|level| attribute.path().is_ident(level))
     };
-    let mut inherited_attributes = cfgs(&parts.node.attrs);
-    inherited_attributes.extend(parts.node.attrs.iter().filter(lint).cloned());
-    let expected = parts.node.attrs.iter().filter(|attribute| attribute.path().is_ident("expect"));
+    let mut inherited_attributes = cfgs(&parsed.node.attrs);
+    inherited_attributes.extend(parsed.node.attrs.iter().filter(lint).cloned());
+    let expected = parsed.node.attrs.iter().filter(|attribute| attribute.path().is_ident("expect"));
     inherited_attributes.extend(expected.filter_map(|attribute| {
         let lints = &attribute.meta.require_list().ok()?.tokens;
         Some(parse_quote!(#[allow(#lints)]))

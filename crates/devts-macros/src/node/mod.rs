@@ -2,6 +2,7 @@
 //! annotated method, and `expand` generates the code.
 
 mod expand;
+mod fields;
 mod method;
 
 use proc_macro2::{Ident, TokenStream};
@@ -11,6 +12,7 @@ use syn::{Attribute, Expr, ImplItem, ImplItemFn, Item, ItemImpl, Path, Token, pa
 
 use crate::args;
 use crate::errors::Errors;
+use fields::PartField;
 use method::{Handler, Role, State};
 
 const USAGE: &str = r#"#[devts::node("kind")]"#;
@@ -18,9 +20,10 @@ const KIND_MAX: usize = 255;
 const HOOKS: [&str; 5] = ["joined", "peer", "gap", "rejected", "stopping"];
 
 /// A parsed `impl Node` block.
-struct Parts {
+struct NodeImpl {
     krate: Path,
     kind: Expr,
+    fields: Vec<PartField>,
     /// The user's impl block, reduced to its hooks.
     node: ItemImpl,
     /// The annotated methods, with the devts attributes removed.
@@ -33,9 +36,9 @@ struct Parts {
 /// errors.
 pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let (krate, kind) = parse_arguments(arguments, &mut errors);
+    let arguments = parse_arguments(arguments, &mut errors);
     let expansion = match target(&input) {
-        Ok(node) => expand::expand(&split(krate, kind, node, &mut errors)),
+        Ok(node) => expand::expand(&split(arguments, node, &mut errors)),
         Err(error) => {
             errors.push(error);
             input
@@ -45,10 +48,14 @@ pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     quote!(#errors #expansion)
 }
 
-fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) {
+/// The path of the `devts` crate, the kind, and the fields that are parts.
+type Arguments = (Path, Expr, Vec<PartField>);
+
+fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> Arguments {
     let mut krate = args::default_crate();
     let mut kind = String::new();
     let mut computed = None;
+    let mut fields = Vec::new();
     let parser = |input: ParseStream| {
         let name = args::parse(input, errors, USAGE, |key, input, _| {
             if *key == "kind" {
@@ -56,10 +63,13 @@ fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) 
                 computed = Some(input.parse::<Expr>()?); // lets each instantiation of a generic node have its own kind
                 return Ok(());
             }
+            if *key == "parts" {
+                return fields::parse(input, &mut fields);
+            }
             if *key != "crate" {
                 return Err(syn::Error::new(
                     key.span(),
-                    format!("unknown option `{key}`: use `crate = \"path\"`"),
+                    format!("unknown option `{key}`: use `parts(field = \"name\")` or `crate = \"path\"`"),
                 ));
             }
             krate = args::crate_path(input)?;
@@ -77,7 +87,7 @@ fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) 
     if let Err(error) = parser.parse2(arguments) {
         errors.push(error);
     }
-    (krate, computed.unwrap_or_else(|| parse_quote!(#kind)))
+    (krate, computed.unwrap_or_else(|| parse_quote!(#kind)), fields)
 }
 
 /// Parses the impl on which the attribute is placed.
@@ -127,24 +137,24 @@ fn misplaced(ident: &Ident) -> String {
 ///
 /// Methods without an attribute stay in the trait impl, so that rustc reports a misspelt hook and suggests
 /// the correct name.
-fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Parts {
+fn split((krate, kind, fields): Arguments, mut node: ItemImpl, errors: &mut Errors) -> NodeImpl {
     let items = std::mem::take(&mut node.items);
-    let mut parts =
-        Parts { krate, kind, node, methods: Vec::new(), handlers: Vec::new(), states: Vec::new() };
+    let mut parsed =
+        NodeImpl { krate, kind, fields, node, methods: Vec::new(), handlers: Vec::new(), states: Vec::new() };
     for item in items {
         match item {
-            ImplItem::Fn(method) => classify_method(method, &mut parts, errors),
-            other => parts.node.items.push(other),
+            ImplItem::Fn(method) => classify_method(method, &mut parsed, errors),
+            other => parsed.node.items.push(other),
         }
     }
-    method::check_pairs(&parts.states, errors);
-    parts
+    method::check_pairs(&parsed.states, errors);
+    parsed
 }
 
-fn classify_method(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
+fn classify_method(mut method: ImplItemFn, parsed: &mut NodeImpl, errors: &mut Errors) {
     let marks = take_role_attributes(&mut method.attrs);
     let Some((role, mark)) = marks.first() else {
-        return keep(method, parts, errors);
+        return keep(method, parsed, errors);
     };
     if let Some((_, second)) = marks.get(1) {
         errors
@@ -152,23 +162,23 @@ fn classify_method(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Error
     } else if !matches!(mark.meta, syn::Meta::Path(_)) {
         errors.at(mark, "this attribute takes no arguments: the parameter's type names the event");
     }
-    let parsed = match role {
-        Role::On => Handler::read(&method, &parts.handlers).map(|handler| parts.handlers.push(handler)),
-        state => State::read(*state, &method, &parts.states).map(|state| parts.states.push(state)),
+    let added = match role {
+        Role::On => Handler::read(&method, &parsed.handlers).map(|handler| parsed.handlers.push(handler)),
+        state => State::read(*state, &method, &parsed.states).map(|state| parsed.states.push(state)),
     };
-    errors.keep(parsed);
-    parts.methods.push(method);
+    errors.keep(added);
+    parsed.methods.push(method);
 }
 
 /// Keeps a method without an attribute in the trait impl, or reports an error if the macro generates a method
 /// of that name.
-fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
+fn keep(method: ImplItemFn, parsed: &mut NodeImpl, errors: &mut Errors) {
     let name = &method.sig.ident;
     if name == "kind" || name == "events" {
         let text = format!("`{USAGE}` generates `{name}`: remove it, or implement `Node` without the macro");
         return errors.at(name, text);
     }
-    parts.node.items.push(ImplItem::Fn(method));
+    parsed.node.items.push(ImplItem::Fn(method));
 }
 
 /// Removes the devts attributes from a method and returns them. Both `#[on]` and `#[devts::on]` are

@@ -1,9 +1,8 @@
-//! The [`Hub`](node::Hub) node, with the state and the events of rate limits, presence and topics.
+//! The [`Hub`](node::Hub) node, with the state and the events of rate limits. Presence and topics are a
+//! [part](devts::parts) of it.
 //!
 //! The public modules with those names are its clients, which run in the caller's task.
 
 pub(crate) mod node;
-pub(crate) mod presence;
 pub(crate) mod rate_limit;
 pub(crate) mod support;
-pub(crate) mod topics;

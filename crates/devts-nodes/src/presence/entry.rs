@@ -1,14 +1,24 @@
 //! Entries and their changes as the user sees them, with decoded metadata.
 
-use crate::hub::presence::index::{Change, ChangeKind, EntryId, Keys};
-use crate::hub::support::payload::Payload;
-use devts::Cluster;
 use devts::errors::DecodeError;
+use devts::parts::{self, Change, Encoded};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// The keys that are present in a topic, each with at least one entry.
 pub type Roster<M> = BTreeMap<String, Vec<Entry<M>>>;
+
+/// Identifies one presence entry, such as one browser tab. It is the same on all instances, and does not
+/// change when the entry's metadata is updated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct EntryId(pub(super) parts::EntryId);
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// One entry of a key, such as one of a user's browser tabs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,42 +64,28 @@ pub enum PresenceEvent<M> {
     },
 }
 
-/// Decodes the metadata of one topic, in the reader's task.
-pub(super) struct Decoder<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) topic: &'a str,
+pub(super) fn decode_roster<M>(roster: parts::Roster<Encoded>) -> Roster<M>
+where
+    M: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    roster.into_iter().map(|(key, entries)| (key, entries.into_iter().map(decode_entry).collect())).collect()
 }
 
-impl Decoder<'_> {
-    pub(super) fn roster<M: DeserializeOwned + Clone + Send + Sync + 'static>(
-        &self,
-        keys: Keys,
-    ) -> Roster<M> {
-        let mut roster = Roster::new();
-        for (key, entries) in keys {
-            roster.insert(key, entries.iter().map(|(id, meta)| self.entry(*id, meta)).collect());
-        }
-        roster
+pub(super) fn decode_change<M>(change: Change<Encoded>) -> PresenceEvent<M>
+where
+    M: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    use PresenceEvent::{Joined, Left, Snapshot, Updated};
+    match change {
+        Change::Snapshot(roster) => Snapshot(decode_roster(roster)),
+        Change::Added { key, entry, is_first } => Joined { key, entry: decode_entry(entry), is_first },
+        Change::Updated { key, entry } => Updated { key, entry: decode_entry(entry) },
+        Change::Removed { key, entry, is_last } => Left { key, entry: decode_entry(entry), is_last },
     }
+}
 
-    pub(super) fn event<M>(&self, change: Change) -> PresenceEvent<M>
-    where
-        M: DeserializeOwned + Clone + Send + Sync + 'static,
-    {
-        let key = change.key.to_string();
-        let entry = self.entry(change.id, &change.meta);
-        match change.kind {
-            ChangeKind::Joined { is_first } => PresenceEvent::Joined { key, entry, is_first },
-            ChangeKind::Updated => PresenceEvent::Updated { key, entry },
-            ChangeKind::Left { is_last } => PresenceEvent::Left { key, entry, is_last },
-        }
-    }
-
-    fn entry<M: DeserializeOwned + Clone + Send + Sync + 'static>(
-        &self,
-        id: EntryId,
-        meta: &Payload,
-    ) -> Entry<M> {
-        Entry { id, meta: meta.decode(self.cluster, self.topic) }
-    }
+fn decode_entry<M: DeserializeOwned + Clone + Send + Sync + 'static>(
+    entry: parts::Entry<Encoded>,
+) -> Entry<M> {
+    Entry { id: EntryId(entry.id), meta: entry.value.and_then(|meta| meta.decode()) }
 }

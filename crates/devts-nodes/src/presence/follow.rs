@@ -1,18 +1,17 @@
 //! [`PresenceFeed`]: a snapshot of a topic, followed by its changes.
 
-use super::entry::{Decoder, PresenceEvent};
+use super::entry::{PresenceEvent, decode_change};
 use crate::hub::node::Hub;
-use crate::hub::presence::index::{Change, Keys};
-use crate::hub::support::subscribers::Subscriber;
-use devts::{FeedItem, NodeHandle};
-use futures_util::stream::{BoxStream, unfold};
+use devts::NodeHandle;
+use devts::parts::{Change, Encoded};
+use futures_util::stream::{BoxStream, iter, once};
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 /// The entries of a topic, followed by every change to them. Created by
 /// [`Presence::follow`](super::Presence::follow).
@@ -39,44 +38,20 @@ use std::task::{Context, Poll, ready};
 /// ```
 #[must_use = "a feed does nothing unless it is read"]
 pub struct PresenceFeed<M> {
-    items: BoxStream<'static, Item>,
-    node: NodeHandle<Hub>,
+    changes: BoxStream<'static, Change<Encoded>>,
     topic: Arc<str>,
     meta: PhantomData<fn() -> M>,
 }
 
-/// A [`PresenceEvent`] with its metadata still encoded.
-enum Item {
-    Snapshot(Keys),
-    Change(Change),
-}
-
-fn items(node: NodeHandle<Hub>, topic: Arc<str>) -> BoxStream<'static, Item> {
-    unfold(None, move |subscriber| next_item(node.clone(), topic.clone(), subscriber)).fuse().boxed()
-}
-
-async fn next_item(
-    node: NodeHandle<Hub>,
-    topic: Arc<str>,
-    subscriber: Option<Subscriber<Change>>,
-) -> Option<(Item, Option<Subscriber<Change>>)> {
-    if let Some(mut subscriber) = subscriber
-        && let FeedItem::Item(change) = subscriber.feed.next().await?
-    {
-        return Some((Item::Change(change), Some(subscriber)));
-    }
-    // This is the first item, or the subscriber has lagged. Listing and subscribing share one turn, so no
-    // change can fall between them.
-    let restart = node.with(move |hub, cx| {
-        let index = hub.current_presence(cx);
-        (Item::Snapshot(index.list(&topic)), Some(index.subscribe(topic)))
-    });
-    restart.await.ok()
+/// Follows a topic once the stream is first polled. The stream is empty if the hub is stopping by then.
+fn changes(node: NodeHandle<Hub>, topic: Arc<str>) -> BoxStream<'static, Change<Encoded>> {
+    let followed = once(node.with(move |hub, _| hub.topics.owned.follow(&topic)));
+    followed.flat_map(|followed| iter(followed.ok().and_then(Result::ok))).flatten().fuse().boxed()
 }
 
 impl<M: DeserializeOwned + Clone + Send + Sync + 'static> PresenceFeed<M> {
     pub(super) fn new(node: NodeHandle<Hub>, topic: Arc<str>) -> PresenceFeed<M> {
-        PresenceFeed { items: items(node.clone(), topic.clone()), node, topic, meta: PhantomData }
+        PresenceFeed { changes: changes(node, topic.clone()), topic, meta: PhantomData }
     }
 
     /// Waits for the next item. Returns `None` once the hub has stopped.
@@ -93,12 +68,7 @@ impl<M: DeserializeOwned + Clone + Send + Sync + 'static> Stream for PresenceFee
     type Item = PresenceEvent<M>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<PresenceEvent<M>>> {
-        let next = ready!(self.items.poll_next_unpin(cx));
-        let decoder = Decoder { cluster: &self.node, topic: &self.topic };
-        Poll::Ready(next.map(|item| match item {
-            Item::Snapshot(keys) => PresenceEvent::Snapshot(decoder.roster(keys)),
-            Item::Change(change) => decoder.event(change),
-        }))
+        self.changes.poll_next_unpin(cx).map(|next| next.map(decode_change))
     }
 }
 

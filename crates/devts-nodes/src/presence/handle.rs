@@ -1,20 +1,22 @@
 //! [`Presence`], the handle to one topic, and [`Tracked`], the guard of one entry.
 
-use super::entry::{Decoder, Roster};
+use super::entry::{EntryId, Roster, decode_roster};
 use super::follow::PresenceFeed;
 use crate::hub::node::Hub;
-use crate::hub::presence::index::{EntryId, Keys};
-use crate::hub::presence::local::Released;
-use crate::hub::support::error::{HubError, NAME_MAX, check_len};
-use crate::hub::support::lock;
-use crate::hub::support::payload::encode;
-use devts::{Bytes, NodeHandle};
+use crate::hub::support::error::{HubError, check_len};
+use devts::NodeHandle;
+use devts::parts::{self, Encoded, EntryGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// The maximum size of an entry's encoded metadata.
 const META_MAX: usize = 4 << 10;
+
+fn encode<M: Serialize + DeserializeOwned>(meta: &M) -> Result<Encoded, HubError> {
+    let meta = Encoded::new(meta).map_err(HubError::Encode)?;
+    check_len("metadata", meta.as_bytes(), META_MAX).map(|()| meta)
+}
 
 /// Who is present in one topic, on all instances. Created by
 /// [`HubHandle::presence`](crate::HubHandle::presence).
@@ -91,8 +93,7 @@ impl Presence {
     where
         M: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        let keys = self.list_encoded().await?;
-        Ok(Decoder { cluster: &self.node, topic: &self.topic }.roster(keys))
+        Ok(decode_roster(self.list_encoded().await?))
     }
 
     /// Returns a stream of the current entries, followed by every change. See [`PresenceFeed`] for an
@@ -101,23 +102,15 @@ impl Presence {
         PresenceFeed::new(self.node.clone(), self.topic.clone())
     }
 
-    async fn track_encoded(&self, key: String, meta: Bytes) -> Result<Tracked, HubError> {
-        check_len("topic", &*self.topic, NAME_MAX)?;
-        check_len("key", &key, NAME_MAX)?;
-        check_len("metadata", &meta, META_MAX)?;
-        let topic = self.topic.to_string();
-        let turn = self.node.with(move |hub, cx| {
-            hub.current_presence(cx);
-            let id = hub.local.track(topic, key, meta, &mut hub.index, cx)?;
-            // The guard is created in the turn, so that it is also dropped if the caller has been cancelled.
-            Ok(Tracked { node: cx.handle(), id, released: hub.local.released.clone() })
-        });
-        turn.await?
+    async fn track_encoded(&self, key: String, meta: Encoded) -> Result<Tracked, HubError> {
+        let topic = self.topic.clone();
+        let turn = self.node.with(move |hub, _| hub.topics.owned.insert(&topic, &key, &meta));
+        turn.await?.map(Tracked).map_err(HubError::of_part)
     }
 
-    async fn list_encoded(&self) -> Result<Keys, HubError> {
+    async fn list_encoded(&self) -> Result<parts::Roster<Encoded>, HubError> {
         let topic = self.topic.clone();
-        Ok(self.node.with(move |hub, cx| hub.current_presence(cx).list(&topic)).await?)
+        self.node.with(move |hub, _| hub.topics.owned.list(&topic)).await?.map_err(HubError::of_part)
     }
 }
 
@@ -126,16 +119,12 @@ impl Presence {
 /// Bind it to a name such as `_online`. The pattern `let _ =` drops it immediately.
 #[derive(Debug)]
 #[must_use = "the entry is removed when this guard is dropped"]
-pub struct Tracked {
-    node: NodeHandle<Hub>,
-    id: EntryId,
-    released: Released,
-}
+pub struct Tracked(EntryGuard<Encoded>);
 
 impl Tracked {
     /// Returns the entry's id, with which a subscriber can recognize its own entry.
     pub fn id(&self) -> EntryId {
-        self.id
+        EntryId(self.0.id())
     }
 
     /// Replaces the entry's metadata. Equal metadata is not reported as a change. See the
@@ -149,31 +138,6 @@ impl Tracked {
     ///
     /// If the future is dropped, the entry has either its previous or the new metadata.
     pub async fn update<M: Serialize + DeserializeOwned>(&self, meta: &M) -> Result<(), HubError> {
-        self.update_encoded(encode(meta)?).await
-    }
-
-    async fn update_encoded(&self, meta: Bytes) -> Result<(), HubError> {
-        check_len("metadata", &meta, META_MAX)?;
-        let id = self.id;
-        let turn = self.node.with(move |hub, cx| {
-            hub.current_presence(cx);
-            hub.local.update(id, meta, &mut hub.index, cx)
-        });
-        turn.await?
-    }
-}
-
-impl Drop for Tracked {
-    fn drop(&mut self) {
-        let mut released = lock(&self.released);
-        released.push(self.id.number);
-        let is_first = released.len() == 1;
-        drop(released);
-        // One turn removes all entries that have been released by then, so only the first guard requests it.
-        if is_first {
-            let turn = self.node.with(|hub, cx| _ = hub.current_presence(cx));
-            // The turn fails only if the hub is stopping, which removes all of its entries.
-            self.node.spawn(async move { _ = turn.await });
-        }
+        self.0.update(&encode(meta)?).await.map_err(HubError::of_part)
     }
 }

@@ -1,15 +1,12 @@
 //! [`Subscription`], which decodes the messages of one topic in the subscriber's task.
 
-use crate::hub::support::payload::Payload;
-use crate::hub::support::subscribers::Subscriber;
-use crate::hub::topics::subscribers;
-use devts::{Cluster, FeedItem};
+use devts::FeedItem;
+use devts::parts::{self, Encoded};
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 /// The messages of one topic, from all instances including this one. Created by
@@ -54,18 +51,13 @@ use std::task::{Context, Poll, ready};
 /// ```
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
-    subscriber: Subscriber<Arc<Payload>>,
-    cluster: Cluster,
+    encoded: parts::Subscription<Encoded>,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Subscription<T> {
-    pub(crate) fn new(cluster: Cluster, topic: &str) -> Subscription<T> {
-        Subscription {
-            subscriber: subscribers(&cluster).subscribe(topic.into()),
-            cluster,
-            message: PhantomData,
-        }
+    pub(crate) fn new(encoded: parts::Subscription<Encoded>) -> Subscription<T> {
+        Subscription { encoded, message: PhantomData }
     }
 
     /// Waits for the next message. Returns `None` once the hub has stopped and all messages have been read.
@@ -82,20 +74,16 @@ impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Stream for Subscriptio
     type Item = FeedItem<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
-        let next = ready!(self.subscriber.feed.poll_next_unpin(cx));
-        Poll::Ready(next.map(|item| {
-            match item {
-                FeedItem::Item(payload) => payload
-                    .decode(&self.cluster, &self.subscriber.topic)
-                    .map_or(FeedItem::Lagged(1), FeedItem::Item),
-                FeedItem::Lagged(count) => FeedItem::Lagged(count),
-            }
+        let next = ready!(self.encoded.poll_next_unpin(cx));
+        Poll::Ready(next.map(|item| match item {
+            FeedItem::Item(encoded) => encoded.decode().map_or(FeedItem::Lagged(1), FeedItem::Item),
+            FeedItem::Lagged(count) => FeedItem::Lagged(count),
         }))
     }
 }
 
 impl<T> fmt::Debug for Subscription<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("topic", &self.subscriber.topic).finish_non_exhaustive()
+        self.encoded.fmt(f)
     }
 }

@@ -6,6 +6,7 @@ use crate::api::node::{Answer, Handler, Node};
 use crate::api::reply::Replier;
 use crate::api::turn::BoxTurn;
 use crate::error::{Error, Result};
+use crate::members::member::PeerEvent;
 use crate::message::definitions::{self, Definition, EventType};
 use crate::message::event::{Event, Older};
 use crate::message::rejected::Rejected;
@@ -24,6 +25,14 @@ use std::sync::{Arc, OnceLock};
 /// per batch, instead of one per event.
 pub(crate) trait Runner<N>: Send + Sync {
     fn run<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a>;
+}
+
+/// The hooks of one [part](crate::parts) of a node.
+pub(crate) trait PartHooks<N>: Send + Sync {
+    fn starting(&self, node: &mut N, cx: &Context<N>);
+    fn joined<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a, Result>;
+    fn peer(&self, node: &mut N, event: &PeerEvent);
+    fn stopping(&self, node: &mut N);
 }
 
 /// An entry of the handler table.
@@ -67,6 +76,7 @@ pub struct Events<N> {
     pub(crate) entries: Vec<Entry>,
     /// The runner of each entry, at the same index.
     pub(crate) runners: Vec<Box<dyn Runner<N>>>,
+    pub(crate) parts: Vec<Box<dyn PartHooks<N>>>,
     pub(crate) snapshot: Option<Snapshot<N>>,
     pub(crate) restore: Option<Restore<N>>,
     pub(crate) merge: Option<Restore<N>>,
@@ -130,6 +140,7 @@ impl<N> Events<N> {
         Events {
             entries: Vec::new(),
             runners: Vec::new(),
+            parts: Vec::new(),
             snapshot: None,
             restore: None,
             merge: None,

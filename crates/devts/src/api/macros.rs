@@ -138,6 +138,11 @@ pub use devts_macros::Event;
 /// be generic. If the `devts` crate is not available as `::devts`, specify its path with
 /// `#[devts::node("kind", crate = "path")]`.
 ///
+/// # Parts
+///
+/// `#[devts::node("kind", parts(field = "wire.name", ..))]` registers fields that are [parts](crate::parts),
+/// with their handlers and hooks.
+///
 /// # Generated code
 ///
 /// ```

@@ -55,7 +55,7 @@ pub(crate) struct NewNode {
 }
 
 impl NewNode {
-    pub(crate) fn new<N: Node>(node: N, mut events: Events<N>, turns: Turns<N>) -> NewNode {
+    pub(crate) fn new<N: Node>(mut node: N, mut events: Events<N>, turns: Turns<N>) -> NewNode {
         NewNode {
             fault: events.fault(),
             state_hooks: events.state_hooks(),
@@ -63,6 +63,7 @@ impl NewNode {
             host: Box::new(|core, seed| {
                 let before = Life { node: core.node, boot: 0 };
                 let cx = Context::new(NodeHandle::new(core), before, seed);
+                events.parts.iter().for_each(|part| part.starting(&mut node, &cx));
                 Box::new(TypedNode { node, cx, events, turns })
             }),
         }
@@ -79,11 +80,20 @@ struct TypedNode<N> {
 
 impl<N: Node> AnyNode for TypedNode<N> {
     fn joined(&mut self) -> BoxTurn<'_, Result> {
-        Box::pin(self.node.joined(&mut self.cx))
+        Box::pin(async {
+            // Parts start before the node's hook and stop after it, so that both hooks can use them.
+            for part in &self.events.parts {
+                part.joined(&mut self.node, &mut self.cx).await?;
+            }
+            self.node.joined(&mut self.cx).await
+        })
     }
 
     fn peer(&mut self, event: PeerEvent) -> BoxTurn<'_> {
-        Box::pin(self.node.peer(event, &mut self.cx))
+        Box::pin(async {
+            self.events.parts.iter().for_each(|part| part.peer(&mut self.node, &event));
+            self.node.peer(event, &mut self.cx).await;
+        })
     }
 
     fn gap(&mut self, gap: Gap) -> BoxTurn<'_> {
@@ -95,7 +105,10 @@ impl<N: Node> AnyNode for TypedNode<N> {
     }
 
     fn stopping(&mut self) -> BoxTurn<'_> {
-        Box::pin(self.node.stopping(&mut self.cx))
+        Box::pin(async {
+            self.node.stopping(&mut self.cx).await;
+            self.events.parts.iter().rev().for_each(|part| part.stopping(&mut self.node));
+        })
     }
 
     fn handle(&mut self, handler: usize) -> BoxTurn<'_> {

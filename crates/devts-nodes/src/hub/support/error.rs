@@ -1,6 +1,7 @@
 //! [`HubError`], and the size limits that it reports.
 
 use devts::errors::{CodecError, RequestError, TurnError};
+use devts::parts::PartError;
 use std::fmt;
 
 /// The maximum length of a topic, a key or the name of a rate limiter, in bytes.
@@ -41,6 +42,16 @@ impl HubError {
     /// Returns whether the error is transient, so that the call can be retried later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, HubError::TooManyKeys | HubError::TooManyEntries | HubError::Unavailable(_))
+    }
+
+    pub(crate) fn of_part(error: PartError) -> HubError {
+        match error {
+            PartError::TooLarge { what, len, max } => HubError::TooLarge { what, len, max },
+            PartError::Encode(error) => HubError::Encode(error),
+            PartError::Full => HubError::TooManyEntries,
+            PartError::Turn(error) => HubError::Turn(error),
+            other => unreachable!("the part of a hub starts before its first turn: {other}"),
+        }
     }
 }
 

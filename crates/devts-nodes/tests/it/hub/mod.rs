@@ -1,6 +1,7 @@
 //! Tests of `Hub`, with one module for each of its parts, and the helpers that they share.
 
 mod node;
+mod peers;
 mod presence;
 mod rate_limits;
 mod topics;

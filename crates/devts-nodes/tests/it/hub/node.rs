@@ -134,3 +134,14 @@ fn the_manual_lists_exactly_the_gauges_of_a_hub() {
 fn hub_event_schemas_match_the_lock_file() {
     devts::testing::assert_events_locked::<Hub>("tests/data/hub-events.lock");
 }
+
+/// Auto traits are part of the API, although no signature names them.
+#[expect(dead_code, reason = "it only has to compile")]
+fn types_and_futures_are_send_and_sync(hub: &HubHandle, tracked: &devts_nodes::presence::Tracked) {
+    fn shared(_: impl Send + Sync) {}
+    fn sendable(_: impl Send + Unpin) {}
+    let room = hub.presence("room");
+    shared((Hub::default(), tracked, hub.subscribe::<u32>("room")));
+    shared((hub.publish("room", 1), room.track("ada", &()), room.list::<()>(), tracked.update(&())));
+    sendable(room.follow::<()>());
+}

@@ -1,15 +1,18 @@
-//! The events with which a hub replicates its presence entries.
+//! The events with which a member replicates its entries.
 
-use devts::{Bytes, Event};
+use crate::message::bytes::Bytes;
+use crate::message::event::Event;
+use devts_codec::encode::Codec;
 use serde::{Deserialize, Serialize};
 
-/// An entry of the sending hub.
+/// An entry of the sending member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// Unique within the sending process.
     pub(crate) number: u64,
     pub(crate) topic: String,
     pub(crate) key: String,
+    /// The encoded value.
     pub(crate) meta: Bytes,
 }
 
@@ -21,8 +24,7 @@ impl Record {
 }
 
 /// Takes the sender's entries from `version - 1` to `version`.
-#[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("hub.presence.delta", codec = "cbor")]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Delta {
     pub(crate) version: u64,
     /// An entry that was added or updated.
@@ -31,10 +33,21 @@ pub(crate) struct Delta {
     pub(crate) removed: Vec<u64>,
 }
 
-/// Requests all entries of a hub, after a [`Delta`] was lost.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("hub.presence.fetch", codec = "cbor", reply = Snapshot)]
+impl Event for Delta {
+    const NAME: &'static str = "presence.delta";
+    const CODEC: Codec = Codec::Cbor;
+    type Reply = ();
+}
+
+/// Requests all entries of a member, after a [`Delta`] was lost.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Fetch {}
+
+impl Event for Fetch {
+    const NAME: &'static str = "presence.fetch";
+    const CODEC: Codec = Codec::Cbor;
+    type Reply = Snapshot;
+}
 
 /// All entries of one process.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! The local subscribers of each topic, which share a bounded ring.
 
-use super::lock;
-use devts::Feed;
-use devts::toolkit::{FeedRing, feed_from_ring};
+use crate::api::feed::Feed;
+use crate::sync::lock;
+use crate::toolkit::{FeedRing, feed_from_ring};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

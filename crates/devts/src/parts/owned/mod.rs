@@ -1,0 +1,157 @@
+//! [`Owned`]: entries that each member owns and replicates to the other members of its kind.
+//!
+//! A member is the only writer of its own entries, so there are no conflicts to resolve. It sends every
+//! change to its peers, which keep a replica of its entries for as long as it is in their view.
+
+pub(super) mod changes;
+pub(super) mod events;
+pub(super) mod guard;
+pub(super) mod index;
+mod local;
+mod replicas;
+
+use super::error::{PartError, checked_name};
+use super::handle::PartHandle;
+use super::value::{Value, encode};
+use changes::{Changes, Roster};
+use guard::EntryGuard;
+use index::Index;
+use local::LocalEntries;
+use replicas::Replicas;
+use std::fmt;
+use std::marker::PhantomData;
+
+/// A [part](super) with entries that each member owns, such as its users' cursors or its open connections.
+///
+/// An entry has a *topic*, by which it is listed and followed, a *key* within that topic, and a value of type
+/// `T`. A key can have several entries, on one member or on several.
+///
+/// The entries are eventually consistent, and all operations are local. A member lists its own entries and
+/// those of the members in its view. Entries therefore disappear when their member stops, fails or is
+/// partitioned away, and return when the partition heals. See the [module](super) for an example.
+pub struct Owned<T> {
+    pub(super) entries: Entries,
+    value: PhantomData<fn(T) -> T>,
+}
+
+/// The counters of an [`Owned`] on this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OwnedStats {
+    /// The current number of entries of all members.
+    pub entries: u64,
+    /// The current size of this member's own entries.
+    pub bytes: u64,
+    /// The snapshots that this member has requested after it missed changes.
+    pub repairs: u64,
+    /// The changes that were dropped for slow subscribers.
+    pub dropped: u64,
+    /// The values that could not be decoded.
+    pub undecodable: u64,
+}
+
+impl<T: Value> Owned<T> {
+    /// Adds an entry, which stays until the returned guard is dropped. It is listed on this member at once,
+    /// and replicated asynchronously.
+    ///
+    /// # Errors
+    ///
+    /// * [`PartError::TooLarge`] if the topic or the key exceeds 1 KiB, or the encoded value 256 KiB.
+    /// * [`PartError::Encode`] if the value cannot be encoded.
+    /// * [`PartError::Full`] if the entries of this member would exceed 12 MiB.
+    /// * [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
+    pub fn insert(&mut self, topic: &str, key: &str, value: &T) -> Result<EntryGuard<T>, PartError> {
+        let handle = self.entries.handle()?.clone();
+        let topic = checked_name("topic", topic)?;
+        let id = self.entries.insert(topic, checked_name("key", key)?, encode("value", value)?)?;
+        Ok(EntryGuard::new(handle, id, self.entries.local.released.clone()))
+    }
+
+    /// Replaces the value of an entry, in a turn. A task uses [`EntryGuard::update`] instead.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Owned::insert`]. After an error, the entry keeps its previous value.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the entry was inserted into another part.
+    pub fn update(&mut self, entry: &EntryGuard<T>, value: &T) -> Result<(), PartError> {
+        assert!(entry.is_of(&self.entries), "cannot update an entry that was inserted into another part");
+        self.entries.update(entry.id(), encode("value", value)?)
+    }
+
+    /// Returns the entries of `topic` on all members, by key.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PartError::NotStarted`] if the part is not registered, or the node has not joined. A value
+    /// that cannot be decoded is reported in its [entry](super::Entry::value).
+    pub fn list(&self, topic: &str) -> Result<Roster<T>, PartError> {
+        Ok(changes::decode_roster(self.entries.list(topic)?))
+    }
+
+    /// Returns the topics that have entries, in ascending order.
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        self.entries.index.topics()
+    }
+
+    /// Returns a stream of the current entries of `topic`, followed by every change to them.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Owned::list`].
+    pub fn follow(&mut self, topic: &str) -> Result<Changes<T>, PartError> {
+        let handle = self.entries.handle()?.clone();
+        Ok(Changes::new(handle, &mut self.entries, topic.into()))
+    }
+
+    /// Returns the part's counters, for example to publish them with
+    /// [`set_gauge`](crate::Cluster::set_gauge).
+    pub fn stats(&self) -> OwnedStats {
+        self.entries.stats()
+    }
+}
+
+impl<T> Default for Owned<T> {
+    fn default() -> Owned<T> {
+        Owned { entries: Entries::default(), value: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Owned<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Owned").field(&self.entries.stats()).finish()
+    }
+}
+
+/// The state of an [`Owned`], which does not depend on the type of its values. `local.rs` writes the entries
+/// of this member, and `replicas.rs` all others.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    handle: Option<PartHandle<Entries>>,
+    index: Index,
+    local: LocalEntries,
+    replicas: Replicas,
+}
+
+impl Entries {
+    pub(super) fn start(&mut self, handle: PartHandle<Entries>) {
+        self.index.undecodable.start(&handle);
+        self.handle = Some(handle);
+    }
+
+    pub(super) fn handle(&self) -> Result<&PartHandle<Entries>, PartError> {
+        self.handle.as_ref().ok_or(PartError::NotStarted)
+    }
+
+    fn stats(&self) -> OwnedStats {
+        OwnedStats {
+            entries: self.index.len() as u64,
+            bytes: self.local.bytes as u64,
+            repairs: self.replicas.repairs,
+            dropped: self.index.dropped,
+            undecodable: self.index.undecodable.count(),
+        }
+    }
+}
