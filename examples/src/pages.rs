@@ -12,6 +12,9 @@ struct WebServices;
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 
+#[doc = include_str!("../../docs/parts.md")]
+struct Parts;
+
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
 

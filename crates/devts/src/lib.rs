@@ -75,6 +75,7 @@
 //! | subscribe to events from a task | [`Cluster::follow`] |
 //! | keep the state across restarts | [`Builder::data`] |
 //! | shut down gracefully | [`NodeHandle::run_until`], [`ctrl_c`] |
+//! | share state that each member owns, or broadcast to subscribers | [`parts`] |
 //! | write a reusable node | [`toolkit`], [`data`] |
 //!
 //! # Delivery guarantees
@@ -152,6 +153,7 @@ mod event_set;
 mod members;
 mod message;
 mod node_core;
+pub mod parts;
 pub mod process;
 mod queues;
 mod runtimes;

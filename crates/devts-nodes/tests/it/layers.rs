@@ -15,8 +15,6 @@ const LAYERS: &[&str] = &[
     "feed",
     "hub::support",
     "hub::rate_limit",
-    "hub::topics",
-    "hub::presence",
     "hub",
     "rate_limit",
     "topics",

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 23] = [
+const LAYERS: [&str; 24] = [
     "text",
     "sync",
     "event_set",
@@ -27,6 +27,7 @@ const LAYERS: [&str; 23] = [
     "start",
     "process",
     "toolkit",
+    "parts",
     "testing",
     "sim",
     "compat",

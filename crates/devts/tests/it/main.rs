@@ -46,6 +46,7 @@ mod metrics;
 mod multiple_nodes;
 mod old_names;
 mod partition;
+mod parts;
 mod picking;
 mod process;
 mod queued_events;
