@@ -83,13 +83,15 @@ fn every_member_sees_exactly_the_cursors_of_the_running_members() {
             }
             Ok(())
         });
-        let seen = sim.observe(|board: &Board| board.cursors.list("drawing").map_or(0, |all| all.len()));
+        let seen = sim.observe(|board: &Board| {
+            let cursors = board.cursors.list("drawing").unwrap_or_default();
+            Vec::from_iter(cursors.into_values().flatten().map(|entry| entry.id.owner().node))
+        });
         sim.eventually("there is one cursor per member", Duration::from_secs(10), move || {
-            let running = run.running().len();
-            if seen.any(|count| *count != running) {
-                Err("a member has another count".into())
-            } else {
-                Ok(())
+            let running = Vec::from_iter(run.running().iter().map(|node| node.id()));
+            match seen.all(|owners| *owners == running) {
+                true => Ok(()),
+                false => Err(format!("the members see the cursors of {:?}", seen.values())),
             }
         });
     });
