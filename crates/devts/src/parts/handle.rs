@@ -11,6 +11,7 @@ use crate::members::member::Member;
 use crate::message::event::Event;
 use crate::sync::lock;
 use crate::toolkit::warn_throttled;
+use devts_proto::claim::GUEST;
 use devts_proto::{Life, NodeId};
 use futures_util::future::BoxFuture;
 use std::any::Any;
@@ -65,6 +66,8 @@ fn without_prefix<Name, E>(error: SendError<Prefixed<Name, E>>) -> SendError<E> 
 /// What all handles of one part share.
 pub(super) struct Registration {
     pub(super) name: &'static str,
+    /// The kind of the node's type.
+    pub(super) node_kind: &'static str,
     pub(super) routes: Routes,
 }
 
@@ -115,7 +118,12 @@ impl<P: 'static> PartHandle<P> {
     }
 
     pub(super) fn has_peer(&self, member: &Member) -> bool {
-        member.kind == self.kind() && member.id != self.id()
+        member.kind == self.peer_kind() && member.id != self.id()
+    }
+
+    /// Returns the kind of the part's peers. A guest is a client of the unnamed nodes of its type.
+    pub(super) fn peer_kind(&self) -> &str {
+        if self.kind() == GUEST { self.registration.node_kind } else { self.kind() }
     }
 
     /// Sends an event to this part on one member, without waiting.

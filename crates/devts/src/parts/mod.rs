@@ -32,7 +32,8 @@
 //! ```
 //!
 //! A part can be used from the node's `joined` hook to its `stopping` hook, including both. It is not stored
-//! on disk and does not belong in a snapshot. A [guest](crate::Builder::guest) with a part fails to join.
+//! on disk and does not belong in a snapshot. Members send nothing to the parts of a
+//! [guest](crate::Builder::guest), which logs a warning about that.
 
 mod broadcast;
 mod error;

@@ -1,6 +1,6 @@
 //! Adds the handlers and hooks of a part to the table of its node.
 
-use super::handle::{PartHandle, Registration, Route, Routes};
+use super::handle::{LOG_TARGET, PartHandle, Registration, Route, Routes};
 use super::part::{Part, PartEvents};
 use super::prefixed::{PartName, Prefixed};
 use crate::api::context::Context;
@@ -13,6 +13,7 @@ use crate::members::member::PeerEvent;
 use crate::message::event::{Event, Older};
 use devts_proto::Life;
 use devts_proto::claim::GUEST;
+use log::Level;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,7 +33,7 @@ impl<N: Node> Events<N> {
         let Table { place, routes, .. } = table;
         self.parts.push(Box::new(Hooks {
             place,
-            registration: Arc::new(Registration { name: Name::NAME, routes }),
+            registration: Arc::new(Registration { name: Name::NAME, node_kind: N::kind(), routes }),
         }));
     }
 }
@@ -130,11 +131,13 @@ impl<N: Node, P: Part> PartHooks<N> for Hooks<N, P> {
     fn joined<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a, Result> {
         Box::pin(async move {
             if cx.kind() == GUEST {
-                return Err(Error::msg(format!(
-                    "cannot start part `{}` on a guest, because members send nothing to a guest's parts: \
-                     join without `.guest()`, or use a node that has no parts",
+                let text = format!(
+                    "part `{}` runs on a guest, to which members send nothing: it can publish messages and list \
+                     the entries as of its join, but gets no later messages or changes, and members do not see \
+                     its entries. For those, join without `.guest()`",
                     self.registration.name
-                )));
+                );
+                cx.core().log_line(Level::Warn, LOG_TARGET, text);
             }
             let field = self.place.field;
             let handle = PartHandle::new(cx.handle(), cx.origin(), field, self.registration.clone());
@@ -148,7 +151,7 @@ impl<N: Node, P: Part> PartHooks<N> for Hooks<N, P> {
     fn peer(&self, node: &mut N, event: &PeerEvent) {
         use PeerEvent::{Failed, Joined, Left, Rejoined, Updated};
         if let Joined(member) | Updated(member) | Left(member) | Failed(member) | Rejoined(member) = event
-            && member.kind == self.handle().kind()
+            && member.kind == self.handle().peer_kind()
         {
             (self.place.field)(node).peer(event, self.handle());
         }

@@ -2,7 +2,7 @@
 
 use super::{Board, SECOND, Scenario, drain, scenario};
 use devts::FeedItem::Item;
-use devts::errors::{JoinError, StopError};
+use devts::errors::StopError;
 use devts::membership::{Life, PeerEvent};
 use devts::parts::{Owned, Part, PartError, PartEvents, PartHandle};
 use devts::{Event, Node, Result};
@@ -45,11 +45,16 @@ fn named_nodes_share_only_with_their_own_name() {
 }
 
 #[test]
-fn guest_with_a_part_fails_to_join() {
+fn guest_publishes_to_members_and_lists_their_entries() {
     scenario(1, async |s: Scenario<Board>| {
-        let joined = s.join_beside(0, |seed| devts::join(seed, Board::default()).guest()).await;
-        let Err(JoinError::Hook(error)) = joined else { panic!("{joined:?}") };
-        assert!(error.to_string().contains("cannot start part `board.cursors` on a guest"), "{error}");
+        let mut chat = s.with(0, |board| board.chat.subscribe("room")).await?;
+        let _ada = s.insert(0, "ada", 1).await;
+        let guest = s.join_beside(0, |seed| devts::join(seed, Board::default()).guest()).await?;
+        guest.with(|board, _| board.chat.publish("room", &7)).await??;
+        assert!(guest.with(|board, _| board.cursors.list("room")).await??.keys().eq(["ada"]));
+        guest.stop().await?;
+        s.sleep(2 * SECOND).await;
+        assert_eq!(drain(&mut chat), [Item(7)]);
         Ok(())
     });
 }
