@@ -33,6 +33,7 @@
 /// | `from(1 = Old, 2 = Later)` | none | Older versions to accept during a rolling upgrade. Each is an event type with the same wire name, and is converted to this type with `From`. |
 /// | `reply = Type` | `()` | The type of the reply when the event is used as a request. |
 /// | `codec = "cbor"` | `"postcard"` | The encoding of the event and its reply. CBOR includes field names, so a field with `#[serde(default)]` can be added without a new version. Requires the `cbor` feature. |
+/// | `background` | off | Marks heartbeats and polling, so that they start no traces. See [`Event::BACKGROUND`](crate::Event::BACKGROUND). |
 /// | `crate = "path"` | `"::devts"` | The path of the `devts` crate, for macros and crates that re-export it. |
 ///
 /// # Generic events

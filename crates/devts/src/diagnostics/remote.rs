@@ -142,6 +142,9 @@ pub struct StatsFrom {
     /// The gauges that it has set with [`crate::Cluster::set_gauge`], by name.
     #[serde(default)]
     pub gauges: BTreeMap<String, u64>,
+    /// The counters that it has incremented with [`crate::Cluster::increment_counter`], by name.
+    #[serde(default)]
+    pub custom_counters: BTreeMap<String, u64>,
     /// The statistics formatted as tables, as [`Stats`] displays them.
     pub text: String,
 }
@@ -259,12 +262,14 @@ impl WhyFrom {
 impl StatsFrom {
     pub(crate) fn new(stats: &Stats) -> StatsFrom {
         let counters = stats.counted.named().into_iter().map(|(name, count)| (name.to_owned(), count));
+        let custom = stats.custom_counters.iter().map(|counter| (counter.name.to_owned(), counter.value));
         StatsFrom {
             by: stats.node,
             queues: stats.queues.iter().map(QueueFigures::new).collect(),
             peers: stats.peers.iter().map(PeerFigures::new).collect(),
             counters: counters.collect(),
             gauges: stats.gauges.iter().map(|gauge| (gauge.name.to_owned(), gauge.value)).collect(),
+            custom_counters: custom.collect(),
             text: stats.to_string(),
         }
     }

@@ -201,9 +201,10 @@ impl Dispatch {
             self.node.turn().set_reply(definition.reply);
         }
         let name = handler.name.clone();
+        let is_background = handler.typed.is_some_and(|definition| definition.is_background);
         let mark = TurnMarker::new(&self.core);
         self.core.turn_counter.set(Some(name.clone()));
-        let future = self.turn_scope(origin, &name).instrument(self.node.handle(index));
+        let future = self.turn_scope(origin, &name, is_background).instrument(self.node.handle(index));
         let result = Guarded::new(&self.core, &mut self.now, (&name, mark), future).await;
         self.core.turn_counter.set(None);
         if let Some(why) = self.node.turn().undecodable.take()

@@ -173,7 +173,7 @@ mod tests {
             reader.read_entry(&TypeEntry { codec: 253, ..ty.clone() });
             let fingerprint = reader.read_entry(&ty).unwrap();
             let reply = (decodes_to_same::<(), devts_codec::encode::Postcard> as _, Check::Passed);
-            Definition { version, fingerprint, codec: Codec::Postcard, reply }
+            Definition { version, fingerprint, codec: Codec::Postcard, is_background: false, reply }
         });
         Handler { name: name.into(), typed }
     }

@@ -24,11 +24,11 @@ impl Dispatch {
 
     /// Returns the tracing span for the handler that is about to run.
     #[inline]
-    pub(super) fn turn_scope(&mut self, origin: Option<Life>, event: &str) -> Scope {
+    pub(super) fn turn_scope(&mut self, origin: Option<Life>, event: &str, is_background: bool) -> Scope {
         let turn = self.node.turn();
         let parent = self.trace_contexts.remove(&(origin, turn.reader.is_run()));
         // The traces of replayed events were completed by a previous process.
         let parent = parent.filter(|_| !self.core.is_replay());
-        traces::turn_scope(event, turn.from.node, self.core.node, parent)
+        traces::turn_scope(event, is_background, turn.from.node, self.core.node, parent)
     }
 }

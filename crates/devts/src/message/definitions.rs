@@ -14,6 +14,7 @@ pub(crate) struct EventType {
     pub(crate) name: &'static str,
     pub(crate) version: u16,
     pub(crate) codec: Codec,
+    pub(crate) is_background: bool,
     pub(crate) schema: fn() -> Schema,
     /// The functions that test-decode an event and a reply, in that order.
     pub(crate) read: [RoundTripFn; 2],
@@ -26,6 +27,7 @@ impl EventType {
             name: E::NAME,
             version: E::VERSION,
             codec: E::CODEC,
+            is_background: E::BACKGROUND,
             schema: schema_of::<E>,
             read: if const { has_field_names(E::CODEC) } {
                 [decodes_to_same::<E, Cbor>, decodes_to_same::<E::Reply, Cbor>]
@@ -207,6 +209,7 @@ pub(crate) struct Definition {
     pub(crate) version: u16,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) codec: Codec,
+    pub(crate) is_background: bool,
     /// The function that test-decodes a reply, and whether every reply must be checked before it is sent.
     pub(crate) reply: (RoundTripFn, Check),
 }
@@ -226,6 +229,7 @@ impl Definition {
         }
         Definition {
             version: ty.version,
+            is_background: ty.is_background,
             fingerprint: schema.fingerprint,
             codec: ty.codec,
             reply: (ty.read[1], schema.checks[1]),

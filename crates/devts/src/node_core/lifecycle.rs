@@ -174,6 +174,7 @@ impl Core {
     pub(crate) fn drained(&self) {
         self.mailbox.close();
         self.subscribers.close();
+        self.turns_ended.set();
         let woken = self.outbox().shut(ShutdownStage::DispatchExited);
         woken.wake();
         self.command(Command::Drained);
@@ -183,6 +184,7 @@ impl Core {
     pub(crate) fn stopped(&self) {
         self.mailbox.close();
         self.views.close();
+        self.turns_ended.set(); // also if a handler blocks its thread, and dispatch cannot exit
         // Dropping these wakes callers and closes streams, so it happens outside of the locks.
         let joining = lock(&self.join).take();
         let dialled_back = lock(&self.dialled_back).take();

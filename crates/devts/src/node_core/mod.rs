@@ -23,7 +23,7 @@ use crate::diagnostics::logging::problems::Problems;
 use crate::diagnostics::monitor::Observer;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
-use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, TurnCounter};
+use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters, TurnCounter};
 use crate::members::info::Infos;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
@@ -40,6 +40,7 @@ use crate::queues::messages::MessageSchemas;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
 use crate::queues::report::Report;
 use crate::queues::subscribers::Subscribers;
+use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
@@ -97,6 +98,8 @@ pub(crate) struct Core {
     pub(crate) views: Arc<Views>,
     pub(crate) messages: MessageSchemas,
     pub(crate) subscribers: Subscribers,
+    /// Set once no turn will run any more.
+    pub(crate) turns_ended: Latch,
     pub(crate) infos: Arc<Infos>,
     /// The events that this node handles.
     pub(crate) handled: Vec<HandledEvent>,
@@ -111,6 +114,7 @@ pub(crate) struct Core {
     /// The gauges that the user's node has set, by name.
     pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
     pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
+    pub(crate) custom_counters: Mutex<BTreeMap<&'static str, CustomCounter>>,
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
@@ -204,6 +208,7 @@ impl Core {
             views: Views::new(),
             messages: MessageSchemas::default(),
             subscribers: Subscribers::default(),
+            turns_ended: Latch::default(),
             infos: Arc::default(),
             handled: parts.handled,
             tasks: Tasks::new(parts.runtime.clone()),
@@ -216,6 +221,7 @@ impl Core {
             counted: Mutex::default(),
             gauges: Mutex::default(),
             labeled_gauges: Mutex::default(),
+            custom_counters: Mutex::default(),
             outbox: Mutex::new(Outbox::new(bounds)),
             reports: Mutex::default(),
             lifecycle: Mutex::default(),

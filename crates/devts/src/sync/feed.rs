@@ -18,9 +18,7 @@ pub enum FeedItem<T> {
 
 /// The sending side of one [`Feed`](crate::Feed): a bounded queue that never blocks the sender.
 ///
-/// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`]. See
-/// [`feed_from_queue`](crate::toolkit::feed_from_queue) for an example. To send the same items to many
-/// feeds, use a [`FeedRing`](crate::toolkit::FeedRing).
+/// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`].
 #[derive(Debug)]
 pub struct FeedQueue<T> {
     waiting: Mutex<QueueState<T>>,

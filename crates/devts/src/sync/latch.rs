@@ -14,6 +14,12 @@ impl Default for Latch {
     }
 }
 
+impl std::fmt::Debug for Latch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Latch").field(&self.is_set()).finish()
+    }
+}
+
 impl Latch {
     /// Completes all futures of [`Latch::wait`]. Returns whether any were pending.
     pub(crate) fn set(&self) -> bool {
@@ -32,7 +38,11 @@ impl Latch {
         let (sender, receiver) = oneshot();
         // If the flag is already set, the sender is dropped here, which completes the future.
         if let Some(senders) = &mut *lock(&self.0) {
-            senders.retain(|sender| !sender.is_closed());
+            // Leaving as much capacity free as is in use keeps the amortized cost of a wait constant.
+            if senders.len() == senders.capacity() {
+                senders.retain(|sender| !sender.is_closed());
+                senders.reserve(senders.len());
+            }
             senders.push(sender);
         }
         let latch = self.clone();

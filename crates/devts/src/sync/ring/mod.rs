@@ -17,8 +17,7 @@ use std::task::{Context, Poll, Waker, ready};
 ///
 /// Each item is stored once, until every subscriber has read it. A subscriber that falls behind by more than
 /// the capacity loses the oldest items and receives [`FeedItem::Lagged`], which does not affect the other
-/// subscribers. Subscribing and unsubscribing take constant time. See
-/// [`feed_from_ring`](crate::toolkit::feed_from_ring) for an example.
+/// subscribers. Subscribing and unsubscribing take constant time.
 #[derive(Debug)]
 pub struct FeedRing<T>(Mutex<Shared<T>>);
 
@@ -90,6 +89,11 @@ impl<T> FeedRing<T> {
         let mut shared = lock(&self.0);
         shared.is_closed = true;
         wake_all(shared);
+    }
+
+    /// Wakes the waiting subscribers, although there is nothing new to read.
+    pub(crate) fn wake(&self) {
+        wake_all(lock(&self.0));
     }
 
     /// Returns the number of subscribers that have not been dropped.
