@@ -59,7 +59,7 @@ pub struct Context<N> {
     handle: NodeHandle<N>,
     pub(crate) turn: Turn,
     rng: Rng,
-    /// One for each call of [`share_state`](crate::toolkit::share_state).
+    /// One for each field that is read through [`NodeHandle::reader`].
     pub(crate) publishers: Vec<Publisher<N>>,
 }
 
