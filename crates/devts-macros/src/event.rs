@@ -15,8 +15,7 @@ use crate::args;
 use crate::errors::Errors;
 
 const USAGE: &str = r#"#[event("some.name")]"#;
-const OPTIONS: &str =
-    "`version = 2`, `from(1 = OldType)`, `reply = Type`, `codec = \"cbor\"` or `crate = \"path\"`";
+const OPTIONS: &str = "`version = 2`, `from(1 = OldType)`, `reply = Type`, `codec = \"cbor\"`, `background` or `crate = \"path\"`";
 const CBOR_FEATURE: &str = "the `cbor` codec requires the `cbor` feature of devts: `devts = { version = \"..\", features = [\"cbor\"] }`";
 const CODECS: &str = "`\"postcard\"` (the default) or `\"cbor\"`";
 const NAME_MAX: usize = 64;
@@ -29,6 +28,7 @@ struct Options {
     older: Vec<(u16, Type)>,
     reply: Type,
     cbor: bool,
+    background: bool,
     krate: Path,
 }
 
@@ -73,6 +73,7 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
         older: Vec::new(),
         reply: parse_quote!(()),
         cbor: false,
+        background: false,
         krate: args::default_crate(),
     };
     let mut attributes = input.attrs.iter().filter(|attribute| attribute.path().is_ident("event"));
@@ -145,6 +146,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
             input.parse::<Token![=]>()?;
             options.reply = input.parse()?;
         }
+        "background" => options.background = true,
         "crate" => options.krate = args::crate_path(input)?,
         "codec" => {
             input.parse::<Token![=]>()?;
@@ -196,7 +198,7 @@ fn name_error(name: &str) -> Option<String> {
 }
 
 fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
-    let Options { name, version, older, reply, cbor, krate } = options;
+    let Options { name, version, older, reply, cbor, background, krate } = options;
     let ident = &input.ident;
     let mut generics = input.generics.clone();
     if !generics.params.is_empty() {
@@ -236,12 +238,18 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
         }
     });
     let codec = cbor.then(|| quote!(const CODEC: #krate::codecs::Codec = #krate::codecs::Codec::Cbor;));
+    let background = background.then(|| {
+        quote!(
+            const BACKGROUND: bool = true;
+        )
+    });
     quote! {
         #[automatically_derived]
         impl #parameters #krate::Event for #ident #arguments #conditions {
             const NAME: &'static str = #name;
             const VERSION: u16 = #version;
             #codec
+            #background
             type Reply = #reply;
             #older
         }

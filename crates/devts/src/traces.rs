@@ -2,7 +2,8 @@
 //!
 //! With the `tracing` feature, handlers and requests run in spans. To continue a trace on the receiving node,
 //! install a propagator with `propagate_trace_context`. To keep background work out of the current trace, use
-//! [`untraced`].
+//! [`untraced`]. To keep heartbeats and polling from starting traces, mark their events as
+//! [background traffic](crate::Event::BACKGROUND).
 
 // Wire format: in a process that has installed a propagator, each message is preceded by a
 // `devts.traceparent` event. That event is sent even if the context is empty, for two reasons. It replaces
@@ -94,12 +95,12 @@ mod disabled {
     }
 
     #[inline]
-    pub(crate) fn request_scope(_: &str, _: NodeId, _: NodeId) -> Scope {
+    pub(crate) fn request_scope(_: &str, _: bool, _: NodeId, _: NodeId) -> Scope {
         Scope::default()
     }
 
     #[inline]
-    pub(crate) fn turn_scope(_: &str, _: NodeId, _: NodeId, _: Option<TraceContext>) -> Scope {
+    pub(crate) fn turn_scope(_: &str, _: bool, _: NodeId, _: NodeId, _: Option<TraceContext>) -> Scope {
         Scope::default()
     }
 }

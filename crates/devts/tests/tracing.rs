@@ -88,6 +88,27 @@ fn log_lines_become_events_and_handlers_and_requests_have_spans() {
 }
 
 #[derive(Serialize, Deserialize, Event)]
+#[event("test.poll", background)]
+struct Poll;
+
+#[test]
+fn background_events_have_debug_spans_outside_of_a_trace() {
+    subscribe();
+    let outcome = block_on(async {
+        let app = devts::closures::app("polled").state(()).on(async |_: State<()>, _: Poll, _: Cx| {});
+        let node = app.join(()).await?;
+        node.request(node.id(), Poll).await?;
+        node.request(node.id(), Poll).instrument(tracing::info_span!("work")).await?;
+        Ok(node.stop().await?)
+    });
+    devts::Result::unwrap(outcome);
+    let text = String::from_utf8(TEXT.lock().unwrap().clone()).unwrap();
+    for span in ["DEBUG request", "DEBUG turn", "INFO work:request", "INFO turn"] {
+        assert_eq!(text.matches(&format!("{span}{{event=\"test.poll\"")).count(), 1, "{span} in {text}");
+    }
+}
+
+#[derive(Serialize, Deserialize, Event)]
 #[event("test.done")]
 struct Done;
 

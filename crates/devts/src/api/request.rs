@@ -96,6 +96,11 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
+    /// The view has no member of this kind, or none that is ready to own a key. The handler did not run.
+    NoMemberOfKind {
+        /// The kind, including the node's name if it has one.
+        kind: String,
+    },
     /// The outgoing buffer for this peer is full. Only returned inside a handler, hook or closure; other
     /// callers wait for capacity.
     Full {
@@ -165,6 +170,7 @@ impl RequestError {
             | RequestError::NoHandler { .. }
             | RequestError::Busy { .. }
             | RequestError::NotMember { .. }
+            | RequestError::NoMemberOfKind { .. }
             | RequestError::Full { .. }
             | RequestError::TooLarge { .. }
             | RequestError::Encode(_)
@@ -174,13 +180,16 @@ impl RequestError {
 
     /// Returns `true` if the handler did not run, and retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
-        use RequestError::{Busy, Full, NotMember, Unreachable};
-        matches!(self, Busy { .. } | Full { .. } | NotMember { .. } | Unreachable { .. })
+        use RequestError::{Busy, Full, NoMemberOfKind, NotMember, Unreachable};
+        matches!(
+            self,
+            Busy { .. } | Full { .. } | NotMember { .. } | NoMemberOfKind { .. } | Unreachable { .. }
+        )
     }
 
     /// Returns the peer that the error relates to, if any.
     pub fn peer(&self) -> Option<NodeId> {
-        use RequestError::{Encode, Name, Stopped, TooLarge};
+        use RequestError::{Encode, Name, NoMemberOfKind, Stopped, TooLarge};
         match self {
             RequestError::Timeout { to, .. }
             | RequestError::Unreachable { to, .. }
@@ -193,7 +202,7 @@ impl RequestError {
             | RequestError::NotMember { to }
             | RequestError::Full { to }
             | RequestError::Decode { to, .. } => Some(*to),
-            TooLarge { .. } | Encode(_) | Name(_) | Stopped => None,
+            TooLarge { .. } | Encode(_) | Name(_) | NoMemberOfKind { .. } | Stopped => None,
         }
     }
 }
@@ -240,6 +249,11 @@ impl fmt::Display for RequestError {
             ),
             RequestError::Remote { to, text } => write!(f, "node {to} answered with an error: {text}"),
             RequestError::NotMember { to } => send::not_member(f, *to),
+            RequestError::NoMemberOfKind { kind } => write!(
+                f,
+                "cannot send the request, because no node of the kind `{kind}` is available: start one, or \
+                 check the kind, which is `KIND#NAME` for a node with a name"
+            ),
             RequestError::Full { to } => error::full(f, format_args!("the buffer for node {to}")),
             RequestError::TooLarge { len, max } => error::too_large(f, *len, *max),
             RequestError::Encode(error) => error::encode(f, error),
@@ -280,7 +294,7 @@ impl<E: Event> Unpin for Request<'_, E> {}
 impl<'a, E: Event> Request<'a, E> {
     pub(crate) fn new(core: &'a Arc<Core>, to: NodeId, event: E) -> Request<'a, E> {
         let name = event.named().map_or(E::NAME, |(name, _)| name);
-        Request { event: Some(event), pending: PendingRequest::new(core, to, name) }
+        Request { event: Some(event), pending: PendingRequest::new(core, to, name, E::BACKGROUND) }
     }
 
     /// Sets the timeout of this request. The default is `Config::request_timeout` (5 s).
@@ -317,6 +331,7 @@ struct PendingRequest<'a> {
     core: &'a Arc<Core>,
     to: NodeId,
     name: &'static str,
+    is_background: bool,
     timeout: Duration,
     state: State,
     caller: WaitingCaller<'a>,
@@ -336,11 +351,12 @@ enum State {
 }
 
 impl<'a> PendingRequest<'a> {
-    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str) -> PendingRequest<'a> {
+    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str, is_background: bool) -> PendingRequest<'a> {
         PendingRequest {
             core,
             to,
             name,
+            is_background,
             timeout: core.config.request_timeout,
             state: State::Unsent,
             caller: WaitingCaller::new(core),
@@ -370,7 +386,10 @@ impl<'a> PendingRequest<'a> {
         event: Option<AnyEvent<'_>>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Bytes, RequestError>> {
-        let scope = self.scope.take().unwrap_or_else(|| request_scope(self.name, self.to, self.core.node));
+        let scope = self
+            .scope
+            .take()
+            .unwrap_or_else(|| request_scope(self.name, self.is_background, self.to, self.core.node));
         let reply = scope.enter(|| self.poll_reply(event, cx));
         self.scope = Some(scope);
         if reply.is_pending() {

@@ -63,6 +63,12 @@ pub trait Event: Serialize + DeserializeOwned + Send + 'static {
     /// The encoding of the event and its reply. Defaults to postcard; set it with
     /// `#[event(.., codec = "cbor")]`.
     const CODEC: Codec = Codec::Postcard;
+    /// Whether the event is background traffic, such as a heartbeat. Set it with `#[event(.., background)]`.
+    ///
+    /// Outside of a trace, the [spans](crate::traces) of its requests and handlers have the level `DEBUG`
+    /// instead of `INFO`, so that an idle cluster exports none. Delivery and the wire format are not
+    /// affected.
+    const BACKGROUND: bool = false;
     /// The type of the reply when this event is used as a request. Defaults to `()`; set it with
     /// `#[event(.., reply = Type)]`.
     type Reply: Serialize + DeserializeOwned + Send + 'static;

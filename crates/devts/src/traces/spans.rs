@@ -11,12 +11,12 @@ use tracing::{Level, Metadata, Span, debug_span, info_span};
 
 const TARGET: &str = "devts::node";
 
-/// Returns whether an event belongs to one of devts' own protocols.
+/// Returns whether an event is marked as background traffic, or belongs to one of devts' own protocols.
 ///
-/// These include heartbeats and polling, so outside of a trace their spans are at `DEBUG` level. Otherwise an
-/// idle cluster would export a constant stream of root spans.
-fn is_internal(event: &str) -> bool {
-    event.starts_with("raft-store.") || event.starts_with("devts.")
+/// Outside of a trace, the spans of such events are at `DEBUG` level. Otherwise an idle cluster would export
+/// a constant stream of root spans.
+fn is_quiet(event: &str, is_background: bool) -> bool {
+    is_background || event.starts_with("devts.")
 }
 
 /// Returns whether no subscriber is interested in any span.
@@ -30,11 +30,11 @@ fn is_tracing_off() -> bool {
 
 /// Creates the span of a request, as a child of the current span.
 #[inline]
-pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
+pub(crate) fn request_scope(event: &str, is_background: bool, to: NodeId, node: NodeId) -> Scope {
     if is_tracing_off() {
         return Scope::default();
     }
-    let span = if is_internal(event) && current_span().is_none() {
+    let span = if is_quiet(event, is_background) && current_span().is_none() {
         debug_span!(target: TARGET, "request", event, %to, %node)
     } else {
         info_span!(target: TARGET, "request", event, %to, %node)
@@ -53,7 +53,13 @@ pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
 
 /// Creates the span of a handler. `parent` is the context that arrived with the event.
 #[inline]
-pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option<TraceContext>) -> Scope {
+pub(crate) fn turn_scope(
+    event: &str,
+    is_background: bool,
+    from: NodeId,
+    node: NodeId,
+    parent: Option<TraceContext>,
+) -> Scope {
     let parent = parent.filter(|parent| !parent.traceparent.is_empty());
     if let Some((parent, propagator)) = parent.zip(PROPAGATOR.get()) {
         let span = unfiltered_turn(event, from, node);
@@ -61,7 +67,7 @@ pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option
         span.into()
     } else if is_tracing_off() {
         Scope::default()
-    } else if is_internal(event) {
+    } else if is_quiet(event, is_background) {
         debug_span!(target: TARGET, "turn", event, %from, %node).into()
     } else {
         info_span!(target: TARGET, "turn", event, %from, %node).into()
