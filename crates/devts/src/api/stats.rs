@@ -1,7 +1,7 @@
 //! The methods of [`Cluster`] that report on this node: `why`, `stats`, counters and gauges.
 
 use crate::api::cluster::Cluster;
-use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, Stats, StatsError};
+use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters, Stats, StatsError};
 use crate::diagnostics::why::{Why, WhyError};
 use crate::queues::command::Command;
 use crate::sync::lock;
@@ -70,6 +70,33 @@ impl Cluster {
     /// Returns this node's counters. This does no I/O, and also works after the node has stopped.
     pub fn counted(&self) -> NodeCounters {
         *self.core.counted()
+    }
+
+    /// Adds `amount` to an application-defined counter, such as the number of orders placed. `text` describes
+    /// the counter.
+    ///
+    /// The counter starts at 0 with each start of the node, and appears in [`Cluster::stats`] and `devts
+    /// stats` from the first call on. Add 0 in the `joined` hook to publish it before anything has happened.
+    /// With the `metrics` feature it is also exported, with the label `node`. By convention, its name ends in
+    /// `_total`.
+    ///
+    /// Events that are replayed from the [journal](crate::Builder::data) do not count again.
+    ///
+    /// ```
+    /// # struct Quiet;
+    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let node = devts::join((), Quiet).await?;
+    /// node.increment_counter("orders_total", "orders placed", 1);
+    /// node.increment_counter("orders_total", "orders placed", 2);
+    /// assert_eq!(node.stats().await?.custom_counters[0].value, 3);
+    /// # Ok(node.stop().await?) }) }
+    /// ```
+    pub fn increment_counter(&self, name: &'static str, text: &'static str, amount: u64) {
+        let amount = if self.core.is_replay() { 0 } else { amount };
+        let mut counters = lock(&self.core.custom_counters);
+        let counter = counters.entry(name).or_insert(CustomCounter { name, text, value: 0 });
+        counter.value = counter.value.saturating_add(amount);
     }
 
     /// Sets an application-defined gauge, such as the number of open orders. `text` describes the gauge.

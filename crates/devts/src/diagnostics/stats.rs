@@ -42,6 +42,8 @@ pub struct Stats {
     /// The gauges that the node has set with [`crate::Cluster::set_labeled_gauge`], sorted by name. `Display`
     /// omits them.
     pub labeled_gauges: Vec<LabeledGauge>,
+    /// The counters that the node has incremented with [`crate::Cluster::increment_counter`], sorted by name.
+    pub custom_counters: Vec<CustomCounter>,
     /// The known guests. `Display` marks them.
     pub(crate) guests: Vec<NodeId>,
     names: Names,
@@ -60,8 +62,20 @@ impl Stats {
             _ => &[],
         });
         let names = Names::among(peers.iter().map(|peer| peer.node).chain(between.copied()).chain([node]));
-        let (snapshot, gauges, labeled_gauges, guests) = Default::default();
-        Stats { node, queues, peers, feeds, tree, snapshot, counted, gauges, labeled_gauges, guests, names }
+        Stats {
+            node,
+            queues,
+            peers,
+            feeds,
+            tree,
+            snapshot: None,
+            counted,
+            gauges: Vec::new(),
+            labeled_gauges: Vec::new(),
+            custom_counters: Vec::new(),
+            guests: Vec::new(),
+            names,
+        }
     }
 
     /// Returns the queue with this name, such as `history` or `session`.
@@ -84,6 +98,18 @@ pub struct Gauge {
     /// The description of the metric.
     pub text: &'static str,
     /// The most recent value.
+    pub value: u64,
+}
+
+/// A custom metric that a node has incremented with [`crate::Cluster::increment_counter`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CustomCounter {
+    /// The metric name.
+    pub name: &'static str,
+    /// The description of the metric.
+    pub text: &'static str,
+    /// The sum of all increments since the node started.
     pub value: u64,
 }
 

@@ -4,7 +4,9 @@
 //! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
-use crate::diagnostics::stats::{Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
+use crate::diagnostics::stats::{
+    CustomCounter, Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way,
+};
 use crate::members::views::View;
 use crate::node_core::Core;
 use devts_proto::Instant;
@@ -190,6 +192,12 @@ impl Metrics {
                 metrics::describe_gauge!(*name, *text);
             }
             self.set((name, None), *value as f64);
+        }
+        for CustomCounter { name, text, value } in &stats.custom_counters {
+            if !self.counters.contains_key(&(*name, None)) {
+                metrics::describe_counter!(*name, *text);
+            }
+            self.count((name, None), *value);
         }
         for LabeledGauge { name, text, label, series, .. } in &stats.labeled_gauges {
             metrics::describe_gauge!(*name, *text);

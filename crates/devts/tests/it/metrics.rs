@@ -3,6 +3,7 @@
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger};
 use devts::errors::JoinError;
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{NodeId, Process};
 use devts_sim::World;
 use metrics::{
@@ -156,6 +157,67 @@ fn custom_gauges_are_published() {
         assert_eq!(published.gauge("orders_open", 1), 0.0);
     });
     assert_eq!(published.texts.lock().unwrap()["orders_open"], "orders without a payment");
+}
+
+#[test]
+fn custom_counters_are_published_and_continue_after_a_restart() {
+    let published = recorded(async |runtime, published| {
+        for total in [5, 10] {
+            let node = ledger(&runtime, ()).node_id(NodeId::new(1).unwrap()).await.unwrap();
+            node.increment_counter("orders_total", "orders placed", 2);
+            runtime.sleep(PUBLISHED).await;
+            node.increment_counter("orders_total", "orders placed", 3);
+            let stats = node.stats_of(node.id()).await.unwrap();
+            assert_eq!(stats.custom_counters["orders_total"], 5);
+            assert!(stats.text.contains(" 5  orders placed"), "{}", stats.text);
+            node.stop().await.unwrap();
+            assert_eq!(published.counter("orders_total", 1), total);
+        }
+    });
+    assert_eq!(published.texts.lock().unwrap()["orders_total"], "orders placed");
+}
+
+#[test]
+fn replayed_events_do_not_increment_custom_counters() {
+    #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
+    #[event("shop.order")]
+    struct Order;
+
+    struct Shop(u64);
+
+    #[devts::node("shop")]
+    impl devts::Node for Shop {
+        #[on]
+        fn order(&mut self, _: Order, cx: &mut devts::Context<Self>) {
+            self.0 += 1;
+            cx.increment_counter("orders_total", "orders placed", 1);
+        }
+        #[snapshot]
+        fn snapshot(&self) -> u64 {
+            self.0
+        }
+        #[restore]
+        fn restore(&mut self, orders: u64) {
+            self.0 = orders;
+        }
+    }
+
+    let world = World::new(1);
+    let cluster = SimCluster::new(&world, 1, |place| devts::join(place.seeds(), Shop(0)).data("shop"));
+    let outcome = world.block_on(async {
+        for orders in [1, 2] {
+            cluster.form(PUBLISHED).await.unwrap();
+            let node = cluster.node(0).unwrap();
+            node.emit(Order).include_self().await.unwrap();
+            world.sleep(Duration::from_millis(100)).await;
+            assert_eq!(node.with(|shop, _| shop.0).await.unwrap(), orders);
+            assert_eq!(node.stats().await.unwrap().custom_counters[0].value, 1);
+            cluster.apply(&Fault::kill(MachineId(0))).unwrap();
+            world.sleep(Duration::from_millis(100)).await;
+            cluster.start(0).unwrap();
+        }
+    });
+    outcome.unwrap();
 }
 
 #[test]

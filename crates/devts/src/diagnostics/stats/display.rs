@@ -1,6 +1,6 @@
 //! Formats `Stats` as tables.
 
-use super::{Gauge, PeerStats, Queue, Stats, Tree, Unit, Way};
+use super::{CustomCounter, Gauge, PeerStats, Queue, Stats, Tree, Unit, Way};
 use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
@@ -21,6 +21,12 @@ impl fmt::Display for Stats {
             write!(f, "\n\ngauges of {name}")?;
         }
         for Gauge { name, text, value } in &self.gauges {
+            write!(f, "\n{name:<32} {value:>9}  {text}")?;
+        }
+        if !self.custom_counters.is_empty() {
+            write!(f, "\n\ncounters of {name}")?;
+        }
+        for CustomCounter { name, text, value } in &self.custom_counters {
             write!(f, "\n{name:<32} {value:>9}  {text}")?;
         }
         if !self.peers.is_empty() {
