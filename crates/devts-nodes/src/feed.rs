@@ -1,70 +1,71 @@
 //! Fans items out to the listeners of a node. Each listener has its own [`Feed`], filtered by a key prefix.
 
-use devts::toolkit::{FeedQueue, FeedRing, feed_from_queue, feed_from_ring};
+use devts::toolkit::FeedSender;
 use devts::{Cluster, Feed};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::OnceLock;
 
-/// The sending side of the feeds: a bounded ring for each key prefix, which its listeners share.
+/// The sending side of the feeds: a bounded buffer for each key prefix, which its listeners share.
 #[derive(Debug)]
 pub(crate) struct Listeners<T> {
     /// The prefixes are bytes, because [`Listeners::matching`] may cut a name in the middle of a character.
-    rings: BTreeMap<Vec<u8>, Arc<FeedRing<T>>>,
-    /// The number of rings at which those without listeners are removed. It is twice the number that the
+    senders: BTreeMap<Vec<u8>, FeedSender<T>>,
+    /// The number of senders at which those without listeners are removed. It is twice the number that the
     /// last removal left, so the amortized cost of adding a listener is constant.
     prune_at: usize,
     bound: usize,
     /// Once this is set, an item is delivered only after the node's earlier events are durable.
-    cluster: Arc<OnceLock<Cluster>>,
+    cluster: OnceLock<Cluster>,
 }
 
-impl<T: Clone + Send + Sync + 'static> Listeners<T> {
+impl<T: Clone + Send + 'static> Listeners<T> {
     /// Creates an empty set of listeners. Each listener may fall behind by up to `bound` bytes.
     pub(crate) fn new(bound: usize) -> Listeners<T> {
-        Listeners { rings: BTreeMap::new(), prune_at: 0, bound, cluster: Arc::default() }
+        Listeners { senders: BTreeMap::new(), prune_at: 0, bound, cluster: OnceLock::new() }
     }
 
     /// Holds each item back until the events that the node emitted before it are persisted.
     pub(crate) fn wait_for_disk(&self, cluster: &Cluster) {
         _ = self.cluster.set(cluster.clone());
+        self.senders.values().for_each(|sender| sender.attach(cluster));
     }
 
     /// Adds a listener for names that start with `prefix`.
     pub(crate) fn listen(&mut self, prefix: String) -> Feed<T> {
-        if self.rings.len() >= self.prune_at {
-            self.rings.retain(|_, ring| ring.subscribers() > 0);
-            self.prune_at = 2 * self.rings.len();
+        if self.senders.len() >= self.prune_at {
+            self.senders.retain(|_, sender| sender.subscribers() > 0);
+            self.prune_at = 2 * self.senders.len();
         }
-        let ring = self.rings.entry(prefix.into()).or_insert_with(|| Arc::new(FeedRing::new(self.bound)));
-        feed_from_ring(ring, self.cluster.clone())
+        let sender = self.senders.entry(prefix.into()).or_insert_with(|| FeedSender::new(self.bound));
+        self.cluster.get().map_or_else(|| sender.subscribe_unattached(), |cluster| sender.subscribe(cluster))
     }
 
     /// Returns whether any listener receives items with this name.
     pub(crate) fn is_watched(&self, name: &str) -> bool {
-        self.matching(name.as_bytes()).any(|ring| ring.subscribers() > 0)
+        self.matching(name.as_bytes()).any(|sender| sender.subscribers() > 0)
     }
 
     /// Queues the item for every listener whose prefix matches `name`.
     pub(crate) fn notify(&self, name: &str, item: &T, bytes: usize) {
-        for ring in self.matching(name.as_bytes()).filter(|ring| ring.subscribers() > 0) {
-            ring.push(item.clone(), bytes);
+        for sender in self.matching(name.as_bytes()).filter(|sender| sender.subscribers() > 0) {
+            sender.send_weighted(item.clone(), bytes);
         }
     }
 
-    /// Returns the rings of all prefixes of `name`, longest first, without visiting every ring.
+    /// Returns the senders of all prefixes of `name`, longest first, without visiting every sender.
     ///
     /// The prefixes of a name sort at or before it. If the closest key in that direction is not one of them,
     /// all remaining matches are prefixes of the part that this key has in common with the name.
-    fn matching(&self, name: &[u8]) -> impl Iterator<Item = &FeedRing<T>> {
+    fn matching(&self, name: &[u8]) -> impl Iterator<Item = &FeedSender<T>> {
         let mut end = Included(name);
         std::iter::from_fn(move || {
             loop {
-                let (prefix, ring) = self.rings.range::<[u8], _>((Unbounded, end)).next_back()?;
+                let (prefix, sender) = self.senders.range::<[u8], _>((Unbounded, end)).next_back()?;
                 let common = prefix.iter().zip(name).take_while(|(left, right)| left == right).count();
                 if common == prefix.len() {
                     end = Excluded(&name[..common]);
-                    return Some(&**ring);
+                    return Some(sender);
                 }
                 end = Included(&name[..common]);
             }
@@ -73,50 +74,35 @@ impl<T: Clone + Send + Sync + 'static> Listeners<T> {
 
     /// Reports a missed item to all listeners, which see it as `Lagged`.
     pub(crate) fn skip(&self) {
-        self.rings.values().for_each(|ring| ring.skip(1));
+        self.senders.values().for_each(|sender| sender.skip(1));
     }
 
     /// Returns the number of listeners that have not been dropped.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
-        self.rings.values().map(|ring| ring.subscribers()).sum()
+        self.senders.values().map(|sender| sender.subscribers()).sum()
     }
 }
 
-impl<T> Drop for Listeners<T> {
-    fn drop(&mut self) {
-        self.rings.values().for_each(|ring| ring.close());
-    }
-}
-
-/// The sending side of a single feed, whose items need not be `Sync`. Dropping it closes the feed.
+/// The sending side of a single feed. Dropping it closes the feed.
 #[derive(Debug)]
-pub(crate) struct Listener<T>(Weak<FeedQueue<T>>);
+pub(crate) struct Listener<T>(FeedSender<T>);
 
-impl<T: Send + 'static> Listener<T> {
+impl<T: Clone + Send + 'static> Listener<T> {
     /// Creates a feed that buffers up to `bound` bytes, and its sending side.
     pub(crate) fn new(bound: usize) -> (Listener<T>, Feed<T>) {
-        let queue = Arc::new(FeedQueue::new(bound));
-        (Listener(Arc::downgrade(&queue)), feed_from_queue(queue, Arc::default()))
+        let sender = FeedSender::new(bound);
+        let feed = sender.subscribe_unattached();
+        (Listener(sender), feed)
     }
 
     pub(crate) fn notify(&self, item: T, bytes: usize) {
-        if let Some(queue) = self.0.upgrade() {
-            queue.push(item, bytes);
-        }
+        self.0.send_weighted(item, bytes);
     }
 
     /// Returns whether the feed has not been dropped.
     pub(crate) fn is_listening(&self) -> bool {
-        self.0.strong_count() > 0
-    }
-}
-
-impl<T> Drop for Listener<T> {
-    fn drop(&mut self) {
-        if let Some(queue) = self.0.upgrade() {
-            queue.close();
-        }
+        self.0.subscribers() > 0
     }
 }
 
@@ -178,7 +164,7 @@ mod tests {
         let _feed = listeners.listen(String::new());
         assert_eq!(listeners.count(), 1);
         (0..100).for_each(|number| drop(listeners.listen(number.to_string())));
-        assert!(listeners.rings.len() <= 2);
+        assert!(listeners.senders.len() <= 2);
     }
 
     #[test]

@@ -1,16 +1,15 @@
 //! [`RateLimiter`], which runs in the caller's task and sends each check to the key's owner.
 
+use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Verdict};
 use crate::hub::support::error::{HubError, NAME_MAX, check_len};
-use crate::hub::support::peers::KIND;
 use devts::errors::{RequestError, TurnError};
-use devts::toolkit::warn_throttled;
-use devts::{Bytes, Cluster, NodeId};
+use devts::membership::GUEST;
+use devts::toolkit::{RequestOwner, warn_throttled};
+use devts::{Bytes, Cluster, Node};
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
-const FIRST_BACKOFF: Duration = Duration::from_millis(2);
-const MAX_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_PERIOD: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The outcome of [`RateLimiter::check`].
@@ -142,37 +141,13 @@ impl RateLimiter {
         })
     }
 
-    /// Sends the check to the key's owner, and retries while that owner is busy or departing.
-    ///
-    /// Each attempt goes to the first owner in the current view. Falling back to the second owner would give
-    /// a fresh bucket to any client that can overload the first.
-    async fn request(&self, check: Check) -> Result<Verdict, RequestError> {
-        use RequestError::{Busy, NotMember, PeerDown, PeerRestarted};
-        let mut remaining = self.timeout;
-        let mut backoff = FIRST_BACKOFF;
-        let started = self.cluster.now();
-        loop {
-            let error = match self.cluster.request(self.owner(&check), check.clone()).timeout(remaining).await
-            {
-                Err(error @ (Busy { .. } | NotMember { .. } | PeerDown { .. } | PeerRestarted { .. })) => {
-                    error
-                }
-                result => return result,
-            };
-            remaining = self.timeout.saturating_sub(self.cluster.now().saturating_sub(started) + backoff);
-            if remaining.is_zero() {
-                return Err(error);
-            }
-            self.cluster.sleep(backoff).await;
-            backoff = MAX_BACKOFF.min(2 * backoff);
-        }
-    }
-
-    fn owner(&self, check: &Check) -> NodeId {
+    /// Sends the check to the key's owner. If that owner fails, its buckets are lost, so a retry on the next
+    /// owner cannot use a second permit of the same bucket.
+    fn request(&self, check: Check) -> RequestOwner<Check> {
+        // A guest has no name, and owns no keys.
+        let kind = Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind());
         // All releases must choose the same owner, so these bytes are part of the protocol.
         let placement = [check.limiter.as_bytes(), b"/", &check.key].concat();
-        let view = self.cluster.view();
-        // A hub that has just joined may not be ready in its own view yet.
-        view.owners(KIND, placement).next().map_or(self.cluster.id(), |owner| owner.id)
+        self.cluster.request_owner(kind, placement, check).timeout(self.timeout).idempotent()
     }
 }

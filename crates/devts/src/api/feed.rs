@@ -9,6 +9,7 @@ use crate::queues::subscribers::Encoded;
 use crate::sync::feed::{FeedItem, FeedQueue};
 use crate::sync::ring::FeedRing;
 use devts_codec::encode::DecodeError;
+use devts_rt::BoxFuture;
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;
@@ -38,12 +39,26 @@ pub struct Feed<T> {
     /// The pending wait for an fsync, and the last item that it covers. The mutex is never locked; it only
     /// makes the feed `Sync`.
     syncing: Mutex<Option<(u64, Synced)>>,
+    /// The mutex is never locked either.
+    end: Mutex<End>,
+}
+
+/// What ends a feed whose source is still open.
+enum End {
+    /// Nothing does.
+    Never,
+    /// The stop of the node, for which the feed is not waiting yet.
+    WithNode,
+    Awaiting(BoxFuture<()>),
+    /// The node has stopped, so the feed ends once its source is empty.
+    Reached,
 }
 
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// Polls for the next item. See [`FeedQueue::poll_next`], and the same method of a ring's reader.
-type Source<T> = Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
+pub(crate) type Source<T> =
+    Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
     /// Creates a feed that reads from `queue`. Once `cluster` is set, each item is held back until that node
@@ -67,7 +82,12 @@ impl<T> Feed<T> {
     }
 
     fn new(source: Source<T>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T> {
-        Feed { source, cluster, synced: 0, syncing: Mutex::default() }
+        Feed { source, cluster, synced: 0, syncing: Mutex::default(), end: Mutex::new(End::Never) }
+    }
+
+    /// Creates a feed that ends when the node in `cluster` stops, even if its source is never closed.
+    pub(crate) fn ending_with_node(source: Source<T>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T> {
+        Feed { end: Mutex::new(End::WithNode), ..Feed::new(source, cluster) }
     }
 
     /// Waits for the next item.
@@ -86,12 +106,32 @@ impl<T> Feed<T> {
         loop {
             let has_journal = self.cluster.get().is_some_and(|cluster| cluster.core.log.is_some());
             let last_released = if has_journal { self.synced } else { u64::MAX };
-            match ready!((self.source)(last_released, cx)) {
+            let Poll::Ready(polled) = (self.source)(last_released, cx) else {
+                if matches!(self.end.get_mut().unwrap_or_else(PoisonError::into_inner), End::Reached) {
+                    return Poll::Ready(None);
+                }
+                // The node's last turn may have sent an item since the source was polled, so poll it again.
+                ready!(self.poll_end(cx));
+                continue;
+            };
+            match polled {
                 Ok(next) => return Poll::Ready(next),
                 Err(last) if ready!(self.poll_synced(last, cx)) => {}
                 Err(_) => return Poll::Ready(None), // the disk has failed, and the node stops
             }
         }
+    }
+
+    /// Waits until the node has run its last turn.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let end = self.end.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if let (End::WithNode, Some(cluster)) = (&*end, self.cluster.get()) {
+            *end = End::Awaiting(Box::pin(cluster.core.turns_ended.wait()));
+        }
+        let End::Awaiting(ended) = end else { return Poll::Pending };
+        ready!(ended.as_mut().poll(cx));
+        *end = End::Reached;
+        Poll::Ready(())
     }
 
     /// Waits until the writes that precede item `last` are persisted. Returns `false` if the disk has failed.

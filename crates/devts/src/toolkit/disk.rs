@@ -40,49 +40,55 @@ where
     crate::sync::on_disk(cluster.core.runtime.clone(), work)
 }
 
-/// Opens a directory on the node's runtime, and creates it if necessary. In a simulation, it is on the
-/// simulated disk. This function blocks, so call it within [`unblock_disk`].
-///
-/// # Errors
-///
-/// Fails if the directory cannot be created.
-pub fn open_directory(cluster: &Cluster, path: &Path) -> io::Result<Arc<dyn Disk>> {
-    cluster.core.runtime.disk(path)
-}
+impl Cluster {
+    /// Opens a directory on the node's runtime, and creates it if necessary. In a simulation, it is on the
+    /// simulated disk. This method blocks, so call it within [`unblock_disk`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created.
+    pub fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
+        self.core.runtime.disk(path)
+    }
 
-/// Opens a data directory, and retries while another node holds its lock.
-///
-/// During a restart the previous process may still be shutting down. Call this in the `joined` hook to wait
-/// for it, as [`Builder::data`](crate::Builder::data) does. `open` runs on the disk threads, and is retried
-/// every 100 ms while it returns [`DataError::InUse`]. `path` names the directory in the warning that is
-/// logged meanwhile.
-///
-/// # Errors
-///
-/// Returns any other error of `open` immediately. Returns [`DataError::InUse`] after half of
-/// [`Config::join_timeout`](crate::Config::join_timeout), early enough for `join` to report this error rather
-/// than its own timeout.
-///
-/// # Examples
-///
-/// ```
-/// use devts::Cluster;
-/// use devts::data::{Found, Identity, Journal, Owner};
-/// use devts::toolkit::open_when_unlocked;
-/// use std::path::PathBuf;
-///
-/// async fn open(cluster: Cluster, path: PathBuf, new: Identity) -> devts::Result<(Journal, Found)> {
-///     let disk = devts::rt::directory(&path)?;
-///     let owner = Owner { cluster: "shop".into(), kind: "orders".into(), node: None };
-///     let open = move || Journal::open(disk.clone(), &owner, new);
-///     Ok(open_when_unlocked(cluster, path, open).await?)
-/// }
-/// ```
-pub async fn open_when_unlocked<T: Send + 'static>(
-    cluster: Cluster,
-    path: PathBuf,
-    open: impl Fn() -> Result<T, DataError> + Clone + Send + 'static,
-) -> Result<T, DataError> {
-    let timeout = cluster.core.config.join_timeout / 2;
-    crate::data::when_unused(&cluster.core.runtime, &path, timeout, open).await
+    /// Opens a data directory, and retries while another node holds its lock.
+    ///
+    /// During a restart the previous process may still be shutting down. Call this in the `joined` hook to
+    /// wait for it, as [`Builder::data`](crate::Builder::data) does. `open` runs on the disk threads, and is
+    /// retried every 100 ms while it returns [`DataError::InUse`]. `path` names the directory in the warning
+    /// that is logged meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Returns any other error of `open` immediately. Returns [`DataError::InUse`] after half of
+    /// [`Config::join_timeout`](crate::Config::join_timeout), early enough for `join` to report this error
+    /// rather than its own timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use devts::Cluster;
+    /// use devts::data::{Found, Identity, Journal, Owner};
+    /// use std::path::PathBuf;
+    ///
+    /// async fn open(cluster: Cluster, path: PathBuf, new: Identity) -> devts::Result<(Journal, Found)> {
+    ///     let disk = devts::rt::directory(&path)?;
+    ///     let owner = Owner { cluster: "shop".into(), kind: "orders".into(), node: None };
+    ///     let open = move || Journal::open(disk.clone(), &owner, new);
+    ///     Ok(cluster.open_when_unlocked(path, open).await?)
+    /// }
+    /// ```
+    pub fn open_when_unlocked<T, F>(
+        &self,
+        path: PathBuf,
+        open: F,
+    ) -> impl Future<Output = Result<T, DataError>> + Send + use<T, F>
+    where
+        T: Send + 'static,
+        F: Fn() -> Result<T, DataError> + Clone + Send + 'static,
+    {
+        let runtime = self.core.runtime.clone();
+        let timeout = self.core.config.join_timeout / 2;
+        async move { crate::data::when_unused(&runtime, &path, timeout, open).await }
+    }
 }

@@ -4,11 +4,9 @@
 //! readers borrow under a read lock and never clone. To change the value, the node empties the slot. Its own
 //! `Arc` is then unique, so nothing is copied, and the write lock is held only for that exchange.
 
-use super::extension::extension;
-use crate::api::cluster::Cluster;
 use crate::api::context::Context;
+use crate::node_core::Core;
 use crate::node_core::turn::yield_now;
-use std::any::type_name;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -18,85 +16,117 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// whose change it is waiting for.
 const YIELD_EVERY: usize = 128;
 
-/// The place where a node publishes its value of type `T`.
-struct Slot<T> {
+/// The place where a node publishes one of its values.
+pub(super) struct Slot<T> {
     value: RwLock<Option<Arc<T>>>,
+    /// The address of the published value, or 0. After each turn, the node checks it without taking the lock.
+    address: AtomicUsize,
     reads: AtomicUsize,
-    /// Whether [`share_state`] has been called for this type.
     is_claimed: AtomicBool,
 }
 
 impl<T> Default for Slot<T> {
     fn default() -> Slot<T> {
-        Slot { value: RwLock::new(None), reads: AtomicUsize::new(0), is_claimed: AtomicBool::new(false) }
+        Slot {
+            value: RwLock::new(None),
+            address: AtomicUsize::new(0),
+            reads: AtomicUsize::new(0),
+            is_claimed: AtomicBool::new(false),
+        }
     }
 }
 
 impl<T> Slot<T> {
     fn set(&self, value: Option<Arc<T>>) {
-        *self.value.write().unwrap_or_else(PoisonError::into_inner) = value;
+        let mut published = self.value.write().unwrap_or_else(PoisonError::into_inner);
+        self.address.store(value.as_ref().map_or(0, |value| Arc::as_ptr(value).addr()), Relaxed);
+        *published = value;
+    }
+
+    /// Returns `true` for the first caller, which must call [`Slot::publish_between_turns`].
+    pub(super) fn claim(&self) -> bool {
+        !self.is_claimed.swap(true, Relaxed)
+    }
+
+    /// Publishes a field of the node in this slot, from the end of the current turn.
+    pub(super) fn publish_between_turns<N: 'static>(
+        self: Arc<Self>,
+        cx: &mut Context<N>,
+        field: impl Fn(&mut N) -> &mut SharedState<T> + Send + Sync + 'static,
+    ) where
+        T: Send + Sync + 'static,
+    {
+        cx.publishers.push(Box::new(move |node, is_readable| match is_readable {
+            true => field(node).publish(&self),
+            false => field(node).withdraw(),
+        }));
+    }
+
+    /// Counts a read, and yields to the runtime once in [`YIELD_EVERY`] reads.
+    pub(super) async fn yield_sometimes(&self, core: &Arc<Core>) {
+        if self.reads.fetch_add(1, Relaxed) % YIELD_EVERY == YIELD_EVERY - 1 && !core.in_turn() {
+            yield_now(core, true).await;
+        }
+    }
+
+    /// Calls `read` with the published value and `argument`. If there is none, hands `argument` back.
+    pub(super) fn read<A, R>(&self, core: &Core, argument: A, read: impl FnOnce(&T, A) -> R) -> Result<R, A> {
+        // A turn could read until it has changed the value. Refusing consistently exposes the mistake early.
+        if core.in_turn() {
+            return Err(argument);
+        }
+        match self.value.read().unwrap_or_else(PoisonError::into_inner).as_deref() {
+            Some(value) => Ok(read(value, argument)),
+            None => Err(argument),
+        }
     }
 }
 
-/// A part of a node's state that other tasks can read through a [`StateReader`], in parallel and without
-/// waiting for a turn.
+/// A part of a node's state that other tasks can read in parallel, without waiting for a turn.
 ///
-/// The node uses it like a `T`, and calls [`share_state`] once. Readers see the value only between turns, so
-/// they never observe half of a turn's changes. A node can share one value of each type.
+/// The node uses it like a `T`, and tasks read it through [`NodeHandle::reader`](crate::NodeHandle::reader).
+/// Readers see the value only between turns, so they never observe half of a turn's changes.
 ///
 /// # Examples
 ///
 /// ```
-/// use devts::toolkit::{SharedState, StateReader, share_state};
-/// use devts::{Context, Node, Result};
+/// use devts::toolkit::SharedState;
 ///
 /// #[derive(Default)]
-/// struct Prices(Vec<u32>);
+/// struct Shop { prices: SharedState<Vec<u32>> }
+/// # #[devts::node("shop")] impl devts::Node for Shop {}
 ///
-/// #[derive(Default)]
-/// struct Shop { prices: SharedState<Prices> }
-///
-/// #[devts::node("shop")]
-/// impl Node for Shop {
-///     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
-///         share_state(cx, |shop| &mut shop.prices);
-///         Ok(())
-///     }
-/// }
-///
-/// # fn main() -> Result { devts::block_on(async {
+/// # fn main() -> devts::Result { devts::block_on(async {
 /// let node = devts::join((), Shop::default()).await?;
-/// let reader = StateReader::<Prices>::new(&node);
-/// node.with(|shop, _| shop.prices.0.push(7)).await?;
-///
-/// let first = match reader.try_read(|prices| prices.0[0]).await {
-///     Some(first) => first,
-///     None => node.with(|shop, _| shop.prices.0[0]).await?,
-/// };
-/// assert_eq!(first, 7);
+/// let prices = node.reader(|shop| &mut shop.prices);
+/// node.with(|shop, _| shop.prices.push(7)).await?;
+/// assert_eq!(prices.read(|prices| prices[0]).await?, 7);
 /// # Ok(node.stop().await?) }) }
 /// ```
 pub struct SharedState<T> {
     value: Arc<T>,
-    /// The slot, while it holds the second `Arc` of the value.
-    published_in: Option<Arc<Slot<T>>>,
+    /// Includes every slot that holds another `Arc` of the value.
+    published_in: Vec<Arc<Slot<T>>>,
 }
 
 impl<T> SharedState<T> {
-    /// Wraps a value. Readers do not see it until the node calls [`share_state`].
+    /// Wraps a value.
     pub fn new(value: T) -> SharedState<T> {
-        SharedState { value: Arc::new(value), published_in: None }
+        SharedState { value: Arc::new(value), published_in: Vec::new() }
     }
 
+    /// The slot can hold another value, if the node has replaced or swapped the whole field.
     fn publish(&mut self, slot: &Arc<Slot<T>>) {
-        if self.published_in.is_none() {
+        if slot.address.load(Relaxed) != Arc::as_ptr(&self.value).addr() {
             slot.set(Some(self.value.clone()));
-            self.published_in = Some(slot.clone());
+            if !self.published_in.iter().any(|known| Arc::ptr_eq(known, slot)) {
+                self.published_in.push(slot.clone());
+            }
         }
     }
 
     fn withdraw(&mut self) {
-        if let Some(slot) = self.published_in.take() {
+        while let Some(slot) = self.published_in.pop() {
             slot.set(None);
         }
     }
@@ -120,7 +150,7 @@ impl<T> Deref for SharedState<T> {
 impl<T> DerefMut for SharedState<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.withdraw();
-        Arc::get_mut(&mut self.value).expect("only the slot had another reference")
+        Arc::get_mut(&mut self.value).expect("only the slots had other references")
     }
 }
 
@@ -134,82 +164,5 @@ impl<T> Drop for SharedState<T> {
 impl<T: fmt::Debug> fmt::Debug for SharedState<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.value.fmt(f)
-    }
-}
-
-/// Makes a field of the node readable through a [`StateReader`], from the end of the current turn. Call this
-/// in the `joined` hook. See [`SharedState`] for an example.
-///
-/// # Panics
-///
-/// Panics if the node already shares a value of type `T`. Readers find the value by its type, so wrap one of
-/// the two in a type of its own.
-pub fn share_state<N: 'static, T: Send + Sync + 'static>(
-    cx: &mut Context<N>,
-    field: fn(&mut N) -> &mut SharedState<T>,
-) {
-    let slot = extension::<Slot<T>>(cx);
-    let was_claimed = slot.is_claimed.swap(true, Relaxed);
-    assert!(
-        !was_claimed,
-        "the node already shares a `{}`: wrap the second one in a new type",
-        type_name::<T>()
-    );
-    cx.publishers.push(Box::new(move |node, is_readable| match is_readable {
-        true => field(node).publish(&slot),
-        false => field(node).withdraw(),
-    }));
-}
-
-/// Reads a node's [`SharedState`] from any task. Cheap to clone.
-pub struct StateReader<T> {
-    cluster: Cluster,
-    slot: Arc<Slot<T>>,
-}
-
-impl<T: Send + Sync + 'static> StateReader<T> {
-    /// Creates a reader for the node's shared value of type `T`.
-    pub fn new(cluster: &Cluster) -> StateReader<T> {
-        StateReader { cluster: cluster.clone(), slot: extension(cluster) }
-    }
-
-    /// Calls `read` with the value, and returns its result.
-    ///
-    /// Returns `None` if the value cannot be read right now: a turn is changing it or has only just finished,
-    /// the node is waiting for a snapshot or has stopped, or the caller is one of the node's own turns. This
-    /// is common right after a change, so always fall back to [`NodeHandle::with`](crate::NodeHandle::with),
-    /// which waits or reports the error.
-    ///
-    /// Like `with`, this returns only once the events that the node has emitted are
-    /// [persisted](crate::Builder::data), so the result never reflects a change that a power loss could undo.
-    ///
-    /// Keep `read` short. The node's next change blocks its thread until `read` has returned.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    pub async fn try_read<R>(&self, read: impl FnOnce(&T) -> R) -> Option<R> {
-        let core = &self.cluster.core;
-        // A turn could read until it has changed the value. Refusing consistently exposes the mistake early.
-        if core.in_turn() {
-            return None;
-        }
-        if self.slot.reads.fetch_add(1, Relaxed) % YIELD_EVERY == YIELD_EVERY - 1 {
-            yield_now(core, true).await;
-        }
-        let result = self.slot.value.read().unwrap_or_else(PoisonError::into_inner).as_deref().map(read)?;
-        core.synced().await.then_some(result)
-    }
-}
-
-impl<T> Clone for StateReader<T> {
-    fn clone(&self) -> StateReader<T> {
-        StateReader { cluster: self.cluster.clone(), slot: self.slot.clone() }
-    }
-}
-
-impl<T> fmt::Debug for StateReader<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("StateReader").field(&self.cluster).finish()
     }
 }

@@ -2,6 +2,10 @@
 
 #![allow(dead_code, unused_imports, reason = "the items only have to compile")]
 
+use devts::toolkit::{
+    FeedQueue, FeedRing, InvalidSeed, StateReader, feed_from_queue, feed_from_ring, format_size, format_utc,
+    open_when_unlocked, poll_detached, schema_of, share_state, validate_seeds,
+};
 use devts::{
     Answer, App, AppNode, Cbor, CertificateError, Certificates, ChannelError, Codec, CodecError, ConfigError,
     Counted, Counters, Cx, DecodeError, Deferred, Delivered, Emit, EmitError, EngineConfig, Events, Fed,

@@ -1,6 +1,5 @@
 //! The writes that are waiting to be committed, and their callers.
 
-use crate::feed::Listener;
 use crate::store::raft::message::{ClientResponse, Refusal};
 use crate::store::raft::replica::{Applied, Effect};
 use crate::store::storage::map::{Map, Namespace};
@@ -8,6 +7,7 @@ use crate::store::storage::proposal::Proposal;
 use crate::store::storage::record::Position;
 use devts::Feed;
 use devts::handlers::Reply;
+use devts::toolkit::FeedSender;
 use std::collections::BTreeMap;
 
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
@@ -26,10 +26,10 @@ pub(crate) struct Writers {
     /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
-    sent: BTreeMap<u64, Listener<ClientResponse>>,
+    sent: BTreeMap<u64, FeedSender<ClientResponse>>,
     /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
     /// applies the entry.
-    placed: BTreeMap<Position, Listener<ClientResponse>>,
+    placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
     write_loads: [Load; Namespace::COUNT],
     command_load: Load,
@@ -66,7 +66,7 @@ enum Caller {
     /// A request that this node received as the leader. Commands have no reply handle.
     Request(Option<Reply<ClientResponse>>),
     /// A local task, which is also waiting for the leader's response.
-    Task(Listener<ClientResponse>),
+    Task(FeedSender<ClientResponse>),
 }
 
 impl Caller {
@@ -74,7 +74,7 @@ impl Caller {
         match self {
             Caller::Request(Some(reply)) => reply.send(response),
             Caller::Request(None) => {}
-            Caller::Task(task) => task.notify(response, 0),
+            Caller::Task(task) => _ = task.send(response),
         }
     }
 }
@@ -127,9 +127,10 @@ impl Writers {
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
     pub(crate) fn sent(&mut self, id: u64) -> Feed<ClientResponse> {
-        self.sent.retain(|_, task| task.is_listening());
-        self.placed.retain(|_, task| task.is_listening());
-        let (task, outcome) = Listener::new(0);
+        self.sent.retain(|_, task| task.subscribers() > 0);
+        self.placed.retain(|_, task| task.subscribers() > 0);
+        let task = FeedSender::new(1);
+        let outcome = task.subscribe_unattached();
         self.sent.insert(id, task);
         outcome
     }

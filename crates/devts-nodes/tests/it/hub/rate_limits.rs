@@ -84,6 +84,21 @@ fn silent_owner_fails_checks_until_its_successor_allows_one_more_burst() {
 }
 
 #[test]
+fn guest_shares_the_limit_of_the_unnamed_hubs_and_a_named_hub_has_its_own() {
+    scenario(async |s| {
+        let hub = |machine| {
+            devts::join(s.hub(0).node().address(), Hub::default()).runtime(s.cluster.world().machine(machine))
+        };
+        let guest = HubHandle::from(hub("guest").guest().await?);
+        let named = HubHandle::from(hub("named").name("admin").await?);
+        assert_eq!(allowed(&s, &[0], 10).await?, 5);
+        assert!(!logins(&guest).check("ada").await?.is_allowed());
+        assert_eq!(logins(&named).check("ada").await?, Decision::Allowed { remaining: 4 });
+        Ok(())
+    });
+}
+
+#[test]
 fn each_side_of_a_partition_enforces_the_limit() {
     scenario(async |s| {
         let [owner, second, third] = owner_first(&s);
