@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A batch of encoded commands for the leader of `term`.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.commands", reply = BatchResponse)]
+#[event("raft-store.commands", reply = BatchResponse, background)]
 pub(crate) struct CommandBatch {
     pub(crate) term: u64,
     pub(crate) values: Vec<Bytes>,

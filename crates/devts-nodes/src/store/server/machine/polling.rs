@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
 /// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.program", codec = "cbor", reply = MachineInfo)]
+#[event("raft-store.program", codec = "cbor", reply = MachineInfo, background)]
 pub(crate) struct MachineInfoRequest {
     /// The command index for which a sample is requested.
     index: u64,
@@ -59,7 +59,7 @@ struct Response {
 
 /// Queries whether a node can decode this CBOR-encoded command.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.knows", codec = "cbor", reply = bool)]
+#[event("raft-store.knows", codec = "cbor", reply = bool, background)]
 pub(crate) struct CanDecodeQuery {
     pub(crate) command: Bytes,
 }
