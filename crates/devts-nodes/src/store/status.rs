@@ -85,12 +85,12 @@ pub struct LeaseInfo {
 
 /// Requests a node's status. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.status", codec = "cbor", reply = Status)]
+#[event("raft-store.status", codec = "cbor", reply = Status, background)]
 pub(crate) struct StatusRequest {}
 
 /// Requests the outcomes of all schedules, by lease name.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
+#[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>, background)]
 pub(crate) struct RunsRequest {}
 
 impl Status {
@@ -134,7 +134,7 @@ pub(crate) async fn status_within(
     timeout: Duration,
 ) -> Vec<(Member, Result<Status, RequestError>)> {
     let view = cluster.view();
-    let nodes = view.iter().filter(|member| is_store_kind(&member.kind)).cloned();
+    let nodes = view.iter().filter(|member| is_store_kind(member.base_kind())).cloned();
     let query = async |node: Member| {
         let status = status_of(cluster, node.id, timeout).await;
         (node, status)
@@ -188,9 +188,8 @@ pub enum Leases {
 /// Fails if no node of the store responds.
 pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
     let view = cluster.view();
-    let own_kind = view.member(cluster.id()).map(|member| &member.kind);
-    let kinds = view.iter().map(|member| &member.kind).filter(|kind| is_store_kind(kind));
-    match kinds.min_by_key(|kind| (Some(*kind) != own_kind, *kind)) {
+    let kinds = view.iter().filter(|member| is_store_kind(member.base_kind())).map(|member| &member.kind);
+    match kinds.min_by_key(|kind| (*kind != cluster.kind(), *kind)) {
         Some(kind) => leases_of(cluster, kind).await,
         None => Ok(None),
     }

@@ -20,6 +20,7 @@ mod instance_readiness;
 mod instances;
 mod layers;
 mod logs;
+mod named_stores;
 mod old_names;
 mod on_disk;
 mod permissions;

@@ -12,9 +12,9 @@ use crate::store::server::context::Cx;
 use crate::store::storage::map::{Precondition, Versioned};
 use crate::store::waiters::watchers::Change;
 use devts::operations::Task;
-use devts::toolkit::log_line;
+use devts::toolkit::{Backoff, log_line};
 use devts::{Feed, FeedItem, Result};
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, select};
 use log::Level;
 use std::pin::pin;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl LeaseClient {
     pub(crate) async fn compete(&self, mut work: LeaseWork) {
         let node = self.store.node();
         let name = self.name();
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         while let Some(claim) = self.unless_draining(self.acquire()).await {
             let started = node.now();
             match claim {
@@ -100,11 +100,12 @@ impl LeaseClient {
                     }
                 }
             }
-            if node.now() - started > backoff {
-                backoff = INITIAL_BACKOFF;
+            let mut delay = backoff.next_delay();
+            if node.now() - started > delay {
+                backoff.reset();
+                delay = backoff.next_delay();
             }
-            self.unless_draining(node.sleep(backoff)).await;
-            backoff = (2 * backoff).min(MAX_BACKOFF);
+            self.unless_draining(node.sleep(delay)).await;
         }
     }
 
@@ -196,9 +197,7 @@ impl LeaseClient {
         observed: &mut ObservedGrant,
         timeout: Duration,
     ) -> std::result::Result<(), StoreError> {
-        let change = pin!(changes.next());
-        let timeout = pin!(self.store.node().sleep(timeout));
-        let Either::Left((change, _)) = select(change, timeout).await else { return Ok(()) };
+        let Ok(change) = self.store.node().with_timeout(timeout, changes.next()).await else { return Ok(()) };
         let latest = self.observe(match change {
             None => return Err(StoreError::Stopped),
             Some(FeedItem::Item(change)) if change.key == self.key => change.value,

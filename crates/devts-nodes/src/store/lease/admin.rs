@@ -9,8 +9,7 @@ use crate::store::server::Server;
 use crate::store::storage::map::{Precondition, Write};
 use crate::store::waiters::watchers::Change;
 use devts::FeedItem;
-use futures_util::future::{BoxFuture, select};
-use std::pin::pin;
+use futures_util::future::BoxFuture;
 
 impl LeaseClient {
     /// Deletes the grant and the ledger. Returns false if a node holds the lease.
@@ -58,7 +57,7 @@ impl LeaseClient {
                     missed => missed.is_some(),
                 };
                 let changed = async { while is_other(changes.next().await) {} };
-                select(pin!(changed), pin!(store.node().sleep(grant.expiry()))).await;
+                _ = store.node().with_timeout(grant.expiry(), changed).await;
             }
             let write = Write::delete(self.key.clone(), found.version);
             match store.write(write, TIMEOUT).await {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// Announces a node's disk, and the store that the disk belongs to.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.hello")]
+#[event("raft-store.hello", background)]
 pub(crate) struct Hello {
     pub(crate) disk: DiskId,
     /// The initial voters of the sender's store, which identify that store. Empty if the disk belongs to
@@ -26,7 +26,7 @@ pub(crate) struct Hello {
 
 /// A message of the Raft protocol.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.raft")]
+#[event("raft-store.raft", background)]
 pub(crate) struct Packet {
     /// A hash of the store's initial voters.
     #[serde(rename = "store")]
@@ -58,7 +58,7 @@ pub(crate) enum Body {
 
 /// A client request to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.ask", reply = ClientResponse)]
+#[event("raft-store.ask", reply = ClientResponse, background)]
 pub(crate) enum ClientRequest {
     Write(Write),
     /// Requests a read index. A replica that has applied that index has every write that was acknowledged
@@ -68,7 +68,7 @@ pub(crate) enum ClientRequest {
 
 /// Like [`ClientRequest::Write`], but the leader also sends the write's [`ProposalPosition`] immediately.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.propose", reply = ClientResponse)]
+#[event("raft-store.propose", reply = ClientResponse, background)]
 pub(crate) struct Propose {
     pub(crate) write: Write,
     /// A random id that matches the `ProposalPosition` to this write.
@@ -78,7 +78,7 @@ pub(crate) struct Propose {
 /// The log position of a proposed write. If the leader fails before it responds, the sender learns the
 /// outcome by applying that position.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.place")]
+#[event("raft-store.place", background)]
 pub(crate) struct ProposalPosition {
     pub(crate) id: u64,
     pub(crate) at: Position,
@@ -108,17 +108,17 @@ pub(crate) enum Refusal {
 /// Queries whether a node still leads a quorum. A follower sends it when heartbeats stop, before it starts an
 /// election.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.leads", reply = bool)]
+#[event("raft-store.leads", reply = bool, background)]
 pub(crate) struct LeadershipQuery;
 
 /// Queries whether a voter has a log that is more recent than `last`, and is able to lead.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.further", reply = bool)]
+#[event("raft-store.further", reply = bool, background)]
 pub(crate) struct NewerLogQuery {
     pub(crate) last: Position,
 }
 
 /// A request to the local node, which responds once it has applied the entry at this index.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.reach", reply = ())]
+#[event("raft-store.reach", reply = (), background)]
 pub(crate) struct WaitForApplied(pub(crate) u64);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Requests one piece of a backup. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.backup", codec = "cbor", reply = Piece)]
+#[event("raft-store.backup", codec = "cbor", reply = Piece, background)]
 pub(crate) struct BackupRequest {
     /// The timeout in milliseconds.
     #[serde(rename = "time")]
@@ -27,7 +27,7 @@ pub(crate) struct BackupRequest {
 /// Starts a backup of the receiver's own replica, which needs no quorum. [`BackupRequest`] requests the
 /// further pieces.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.stale-backup", codec = "cbor", reply = Piece)]
+#[event("raft-store.stale-backup", codec = "cbor", reply = Piece, background)]
 pub(crate) struct StaleBackupRequest {}
 
 impl StaleBackupRequest {

@@ -14,15 +14,13 @@ use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::{Channel, Error, Event};
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
-use std::pin::pin;
 use std::time::Duration;
 
 /// Requests one entry, or a page of entries. CBOR has named fields, which keeps the request compatible across
 /// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.read", codec = "cbor", reply = Page)]
+#[event("raft-store.read", codec = "cbor", reply = Page, background)]
 pub(crate) struct ReadRequest {
     /// The key, or the key prefix if `is_prefix` is set.
     pub(super) key: String,
@@ -43,7 +41,7 @@ pub(crate) struct Page {
 
 /// Sets or deletes a key. The response is the new version, or `None` if `if_version` did not match.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.write", codec = "cbor", reply = Option<u64>)]
+#[event("raft-store.write", codec = "cbor", reply = Option<u64>, background)]
 pub(crate) struct WriteRequest {
     pub(super) key: String,
     pub(super) value: Option<Bytes>,
@@ -55,7 +53,7 @@ pub(crate) struct WriteRequest {
 
 /// Deletes the stored state of a lease. The response is `false` if a node holds the lease.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.forget", codec = "cbor", reply = bool)]
+#[event("raft-store.forget", codec = "cbor", reply = bool, background)]
 pub(crate) struct ForgetLeaseRequest {
     pub(super) name: String,
     // The two defaults are part of the schema fingerprint, although every sender sets these fields.
@@ -69,7 +67,7 @@ pub(crate) struct ForgetLeaseRequest {
 
 /// Opens a channel that streams all later changes of keys with this prefix.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.follow", codec = "cbor")]
+#[event("raft-store.follow", codec = "cbor", background)]
 pub(crate) struct WatchRequest {
     pub(super) prefix: String,
 }
@@ -128,18 +126,17 @@ impl WriteRequest {
 impl ForgetLeaseRequest {
     pub(crate) fn respond(self, reply: Reply<bool>, cx: &mut Cx) {
         let lease = LeaseClient::new(Client::new(cx.handle()), &self.name);
-        let end = cx.sleep(Duration::from_millis(self.timeout_millis));
+        let forget = cx.with_timeout(Duration::from_millis(self.timeout_millis), async move {
+            match self.only_renumber {
+                true => lease.renumber().await.map(|()| true),
+                false => lease.forget().await,
+            }
+        });
         cx.spawn(async move {
-            let forget = async {
-                match self.only_renumber {
-                    true => lease.renumber().await.map(|()| true),
-                    false => lease.forget().await,
-                }
-            };
-            match select(pin!(forget), pin!(end)).await {
-                Either::Left((Ok(forgotten), _)) => reply.send(forgotten),
-                Either::Left((Err(error), _)) => reply.fail(error_code::encode(&error)),
-                Either::Right(_) => reply.fail(Error::msg(
+            match forget.await {
+                Ok(Ok(forgotten)) => reply.send(forgotten),
+                Ok(Err(error)) => reply.fail(error_code::encode(&error)),
+                Err(_) => reply.fail(Error::msg(
                     "timed out: the last holder of the lease may still have it. Use a timeout of at least \
                      1.25 times the lease duration",
                 )),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A command or a query for the state machine. The response is in the machine's own encoding.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.machine", codec = "cbor", reply = Bytes)]
+#[event("raft-store.machine", codec = "cbor", reply = Bytes, background)]
 pub(crate) struct MachineRequest {
     /// The name of the machine. Another machine might decode the payload by accident.
     name: String,

@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the most recent `(index, digest)` of the map at or before `until`.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.digest", reply = Option<(u64, u64)>)]
+#[event("raft-store.digest", reply = Option<(u64, u64)>, background)]
 pub(crate) struct DigestRequest {
     pub(crate) until: u64,
 }

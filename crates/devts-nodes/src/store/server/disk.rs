@@ -12,11 +12,10 @@ use crate::store::storage::backup;
 use crate::store::storage::discard::discard;
 use crate::store::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::store::waiters::writers::Writers;
-use devts::Cluster;
 use devts::data::{DataError, Identity};
 use devts::errors::JoinError;
 use devts::rt::is_full;
-use devts::toolkit::{log_line, open_when_unlocked, unblock_disk, warn_throttled};
+use devts::toolkit::{log_line, unblock_disk, warn_throttled};
 use futures_util::future::BoxFuture;
 use log::Level;
 use std::future::Future;
@@ -59,8 +58,9 @@ impl Server {
         let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
-        open_when_unlocked(Cluster::clone(cx), self.directory.clone(), move || {
-            open(machine_type, disk.clone(), new, now)
+        let kind = self.kind(cx).to_owned();
+        cx.open_when_unlocked(self.directory.clone(), move || {
+            open(machine_type, &kind, disk.clone(), new, now)
         })
     }
 

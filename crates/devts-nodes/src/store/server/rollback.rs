@@ -29,7 +29,7 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Reports the progress of the sender's disk.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.progress", codec = "cbor", reply = Option<ProgressResponse>)]
+#[event("raft-store.progress", codec = "cbor", reply = Option<ProgressResponse>, background)]
 pub(crate) struct ProgressReport {
     disk: DiskId,
     progress: Progress,
@@ -47,7 +47,7 @@ pub(crate) struct ProgressResponse {
 /// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
 /// covers the most recent entries.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.rolled-back", codec = "cbor", reply = ())]
+#[event("raft-store.rolled-back", codec = "cbor", reply = (), background)]
 pub(crate) struct RolledBack {
     disk: DiskId,
 }

@@ -29,7 +29,7 @@ const COMPACTION_POLL: Duration = Duration::from_millis(50);
 /// Opens a channel for a snapshot with a state machine. The values of its parts follow in pieces, and the
 /// follower closes the channel once it has handled the snapshot.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.snapshot")]
+#[event("raft-store.snapshot", background)]
 pub(crate) struct SnapshotOffer {
     /// The snapshot without the state.
     packet: Packet,

@@ -31,7 +31,7 @@ const UPLOAD_MARGIN: usize = 64 << 20;
 
 /// A piece of a backup file. The piece at offset 0 starts a new upload.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.upload", codec = "cbor", reply = ())]
+#[event("raft-store.upload", codec = "cbor", reply = (), background)]
 pub(crate) struct Upload {
     pub(crate) offset: usize,
     pub(crate) bytes: Bytes,
@@ -39,7 +39,7 @@ pub(crate) struct Upload {
 
 /// Replaces the replica with the uploaded backup. The response follows once the backup is durable.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.replace", codec = "cbor", reply = ())]
+#[event("raft-store.replace", codec = "cbor", reply = (), background)]
 pub(crate) struct Replace {
     /// The disk that the sender has surveyed.
     pub(crate) disk: DiskId,
@@ -114,7 +114,8 @@ impl Server {
             Err(error) => return reply.fail(error),
         };
         let machine_type = self.machine_type;
-        let checked = unblock_disk(cx, move || check(machine_type, &file).map(|()| file));
+        let kind = self.kind(cx).to_owned();
+        let checked = unblock_disk(cx, move || check(machine_type, &kind, &file).map(|()| file));
         cx.then(checked, move |server, cx, checked| {
             let survey = server.survey(cx);
             match checked {
@@ -188,9 +189,9 @@ impl Server {
 }
 
 /// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, file: &Bytes) -> Result<(), String> {
+fn check(machine_type: MachineType, kind: &str, file: &Bytes) -> Result<(), String> {
     let archive = Archive::decode(file).ok_or_else(|| backup::DAMAGED.to_owned());
-    let data = archive.and_then(|archive| backup::select(&archive, machine_type.kind));
+    let data = archive.and_then(|archive| backup::select(&archive, kind));
     let mut data = data.map_err(|why| format!("the file {why}"))?;
     DecodedMachine::of(machine_type, &mut data.map.machine).map(drop)
 }

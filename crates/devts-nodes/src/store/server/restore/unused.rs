@@ -5,7 +5,7 @@ use crate::store::server::context::Cx;
 use crate::store::status::StatusRequest;
 use crate::store::storage::backup::FILE;
 use crate::store::storage::misplaced::{backups_in, is_backup, misnamed_backups};
-use devts::toolkit::{log_line, open_directory, unblock_disk};
+use devts::toolkit::{log_line, unblock_disk};
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
 use log::Level;
@@ -31,7 +31,7 @@ impl Server {
         let is_blank = self.replica.is_none() && self.backup.is_none();
         if let Some(file) = misplaced.first().filter(|_| is_blank) {
             let peers = cx.view();
-            let peers = peers.iter().filter(|peer| peer.kind == self.machine_type.kind && peer.id != cx.id());
+            let peers = peers.iter().filter(|peer| peer.kind == self.kind(cx) && peer.id != cx.id());
             let peers = peers.map(|peer| peer.id).collect();
             if !any_has_store(Cluster::clone(cx), peers).await {
                 return Err(devts::Error::msg(format!(
@@ -71,7 +71,7 @@ impl Server {
             let mut found =
                 UnusedBackups { misplaced: misnamed_backups(&*disk, &directory), ..UnusedBackups::default() };
             for neighbour in &neighbours {
-                let disk = open_directory(&node, neighbour);
+                let disk = node.open_directory(neighbour);
                 found.misplaced.extend(disk.iter().flat_map(|disk| backups_in(&**disk, neighbour)));
             }
             if is_file_unused && is_backup(&*disk, &directory, FILE) {
@@ -79,7 +79,7 @@ impl Server {
             }
             // Without neighbours, the parent can be any directory, and its files are not ours to search.
             if let Some(parent) = directory.parent().filter(|_| neighbours.is_empty())
-                && open_directory(&node, parent).is_ok_and(|disk| is_backup(&*disk, parent, FILE))
+                && node.open_directory(parent).is_ok_and(|disk| is_backup(&*disk, parent, FILE))
             {
                 found.others.push(parent.join(FILE));
             }

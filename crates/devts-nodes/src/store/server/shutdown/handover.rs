@@ -30,7 +30,7 @@ const SETTLE: Duration = Duration::from_millis(500);
 
 /// Announces that the sender is stopping.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.stopping", codec = "cbor", reply = LeavePermission)]
+#[event("raft-store.stopping", codec = "cbor", reply = LeavePermission, background)]
 pub(crate) struct StopAnnouncement {}
 
 /// Whether a stopping node may leave. Only the leader grants this.

@@ -8,7 +8,6 @@ pub(crate) mod standby;
 use super::Server;
 use super::context::{Cx, Handle};
 use devts::operations::StopGuard;
-use devts::toolkit::{stand_by, work_finished};
 use futures_util::future::join;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
 impl Server {
     /// Starts the task that waits for the stop signal.
     pub(crate) fn prepare_shutdown(cx: &Cx) {
-        if let Some(guard) = stand_by(cx, MAX_DELAY) {
+        if let Some(guard) = cx.stand_by(MAX_DELAY) {
             cx.spawn(shut_down(cx.handle(), guard));
         }
     }
@@ -30,7 +29,7 @@ async fn shut_down(node: Handle, guard: StopGuard) {
     let leave = async {
         node.stop_requested().await;
         let requested_at = node.now();
-        work_finished(&node).await;
+        node.work_finished().await;
         handover::wait_for_release(&node, requested_at).await;
         standby::support_peers(&node, signalled_at, requested_at).await;
         drop(guard);

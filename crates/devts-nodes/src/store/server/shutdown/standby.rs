@@ -10,7 +10,6 @@
 use crate::attempt::{COMMIT_TIMEOUT, DEFAULT_GRACE};
 use crate::store::server::Server;
 use crate::store::server::context::Handle;
-use devts::toolkit::{time_to_finish, work_finished};
 use devts::{Cluster, Event, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -30,7 +29,7 @@ const LATE_NOTICE: Duration = Duration::from_secs(6);
 
 /// Queries what a node is working on, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.activity", codec = "cbor", reply = Activity)]
+#[event("raft-store.activity", codec = "cbor", reply = Activity, background)]
 pub(crate) struct ActivityRequest {}
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,8 +51,8 @@ impl Activity {
         Activity {
             is_running: server.jobs().is_running(),
             is_draining: node.is_draining(),
-            has_finished: Some(work_finished(node).now_or_never().is_some()),
-            time_to_finish: time_to_finish(node),
+            has_finished: Some(node.work_finished().now_or_never().is_some()),
+            time_to_finish: node.time_to_finish(),
         }
     }
 
