@@ -12,6 +12,9 @@ struct WebServices;
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 
+#[doc = include_str!("../../docs/toolkit.md")]
+struct Toolkit;
+
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
 
