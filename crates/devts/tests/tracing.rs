@@ -97,14 +97,17 @@ fn background_events_have_debug_spans_outside_of_a_trace() {
     let outcome = block_on(async {
         let app = devts::closures::app("polled").state(()).on(async |_: State<()>, _: Poll, _: Cx| {});
         let node = app.join(()).await?;
+        node.send(node.id(), Poll).await?;
+        // This subscriber enables `DEBUG`, so even this request starts a trace, which its handler continues.
         node.request(node.id(), Poll).await?;
         node.request(node.id(), Poll).instrument(tracing::info_span!("work")).await?;
         Ok(node.stop().await?)
     });
     devts::Result::unwrap(outcome);
     let text = String::from_utf8(TEXT.lock().unwrap().clone()).unwrap();
-    for span in ["DEBUG request", "DEBUG turn", "INFO work:request", "INFO turn"] {
-        assert_eq!(text.matches(&format!("{span}{{event=\"test.poll\"")).count(), 1, "{span} in {text}");
+    for (span, count) in [("DEBUG turn", 1), ("DEBUG request", 1), ("INFO work:request", 1), ("INFO turn", 2)]
+    {
+        assert_eq!(text.matches(&format!("{span}{{event=\"test.poll\"")).count(), count, "{span} in {text}");
     }
 }
 
