@@ -15,6 +15,9 @@ struct Guide;
 #[doc = include_str!("../../docs/parts.md")]
 struct Parts;
 
+#[doc = include_str!("../../docs/toolkit.md")]
+struct Toolkit;
+
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
 

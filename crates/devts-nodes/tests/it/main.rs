@@ -22,6 +22,7 @@ mod instances;
 mod layers;
 mod logs;
 mod named_maps;
+mod named_stores;
 mod old_names;
 mod on_disk;
 mod permissions;
