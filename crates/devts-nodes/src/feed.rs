@@ -84,28 +84,6 @@ impl<T: Clone + Send + 'static> Listeners<T> {
     }
 }
 
-/// The sending side of a single feed. Dropping it closes the feed.
-#[derive(Debug)]
-pub(crate) struct Listener<T>(FeedSender<T>);
-
-impl<T: Clone + Send + 'static> Listener<T> {
-    /// Creates a feed that buffers up to `bound` bytes, and its sending side.
-    pub(crate) fn new(bound: usize) -> (Listener<T>, Feed<T>) {
-        let sender = FeedSender::new(bound);
-        let feed = sender.subscribe_unattached();
-        (Listener(sender), feed)
-    }
-
-    pub(crate) fn notify(&self, item: T, bytes: usize) {
-        self.0.send_weighted(item, bytes);
-    }
-
-    /// Returns whether the feed has not been dropped.
-    pub(crate) fn is_listening(&self) -> bool {
-        self.0.subscribers() > 0
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::Listeners;

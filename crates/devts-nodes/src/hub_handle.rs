@@ -1,7 +1,7 @@
 //! `HubHandle`: the entry point to rate limits, presence and topics.
 
+use crate::hub::error::HubError;
 use crate::hub::node::Hub;
-use crate::hub::support::error::HubError;
 use crate::presence::Presence;
 use crate::rate_limit::RateLimiter;
 use crate::topics::Subscription;

@@ -3,6 +3,6 @@
 //!
 //! The public modules with those names are its clients, which run in the caller's task.
 
+pub(crate) mod error;
 pub(crate) mod node;
 pub(crate) mod rate_limit;
-pub(crate) mod support;

@@ -9,7 +9,7 @@ use super::ttl::renewal::Renewal;
 use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
 use devts::errors::EmitError;
-use devts::toolkit::StateReader;
+use devts::toolkit::SharedReader;
 use devts::{Cluster, Feed, NodeHandle};
 use std::time::Duration;
 
@@ -33,12 +33,12 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct KvHandle {
     node: NodeHandle<Kv>,
-    map: StateReader<KvMap>,
+    map: SharedReader<KvMap>,
 }
 
 impl From<NodeHandle<Kv>> for KvHandle {
     fn from(node: NodeHandle<Kv>) -> KvHandle {
-        KvHandle { map: StateReader::new(&node), node }
+        KvHandle { map: node.reader(|kv| &mut kv.map), node }
     }
 }
 
@@ -366,11 +366,7 @@ impl KvHandle {
         key: &str,
         lookup: fn(&KvMap, &str, &Cluster) -> R,
     ) -> Result<R, KvError> {
-        if let Some(found) = self.map.try_read(|map| lookup(map, key, &self.node)).await {
-            return Ok(found);
-        }
-        let key = key.to_owned();
-        Ok(self.node.with(move |kv, cx| lookup(kv.store(), &key, cx)).await?)
+        Ok(self.map.lookup(key, lookup).await?)
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the

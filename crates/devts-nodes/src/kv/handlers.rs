@@ -13,7 +13,7 @@ use super::ttl::estimates::RemainingTtlsRequest;
 use crate::compat::kv::confirm::ConfirmWrites;
 use crate::compat::kv::snapshot::EncodedSnapshot;
 use devts::handlers::Deferred;
-use devts::toolkit::{log_line, share_state};
+use devts::toolkit::log_line;
 use devts::{Context, Node};
 use log::Level;
 use std::time::Duration;
@@ -28,7 +28,6 @@ impl Node for Kv {
         self.notifier.cluster = Some((**cx).clone());
         self.notifier.changes.wait_for_disk(cx);
         self.boot = cx.origin().boot;
-        share_state(cx, |kv| &mut kv.map);
         self.resume_countdowns(true);
         self.tick(cx);
         cx.every(TICK_INTERVAL, Kv::tick);

@@ -2,8 +2,8 @@
 
 use super::entry::{EntryId, Roster, decode_roster};
 use super::follow::PresenceFeed;
+use crate::hub::error::{HubError, check_len};
 use crate::hub::node::Hub;
-use crate::hub::support::error::{HubError, check_len};
 use devts::NodeHandle;
 use devts::parts::{self, Encoded, EntryGuard};
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! [`RateLimiter`], which runs in the caller's task and sends each check to the key's owner.
 
+use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Verdict};
-use crate::hub::support::error::{HubError, NAME_MAX, check_len};
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
 use devts::toolkit::{RequestOwner, warn_throttled};

@@ -1,8 +1,8 @@
 //! [`Services`]: starts the three nodes that a web service needs, and delegates to their handles.
 
 use crate::backup::Backups;
+use crate::hub::error::HubError;
 use crate::hub::node::Hub;
-use crate::hub::support::error::HubError;
 use crate::hub_handle::HubHandle;
 use crate::kv::handle::KvHandle;
 use crate::kv::node::Kv;

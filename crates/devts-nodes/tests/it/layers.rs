@@ -13,7 +13,7 @@ const LAYERS: &[&str] = &[
     "clock",
     "limits",
     "feed",
-    "hub::support",
+    "hub::error",
     "hub::rate_limit",
     "hub",
     "rate_limit",

@@ -61,7 +61,7 @@ impl Cluster {
     /// Returns a stream that yields the current view, followed by every membership change.
     /// [Guests](Member::is_guest) are included.
     ///
-    /// Writes to a `Kv` are not reported, although they update the digest in its [`Member::info`].
+    /// A new [status](Member::status) is not reported.
     ///
     /// ```
     /// # use devts::membership::MembershipEvent;

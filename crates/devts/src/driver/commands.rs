@@ -129,7 +129,7 @@ impl Driver {
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => {
                 self.stopping.get_or_insert(Stopping::new(now, self.core.config.stop_timeout));
-                // Only requests are refused for now. A node such as `Store` needs further sends from its
+                // Only requests are refused for now. A node that uses Raft needs further sends from its
                 // peers to complete the requests that it has accepted.
                 engine.refuse_requests();
                 self.end_all();

@@ -19,6 +19,7 @@ pub(crate) struct AppliedQuery {
 
 impl Event for AppliedQuery {
     const NAME: &'static str = "devts.applied";
+    const BACKGROUND: bool = true;
     type Reply = Option<AppliedReport>;
 }
 

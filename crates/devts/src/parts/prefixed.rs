@@ -42,6 +42,7 @@ impl<Name: PartName, E: Event> Event for Prefixed<Name, E> {
     };
     const VERSION: u16 = E::VERSION;
     const CODEC: Codec = E::CODEC;
+    const BACKGROUND: bool = E::BACKGROUND;
     type Reply = E::Reply;
 }
 

@@ -36,6 +36,7 @@ struct Heartbeat {
 impl Event for Heartbeat {
     const NAME: &'static str = "heartbeat";
     const CODEC: Codec = Codec::Cbor;
+    const BACKGROUND: bool = true;
     type Reply = ();
 }
 

@@ -276,7 +276,7 @@ impl<N: Node> Builder<N> {
     /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
     /// after the first deployment, so that a lost store is reported instead of being silently replaced.
     ///
-    /// The option does not affect how the cluster itself forms. `Store` follows it, and a node of your own
+    /// The option does not affect how the cluster itself forms. The ready-made nodes follow it, and a node of your own
     /// can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.options.bootstrap = Some(is_allowed);

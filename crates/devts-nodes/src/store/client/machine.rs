@@ -1,7 +1,6 @@
 //! Commands and reads of the state machine.
 
 use super::{Client, RETRY};
-use crate::feed::Listener;
 use crate::limits::VALUE_MAX;
 use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
@@ -11,7 +10,7 @@ use crate::store::server::machine::polling::CanDecodeQuery;
 use crate::store::storage::map::Map;
 use bytes::Bytes;
 use devts::Feed;
-use devts::toolkit::warn_throttled;
+use devts::toolkit::{FeedSender, warn_throttled};
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
@@ -151,19 +150,20 @@ impl Client {
     {
         let node = self.node().clone();
         let observe = move |server: &mut Server| {
-            let (listener, feed) = Listener::new(OBSERVER_BUFFER);
+            let values = FeedSender::new(OBSERVER_BUFFER);
+            let feed = values.subscribe(&node);
             let mut last = server.machine().read(|state| {
                 let first = closure(state);
-                listener.notify(first.clone(), 1);
+                values.send(first.clone());
                 first
             })?;
             let observer = move |state: &dyn AnyMachine| {
                 let new = closure(state);
                 if new != last {
                     last = new;
-                    listener.notify(last.clone(), 1);
+                    values.send(last.clone());
                 }
-                listener.is_listening()
+                values.subscribers() > 0
             };
             server.machine().add_observer(Box::new(observer), &node);
             Ok(feed)

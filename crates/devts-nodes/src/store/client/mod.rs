@@ -234,8 +234,8 @@ impl Client {
             Either::Right((response, _)) => return response,
         };
         _ = self.node.with(move |server, _| server.writers().lost(id)).await;
-        match select(outcome, pin!(self.node.sleep(deadline.saturating_sub(self.node.now())))).await {
-            Either::Left((Some(FeedItem::Item(response)), _)) => Ok(response),
+        match self.node.with_timeout(deadline.saturating_sub(self.node.now()), outcome).await {
+            Ok(Some(FeedItem::Item(response))) => Ok(response),
             _ => Err(error),
         }
     }

@@ -1,4 +1,0 @@
-//! What rate limits, presence and topics have in common.
-
-pub(crate) mod error;
-pub(crate) mod peers;
