@@ -5,11 +5,14 @@
 //! | 16 | [`STORE_HEAD`] if the first section is a store, otherwise [`KV_HEAD`] |
 //! | 8 | a hash of everything that follows |
 //! | | the data of the sections |
-//! | | format 2 only: [`Contents`] in postcard, its length in 8 bytes, and [`TAIL`] |
+//! | | from format 2 on: [`Contents`] in postcard, its length in 8 bytes, and [`TAIL_2`] or [`TAIL_3`] |
 //!
 //! Format 1 has one section, of a store whose kind it does not name. Format 2 has its table of contents at
 //! the end because readers of format 1 ignore what follows their section. They can therefore still restore
 //! the first store after a rollback.
+//!
+//! Format 3 adds the sections of named maps, which would be stores in format 2. It is written only if there
+//! is such a section.
 
 use super::record::encode;
 use crate::hash::hash_bytes;
@@ -20,9 +23,10 @@ pub(crate) const HEAD_LEN: usize = 16;
 const STORE_HEAD: &[u8; HEAD_LEN] = b"devts store 1\r\n\0";
 const KV_HEAD: &[u8; HEAD_LEN] = b"devts kv 2\r\n\0\0\0\0";
 const HASH_LEN: usize = 8;
-/// A file of format 1 ends with a varint, whose last byte is below 0x80.
-const TAIL: &[u8; 16] = b"devts backup 2\0\xff";
-/// The kind of the section that holds the map of the `Kv` nodes. All other sections are stores.
+/// A file of format 1 ends with a varint, whose last byte is below 0x80. All later formats end with 0xff.
+const TAIL_2: &[u8; 16] = b"devts backup 2\0\xff";
+const TAIL_3: &[u8; 16] = b"devts backup 3\0\xff";
+/// The kind of the section that holds the map of the unnamed `Kv` nodes.
 pub(crate) const KV: &str = "kv";
 
 /// The data of one node kind.
@@ -34,8 +38,18 @@ pub(crate) struct Section {
 }
 
 impl Section {
+    /// Returns whether `kind` is that of a `Kv`, with or without a name. The kind of a store can contain `#`
+    /// too, in the name of its state machine.
+    pub(crate) fn is_map_kind(kind: &str) -> bool {
+        kind.strip_prefix(KV).is_some_and(|name| name.is_empty() || name.starts_with('#'))
+    }
+
     pub(crate) fn is_store(&self) -> bool {
-        self.kind.as_deref() != Some(KV)
+        !self.kind.as_deref().is_some_and(Section::is_map_kind)
+    }
+
+    pub(crate) fn is_named_map(&self) -> bool {
+        !self.is_store() && self.kind.as_deref() != Some(KV)
     }
 
     /// Encodes a file of format 1 with only this section, which must be that of a store.
@@ -60,7 +74,7 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Encodes a file of format 2. Every section must have a kind.
+    /// Encodes a file of format 2 or 3. Every section must have a kind.
     pub(crate) fn encode(&self) -> Bytes {
         let describe = |section: &Section| {
             (section.kind.clone().expect("a new section has a kind"), section.data.len() as u64)
@@ -71,20 +85,22 @@ impl Archive {
         let head = if self.sections.first().is_some_and(Section::is_store) { STORE_HEAD } else { KV_HEAD };
         let mut pieces: Vec<&[u8]> = vec![head, &[0; HASH_LEN]];
         pieces.extend(self.sections.iter().map(|section| &section.data[..]));
-        pieces.extend([&contents[..], &len, TAIL]);
+        let tail = if self.sections.iter().any(Section::is_named_map) { TAIL_3 } else { TAIL_2 };
+        pieces.extend([&contents[..], &len, tail]);
         seal(pieces.concat()).into()
     }
 
-    /// Decodes a file of either format. Returns `None` if it is incomplete or damaged.
+    /// Decodes a file of any format. Returns `None` if it is incomplete, damaged or of a later format.
     pub(crate) fn decode(file: &Bytes) -> Option<Archive> {
         let (hash, body) = file.get(HEAD_LEN..)?.split_first_chunk::<HASH_LEN>()?;
         if !has_head(file) || hash_bytes(body).to_le_bytes() != *hash {
             return None;
         }
-        let Some(body) = body.strip_suffix(TAIL) else {
+        if body.last() != TAIL_2.last() {
             let sections = vec![Section { kind: None, data: file.slice_ref(body) }];
             return file.starts_with(STORE_HEAD).then_some(Archive { sections, omitted: Vec::new() });
-        };
+        }
+        let body = body.strip_suffix(TAIL_2).or_else(|| body.strip_suffix(TAIL_3))?;
         let (body, len) = body.split_last_chunk::<8>()?;
         let start = body.len().checked_sub(usize::try_from(u64::from_le_bytes(*len)).ok()?)?;
         let (mut data, contents) = body.split_at(start);
@@ -116,7 +132,7 @@ fn seal(mut file: Vec<u8>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Archive, HASH_LEN, HEAD_LEN, Section, encode_store};
+    use super::{Archive, HASH_LEN, HEAD_LEN, Section, encode_store, seal};
     use crate::store::storage::map::Map;
     use bytes::Bytes;
 
@@ -125,6 +141,8 @@ mod tests {
     const FORMAT_1: &[u8] = b"devts store 1\r\n\0\x91\x8c\x25\xf5\x2a\xa0\x5a\x9e\x07\0";
     const FORMAT_2: &[u8] = b"devts store 1\r\n\0\x9f\x05\x30\x8a\x66\xcb\x6b\xaa\
         \x07\0keys\x02\x0araft-store\x02\x02kv\x04\x01\x04chat\x03why\x1b\0\0\0\0\0\0\0devts backup 2\0\xff";
+    const FORMAT_3: &[u8] = b"devts store 1\r\n\0\x3d\xb3\x1f\x0b\xd0\x20\xe9\x3d\
+        \x07\0keys\x02\x0eraft-store/a#b\x02\x08kv#carts\x04\0\x1c\0\0\0\0\0\0\0devts backup 3\0\xff";
 
     fn archive() -> Archive {
         let section = |kind: &str, data| Section { kind: Some(kind.into()), data: Bytes::from_static(data) };
@@ -140,6 +158,26 @@ mod tests {
         assert_eq!(sections, [Section { kind: None, data: STORE.into() }]);
         assert_eq!(archive().encode(), FORMAT_2);
         assert_eq!(Archive::decode(&FORMAT_2.into()), Some(archive()));
+    }
+
+    /// All future releases must be able to read these bytes.
+    #[test]
+    fn backup_with_a_named_map_has_format_3() {
+        let section = |kind: &str, data| Section { kind: Some(kind.into()), data: Bytes::from_static(data) };
+        let sections = vec![section("raft-store/a#b", STORE), section("kv#carts", b"keys")];
+        assert!(sections[0].is_store() && !sections[1].is_store());
+        let mut archive = Archive { sections, omitted: Vec::new() };
+        assert_eq!(archive.encode(), FORMAT_3);
+        assert_eq!(Archive::decode(&FORMAT_3.into()).as_ref(), Some(&archive));
+        archive.sections.pop();
+        assert!(archive.encode().ends_with(b"devts backup 2\0\xff"));
+    }
+
+    #[test]
+    fn later_format_is_not_mistaken_for_format_1() {
+        let mut file = FORMAT_3.to_vec();
+        file[FORMAT_3.len() - 3] = b'4';
+        assert_eq!(Archive::decode(&seal(file).into()), None);
     }
 
     #[test]
