@@ -61,7 +61,8 @@ impl Page {
         Page { cluster: cluster.clone(), store: None, queues: None, token: Token::default(), changes }
     }
 
-    /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them.
+    /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them. A page shows one map,
+    /// with its [name](devts::Builder::name) in the heading.
     pub fn store(mut self, store: KvHandle) -> Page {
         self.store = Some(store);
         self
@@ -113,10 +114,14 @@ async fn index(State(page): State<Page>) -> Result<Response, HttpError> {
             let _ = write!(entries, "<tr><th scope=row>{key}<td>{value}");
         }
     }
+    // The unnamed map has the plain heading.
+    let name = page.store.as_ref().and_then(|store| store.node().kind().split_once('#'));
+    let name = name.map(|(_, name)| format!(" {}", escape(name))).unwrap_or_default();
     let parts = [
         ("style", STYLE),
         ("queues", queues::section(&page)),
         ("script", SCRIPT),
+        ("map", &name),
         ("members", &members),
         ("entries", &entries),
     ];

@@ -1,6 +1,6 @@
 //! `Backups`: the settings that all operations share, and the selection of nodes.
 
-use crate::store::{KV, Store};
+use crate::store::{Section, Store};
 use devts::{Cluster, Member};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,6 +9,11 @@ use std::time::Duration;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which an operation polls the nodes while it waits for them.
 pub(super) const POLL: Duration = Duration::from_millis(100);
+
+/// Returns whether a backup can hold the data of this node kind.
+pub(super) fn has_backups(kind: &str) -> bool {
+    Section::is_map_kind(kind) || Store::is_kind(kind)
+}
 
 /// A client that backs up, restores and recovers the data of a cluster. It works on any node, including a
 /// guest.
@@ -62,8 +67,8 @@ impl Backups {
         self
     }
 
-    /// Restricts all operations to the nodes of one [kind](devts::Node::kind), such as `kv` or
-    /// `raft-store/queues`.
+    /// Restricts all operations to the nodes of one [kind](devts::Node::kind), such as `kv`, `kv#carts`
+    /// or `raft-store/queues`.
     #[must_use]
     pub fn only(mut self, kind: impl Into<String>) -> Backups {
         self.only = Some(kind.into());
@@ -78,7 +83,7 @@ impl Backups {
     }
 
     pub(super) fn includes(&self, kind: &str) -> bool {
-        (kind == KV || Store::is_kind(kind)) && self.only.as_ref().is_none_or(|only| only == kind)
+        has_backups(kind) && self.only.as_ref().is_none_or(|only| only == kind)
     }
 
     /// Returns the kinds of the running stores that this client operates on.

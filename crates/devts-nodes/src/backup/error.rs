@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The bytes are not a complete backup.
+    /// The bytes are not a complete backup in a format that this release knows.
     Damaged,
     /// The cluster has no `Kv` or `Store` node that the operation could apply to.
     NoNodes,
@@ -49,7 +49,9 @@ impl BackupError {
 impl fmt::Display for BackupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BackupError::Damaged => f.write_str("the file is not a complete backup: copy it again"),
+            BackupError::Damaged => f.write_str(
+                "the file is not a complete backup, or is from a later release: copy it again, or upgrade",
+            ),
             BackupError::NoNodes => f.write_str("the cluster has no `Store` node and no `Kv` node with data"),
             BackupError::Down { kind } => {
                 write!(f, "no node of the kind `{kind}` is ready: start them, or select another kind")

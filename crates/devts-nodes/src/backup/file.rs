@@ -1,7 +1,7 @@
 //! `Backup`: a backup in memory, and the description of its contents.
 
 use super::error::BackupError;
-use crate::store::{Archive, Section};
+use crate::store::{Archive, KV, Section};
 use bytes::Bytes;
 use devts::toolkit::format_size;
 use std::fmt;
@@ -83,7 +83,8 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.kind.as_deref().unwrap_or("a store"))?;
         if let Some(keys) = self.keys {
-            write!(f, "{keys} keys, including any sessions")?;
+            let sessions = if self.kind.as_deref() == Some(KV) { ", including any sessions" } else { "" };
+            write!(f, "{keys} keys{sessions}")?;
         }
         if let Some(index) = self.index {
             write!(f, "map, leases and any state machine up to index {index}")?;

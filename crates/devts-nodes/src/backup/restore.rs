@@ -4,7 +4,8 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
 use crate::kv::backup::{Import, SavedEntry};
-use crate::store::{Condition, KV, Section};
+use crate::store::{Condition, Section};
+use devts::NodeId;
 use devts::toolkit::unblock_disk;
 use std::fmt;
 use std::time::Duration;
@@ -20,22 +21,46 @@ pub struct Restored {
     pub kinds: Vec<String>,
     /// The node kinds in the backup that were not [selected](Backups::only).
     pub skipped: Vec<String>,
-    /// The number of keys that were written to the `Kv`.
+    /// The number of keys that were written to all maps.
     pub keys: u64,
     /// The number of keys whose TTL has expired since the backup.
     pub expired_keys: u64,
-    /// The number of keys that were not written, because the `Kv` had a value or a tombstone for them.
+    /// The number of keys that were not written, because their map had a value or a tombstone for them.
     pub kept_keys: u64,
+    /// The numbers of keys for each map.
+    pub maps: Vec<RestoredMap>,
+}
+
+/// What a restore has done to the map of one kind of `Kv` node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoredMap {
+    /// The node kind, such as `kv` or `kv#carts`.
+    pub kind: String,
+    /// The number of keys that were written.
+    pub keys: u64,
+    /// The number of keys whose TTL has expired since the backup.
+    pub expired_keys: u64,
+    /// The number of keys that were not written, because the map had a value or a tombstone for them.
+    pub kept_keys: u64,
+}
+
+impl Restored {
+    fn add_map(&mut self, map: RestoredMap) {
+        self.keys += map.keys;
+        self.expired_keys += map.expired_keys;
+        self.kept_keys += map.kept_keys;
+        self.maps.push(map);
+    }
 }
 
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Restored { keys, expired_keys, kept_keys, .. } = self;
-        let restored = self.kinds.iter().map(|kind| match kind == KV {
-            true => format!(
+        let restored = self.kinds.iter().map(|kind| match self.maps.iter().find(|map| map.kind == *kind) {
+            Some(RestoredMap { keys, expired_keys, kept_keys, .. }) => format!(
                 "restored {kind}: {keys} keys written, {expired_keys} expired, {kept_keys} left as they were"
             ),
-            false => format!("restored {kind}"),
+            None => format!("restored {kind}"),
         });
         let skipped = self.skipped.iter().map(|kind| format!("skipped {kind}: another kind was selected"));
         f.write_str(&restored.chain(skipped).collect::<Vec<_>>().join("\n"))
@@ -45,7 +70,7 @@ impl fmt::Display for Restored {
 impl Backups {
     /// Restores a backup into a running cluster that has no data yet, and waits until its stores can serve.
     ///
-    /// The stores may be waiting for their first start, or be empty. Keys that the `Kv` already has, or has
+    /// The stores may be waiting for their first start, or be empty. Keys that a `Kv` already has, or has
     /// deleted, are left as they are. TTLs keep their original deadlines.
     ///
     /// # Errors
@@ -59,7 +84,7 @@ impl Backups {
     /// Restores a backup over the current data of a running cluster.
     ///
     /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
-    /// tokens. In the `Kv`, the keys of the backup are overwritten and all other keys stay.
+    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay.
     ///
     /// # Errors
     ///
@@ -85,6 +110,9 @@ impl Backups {
                 return Err(BackupError::NotEmpty { kind: kind.clone() });
             }
         }
+        for (kind, _) in selected.iter().filter(|(_, section)| !section.is_store()) {
+            self.ready_replica(kind).await?;
+        }
         // An instance becomes ready with its store, and should have the sessions by then.
         selected.sort_by_key(|(_, section)| section.is_store());
         for (kind, section) in selected {
@@ -95,7 +123,7 @@ impl Backups {
                 let condition = if overwrite { Condition::Always } else { Condition::NoData };
                 self.replace_store(&kind, &nodes, &file, |_| condition).await?;
             } else {
-                self.import(section, overwrite, &mut restored).await?;
+                restored.add_map(self.import(&kind, section, overwrite).await?);
             }
             restored.kinds.push(kind);
         }
@@ -116,14 +144,19 @@ impl Backups {
         kinds.pop_first().ok_or(BackupError::NoNodes)
     }
 
+    async fn ready_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
+        let members = self.ready_members(kind).await;
+        Ok(members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?.id)
+    }
+
     async fn import(
         &self,
+        kind: &str,
         section: &Section,
         overwrite: bool,
-        total: &mut Restored,
-    ) -> Result<(), BackupError> {
-        let members = self.ready_members(KV).await;
-        let node = members.first().ok_or_else(|| BackupError::Down { kind: KV.into() })?.id;
+    ) -> Result<RestoredMap, BackupError> {
+        let node = self.ready_replica(kind).await?;
+        let mut total = RestoredMap { kind: kind.into(), ..RestoredMap::default() };
         let data = section.data.clone();
         let entries =
             unblock_disk(&self.cluster, move || postcard::from_bytes::<Vec<SavedEntry>>(&data)).await;
@@ -131,11 +164,11 @@ impl Backups {
         let timeout = self.timeout.saturating_add(CONFIRMATION_TIMEOUT);
         while let Some(import) = Import::next(&mut entries, overwrite) {
             let imported = self.cluster.request(node, import).timeout(timeout).await;
-            let imported = imported.map_err(BackupError::request(KV))?;
+            let imported = imported.map_err(BackupError::request(kind))?;
             total.keys += imported.written;
             total.expired_keys += imported.expired;
             total.kept_keys += imported.kept;
         }
-        Ok(())
+        Ok(total)
     }
 }

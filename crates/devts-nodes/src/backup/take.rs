@@ -1,12 +1,12 @@
 //! Takes a backup of all node kinds, and lists the kinds that it leaves out.
 
-use super::client::Backups;
+use super::client::{Backups, has_backups};
 use super::error::BackupError;
 use super::file::Backup;
 use super::survey::newest;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
-use crate::store::{Archive, KV, RemoteStore, Section, Store};
+use crate::store::{Archive, RemoteStore, Section};
 use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
@@ -55,18 +55,22 @@ impl Backups {
     async fn take_all(&self, is_stale: bool) -> Result<Backup, BackupError> {
         let kinds = self.known_kinds().await;
         let has_store = !self.store_kinds().is_empty();
+        let has_map = kinds.iter().any(|(kind, state)| {
+            *state == KindState::Running && Section::is_map_kind(kind) && self.includes(kind)
+        });
         let mut archive = Archive::default();
         for (kind, state) in kinds {
+            let is_map = Section::is_map_kind(&kind);
             let data = match state {
                 _ if kind == GUEST || kind == Hub::kind() => continue, // they store nothing
                 KindState::Left if !self.includes(&kind) => continue,
-                _ if kind != KV && !Store::is_kind(&kind) => {
+                _ if !has_backups(&kind) => {
                     Err("if these nodes keep data with `.data(..)`, copy their directories")
                 }
                 _ if !self.includes(&kind) => Err("another kind was selected"),
-                KindState::Left if has_store => Err("all its nodes have stopped"),
-                _ if kind == KV => {
-                    self.read_kv().await?.ok_or("its nodes run a release without backups of the map")
+                KindState::Left if has_store || is_map && has_map => Err("all its nodes have stopped"),
+                _ if is_map => {
+                    self.read_kv(&kind).await?.ok_or("its nodes run a release without backups of the map")
                 }
                 _ => Ok(self.read_store(&kind, is_stale).await?),
             };
@@ -121,15 +125,15 @@ impl Backups {
     }
 
     /// Returns `None` if all `Kv` nodes run the previous release, which cannot export its map.
-    async fn read_kv(&self) -> Result<Option<Bytes>, BackupError> {
-        let members = self.ready_members(KV).await;
+    async fn read_kv(&self, kind: &str) -> Result<Option<Bytes>, BackupError> {
+        let members = self.ready_members(kind).await;
         if members.is_empty() {
-            return Err(BackupError::Down { kind: KV.into() });
+            return Err(BackupError::Down { kind: kind.into() });
         }
         for member in members {
             let entries = match self.export(member.id).await {
                 Err(RequestError::NoHandler { .. }) => continue,
-                entries => entries.map_err(BackupError::request(KV))?,
+                entries => entries.map_err(BackupError::request(kind))?,
             };
             let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
             return Ok(Some(unblock_disk(&self.cluster, encode).await.into()));

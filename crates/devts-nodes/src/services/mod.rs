@@ -28,7 +28,7 @@ const STORE_DIRECTORY: &str = "queues";
 ///
 /// | methods | node | needs a quorum | survives a restart of all instances |
 /// |---|---|---|---|
-/// | `sessions`, [`kv`](Services::kv) | [`Kv`] | no | yes |
+/// | `sessions`, [`kv`](Services::kv), [`join_map`](Services::join_map) | [`Kv`] | no | yes |
 /// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`] | no | no |
 /// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`] with [`Queues`] | yes | yes |
 ///
@@ -112,6 +112,42 @@ impl Services {
         Services { kv, hub, queues }
     }
 
+    /// Joins a further eventually consistent map, which is independent of [`kv`](Services::kv) and of the
+    /// maps with other names.
+    ///
+    /// Call it once per name at startup, on every instance, and keep the handle. The map is a [`Kv`] node of
+    /// the kind `kv#NAME`, and keeps its data in the subdirectory `kv#NAME` of the
+    /// [data directory](Process::path). A name has 1 to 64 ASCII letters, digits, `_`, `.` or `-`. Never
+    /// change it, because a new name is an empty map.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::temporary()?;
+    /// let services = devts_nodes::Services::start(&process).await?;
+    /// let carts = services.join_map(&process, "carts").await?;
+    ///
+    /// carts.put("ada", "tea").await?;
+    /// assert_eq!(services.kv().get("ada").await?, None);
+    /// # process.stop().await }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, if the process already has a map with this name, or with the
+    /// [`JoinError`](devts::errors::JoinError) of the node. The other nodes of the process keep running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the map's node, and no other.
+    // This takes `self` so that a map cannot become the first node of its process, whose kind must not change.
+    pub async fn join_map(&self, process: &Process, name: &str) -> devts::Result<KvHandle> {
+        // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
+        let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
+        Ok(process.join(Kv::default()).name(name).data(directory).await?.into())
+    }
+
     /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
     ///
     /// ```
@@ -191,7 +227,7 @@ impl Services {
         self.store().lease(name)
     }
 
-    /// Returns a client that backs up and restores the sessions, the map and every store of the cluster. See
+    /// Returns a client that backs up and restores the sessions and every map and store of the cluster. See
     /// [`Backups`] for an example.
     #[must_use]
     pub fn backups(&self) -> Backups {

@@ -33,6 +33,7 @@ mod raft_core;
 mod reads;
 mod remote_puts;
 mod services;
+mod services_maps;
 mod sessions;
 mod sessions_axum;
 mod sessions_faults;
