@@ -23,6 +23,9 @@ pub(crate) struct Kv {
     /// that are down
     #[arg(long, global = true)]
     store: bool,
+    /// Use the map of the `Kv` nodes that were joined under this name, which have the kind `kv#NAME`
+    #[arg(long, global = true, value_name = "NAME", conflicts_with = "store")]
+    map: Option<String>,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -184,8 +187,8 @@ impl Kv {
             | Verb::Watch { access, .. } => access,
         };
         let command = async |guest: &Guest| {
-            let kind = Kind::of(guest, self.store).await?;
-            let find = async || Map::of(guest, kind, access.timeout()).await;
+            let kind = Kind::of(guest, self.store, self.map.as_deref()).await?;
+            let find = async || Map::of(guest, &kind, access.timeout()).await;
             self.verb.perform(guest, find, access.json).await
         };
         access.run_as_guest(command).await

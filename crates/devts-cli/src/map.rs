@@ -13,42 +13,55 @@ use std::time::Duration;
 /// The polling interval while waiting for a node to become ready.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The type of node that serves a map. A cluster can contain both types, and their maps are independent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The nodes that serve a map. A cluster can contain several maps, which are independent.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Kv,
+    /// The `Kv` nodes of this node kind: `kv`, or `kv#NAME` for a named map.
+    Kv(String),
     Store,
 }
 
 impl Kind {
-    /// Selects `Store` if the user asked for it or if the cluster has no `Kv` node. A `Kv` node that is down
-    /// still counts, because it may be restarting.
-    pub(crate) async fn of(guest: &Guest, wants_store: bool) -> Result<Kind, Failure> {
-        let wants_store = wants_store || guest.via.as_deref().is_some_and(Store::is_kind);
+    /// Selects the map that the user asked for, or else the unnamed `Kv`, or else a `Store` if the cluster has
+    /// no `Kv` node at all. A node that is down still counts, because it may be restarting.
+    pub(crate) async fn of(guest: &Guest, wants_store: bool, name: Option<&str>) -> Result<Kind, Failure> {
+        let via = guest.via.as_deref();
+        let wants_store = wants_store || name.is_none() && via.is_some_and(Store::is_kind);
         let nodes = Nodes::of(guest).await?;
         let has = |kind: &Kind| nodes.list.iter().any(|node| kind.is_served_by(&node.kind));
-        let kinds = if wants_store { &[Kind::Store][..] } else { &[Kind::Kv, Kind::Store] };
-        kinds.iter().copied().find(has).ok_or_else(|| no_nodes_error(wants_store))
+        if wants_store {
+            return Some(Kind::Store).filter(has).ok_or_else(|| no_nodes_error(true));
+        }
+        let name = name.or(via.and_then(map_name));
+        let kv = Kind::Kv(name.map_or(Kv::kind().into(), |name| format!("{}#{name}", Kv::kind())));
+        if has(&kv) {
+            return Ok(kv);
+        }
+        let names: BTreeSet<&str> = nodes.list.iter().filter_map(|node| map_name(&node.kind)).collect();
+        if name.is_some() || !names.is_empty() {
+            return Err(no_such_map_error(name, names, has(&Kind::Store)));
+        }
+        Some(Kind::Store).filter(has).ok_or_else(|| no_nodes_error(false))
     }
 
-    /// Returns whether nodes of the kind `kind` serve this type of map.
-    fn is_served_by(self, kind: &str) -> bool {
+    /// Returns whether nodes of the kind `kind` serve this map.
+    fn is_served_by(&self, kind: &str) -> bool {
         match self {
-            Kind::Kv => kind == Kv::kind(),
+            Kind::Kv(served) => kind == served,
             Kind::Store => Store::is_kind(kind),
         }
     }
 
-    fn name(self) -> &'static str {
+    fn name(&self) -> &str {
         match self {
-            Kind::Kv => Kv::kind(),
+            Kind::Kv(kind) => kind,
             Kind::Store => Store::kind(),
         }
     }
 
     /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a
     /// node to become ready.
-    async fn node(self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
+    async fn node(&self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
         let until = guest.now() + time;
         let kind = self.target_kind(guest).await?;
         loop {
@@ -66,9 +79,15 @@ impl Kind {
 
     /// Returns the node kind to send requests to, considering nodes that are down too. A cluster can contain
     /// several stores, each with its own kind.
-    pub(crate) async fn target_kind(self, guest: &Guest) -> Result<String, Failure> {
+    pub(crate) async fn target_kind(&self, guest: &Guest) -> Result<String, Failure> {
         if let Some(via) = guest.via.as_ref().filter(|via| !self.is_served_by(via)) {
-            return Err(Failure::other(format!("cannot use `--via {via}`: that is not a `{self:?}` node")));
+            let wanted = match self {
+                Kind::Kv(kind) => {
+                    map_name(kind).map_or("a `Kv` node".into(), |name| format!("the map `{name}`"))
+                }
+                Kind::Store => "a `Store` node".into(),
+            };
+            return Err(Failure::other(format!("cannot use `--via {via}`: that is not {wanted}")));
         }
         let nodes = Nodes::of(guest).await?;
         let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.is_served_by(kind));
@@ -77,17 +96,37 @@ impl Kind {
     }
 
     /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
-    fn not_ready_error(self, name: &str, has_members: bool) -> Failure {
+    fn not_ready_error(&self, name: &str, has_members: bool) -> Failure {
         match self {
             _ if has_members => Failure::other(format!("no node of the kind `{name}` is ready yet")),
             Kind::Store => Failure::not_found(format!(
                 "all nodes of the kind `{name}` are down; run `devts why` for details"
             )),
-            Kind::Kv => Failure::not_found(format!(
+            Kind::Kv(_) => Failure::not_found(format!(
                 "all nodes of the kind `{name}` are down; run `devts why` for details, or pass `--store` to use the map of the `Store` nodes"
             )),
         }
     }
+}
+
+/// Returns the name of the map, if `kind` is the node kind of a named `Kv`.
+fn map_name(kind: &str) -> Option<&str> {
+    kind.strip_prefix(Kv::kind())?.strip_prefix('#')
+}
+
+/// Returns the error for a cluster that has no `Kv` with the requested name, or no unnamed one.
+fn no_such_map_error(wanted: Option<&str>, names: BTreeSet<&str>, has_store: bool) -> Failure {
+    let names = Vec::from_iter(names).join("`, `");
+    let or_store = if has_store { ", or pass `--store` to use the map of the `Store` nodes" } else { "" };
+    Failure::not_found(match wanted {
+        None => {
+            format!("the cluster has only named maps (`{names}`); select one with `--map NAME`{or_store}")
+        }
+        Some(name) if names.is_empty() => {
+            format!("the cluster has no map named `{name}`, and no other named map; omit `--map`")
+        }
+        Some(name) => format!("the cluster has no map named `{name}`; its named maps are `{names}`"),
+    })
 }
 
 /// Selects a store among `kinds`: the one that runs at ADDR, or else the store without a state machine
@@ -119,9 +158,9 @@ pub(crate) type Value = (Vec<u8>, Option<u64>);
 impl Map {
     /// Connects to a node of the given kind. `time` bounds the wait for a ready node, and each `Store`
     /// request.
-    pub(crate) async fn of(guest: &Guest, kind: Kind, time: Duration) -> Result<Map, Failure> {
+    pub(crate) async fn of(guest: &Guest, kind: &Kind, time: Duration) -> Result<Map, Failure> {
         match kind {
-            Kind::Kv => Ok(Map::Kv(RemoteKv::new(guest, kind.node(guest, time).await?))),
+            Kind::Kv(_) => Ok(Map::Kv(RemoteKv::new(guest, kind.node(guest, time).await?))),
             Kind::Store => Ok(Map::Store(store(guest, time).await?)),
         }
     }
@@ -202,7 +241,8 @@ pub(crate) async fn store(guest: &Guest, time: Duration) -> Result<RemoteStore, 
 
 /// Returns the error for a cluster that has no node that serves the requested map.
 pub(crate) fn no_nodes_error(wants_store: bool) -> Failure {
-    let [kv, store] = [Kind::Kv, Kind::Store].map(Kind::name);
+    let kv = Kv::kind();
+    let store = Store::kind();
     Failure::not_found(match wants_store {
         true => format!("the cluster has no `Store` node: none of its members has the kind `{store}`"),
         false => format!(

@@ -4,7 +4,7 @@ use crate::access::{Access, Guest};
 use crate::backup::{backups, explain};
 use crate::failure::Failure;
 use crate::output::{json, line, note};
-use devts_nodes::backup::Backup;
+use devts_nodes::backup::{Backup, RestoredMap};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ pub(crate) struct Restore {
     access: Access,
     /// The backup file
     file: PathBuf,
-    /// Discard the current data of the stores, and overwrite the keys that the `Kv` already has
+    /// Discard the current data of the stores, and overwrite the keys that the maps already have
     #[arg(long)]
     replace: bool,
 }
@@ -42,12 +42,14 @@ impl Restore {
         if !self.access.json {
             return restored.to_string().lines().try_for_each(line);
         }
+        let describe = |map: &RestoredMap| json!({ "kind": map.kind, "keys": map.keys, "expired_keys": map.expired_keys, "kept_keys": map.kept_keys });
         json(&json!({
             "restored": restored.kinds,
             "skipped": restored.skipped,
             "keys": restored.keys,
             "expired_keys": restored.expired_keys,
             "kept_keys": restored.kept_keys,
+            "maps": restored.maps.iter().map(describe).collect::<Vec<_>>(),
         }))
     }
 }

@@ -12,6 +12,7 @@ mod keygen;
 mod kv;
 mod leases;
 mod measure;
+mod named_maps;
 mod queue;
 mod restore;
 #[cfg(unix)]
