@@ -18,10 +18,10 @@ use devts::{Error, Process, Result};
 use devts_examples::say;
 use devts_nodes::Kv;
 use devts_nodes::store::Store;
-use instance::{Instance, TIMEOUT};
+use devts_rigs::child::{TIMEOUT, free_ports};
+use instance::Instance;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -61,8 +61,8 @@ fn upgrade_and_roll_back(old_binary: Option<PathBuf>) -> Result {
     let directory = std::env::temp_dir().join(format!("devts-rolling-{}", std::process::id()));
     std::fs::create_dir(&directory)?;
     say(format_args!("the data and logs are in {}", directory.display()));
-    let deployment =
-        Deployment { directory, old_binary, first_port: free_ports()?, keys: Keyring::generate()? };
+    let first_port = free_ports(INSTANCES * NODES_PER_INSTANCE)?;
+    let deployment = Deployment { directory, old_binary, first_port, keys: Keyring::generate()? };
     let mut acknowledged = BTreeSet::new();
     let mut versions = [Version::ThreePorts; INSTANCES];
     let instances = (0..INSTANCES).map(|index| deployment.start(index, Version::ThreePorts, 0));
@@ -94,7 +94,7 @@ fn settle(instances: &mut [Instance], versions: &[Version], acknowledged: &mut B
     for instance in instances {
         while let Some(problem) = find_problem(instance, ports, &expected, acknowledged)? {
             if Instant::now() > deadline {
-                return Err(Error::msg(format!("with {versions:?}, {} {problem}", instance.name)));
+                return Err(Error::msg(format!("with {versions:?}, {} {problem}", instance.name())));
             }
             std::thread::sleep(Duration::from_millis(200));
         }
@@ -118,7 +118,7 @@ fn find_problem(
         return Ok(Some(format!("is missing the acknowledged write {key}")));
     }
     let is_stalled = |map: &&str| {
-        let prefix = format!("{map}/{}/", instance.name);
+        let prefix = format!("{map}/{}/", instance.name());
         acknowledged.difference(expected).filter(|key| key.starts_with(&prefix)).count() < PROGRESS
     };
     Ok(["store", "kv"].into_iter().find(is_stalled).map(|map| format!("cannot write to the {map}")))
@@ -153,15 +153,4 @@ impl Deployment {
             .stderr(File::create(self.directory.join(format!("{name}.log")))?);
         Instance::start(command, name)
     }
-}
-
-/// Returns the first of nine free ports. They are below the ephemeral range, so that no outgoing connection
-/// takes one while its instance restarts.
-fn free_ports() -> Result<usize> {
-    let count = INSTANCES * NODES_PER_INSTANCE;
-    let is_free = |port: usize| TcpListener::bind((Ipv4Addr::LOCALHOST, port as u16)).is_ok();
-    let mut candidates = (10_000 + std::process::id() as usize % 5_000..20_000).step_by(count);
-    candidates
-        .find(|first| (*first..first + count).all(is_free))
-        .ok_or_else(|| Error::msg("no ports are free"))
 }

@@ -1,0 +1,74 @@
+//! `services [OLD_BINARY [OLD_DEVTS]]`: a rolling upgrade of three instances of `Services`, and the rollback.
+//!
+//! The instances use sessions, rate limits, presence, topics and job queues all the time. One after another
+//! they are replaced by this version, which also has a named map, and then again by the old binary. The exit
+//! code is 0 if all [`checks`] pass after every step.
+//!
+//! ```sh
+//! cargo run -p devts-rigs --example services   # this version stands in for the old binary
+//! .ci/upgrade                                  # the old binary and `devts` are built from the last release
+//! ```
+
+mod checks;
+mod deployment;
+mod program;
+
+use checks::{Checks, NAMED_PREFIX};
+use deployment::{Deployment, Released, Version};
+use devts::{Process, Result};
+use devts_examples::say;
+use devts_nodes::Services;
+use program::{INSTANCES, INTERVAL};
+use std::path::PathBuf;
+
+fn main() -> Result {
+    let mut arguments = std::env::args().skip(1);
+    match arguments.next().as_deref() {
+        Some("--old") => program::main(),
+        Some("--new") => program::run(write_to_named_map),
+        instance => upgrade_and_roll_back(Released {
+            instance: instance.map(PathBuf::from),
+            devts: arguments.next().map(PathBuf::from),
+        }),
+    }
+}
+
+/// Keeps writing keys that must never appear in the unnamed map of either version.
+async fn write_to_named_map(process: &Process, services: &Services) -> Result {
+    let carts = services.join_map(process, "carts").await?;
+    carts.node().clone().spawn(async move {
+        loop {
+            if let Err(error) = carts.put(format!("{NAMED_PREFIX}ada"), "tea").await {
+                log::warn!("cannot write to the named map: {error}");
+            }
+            carts.node().sleep(INTERVAL).await;
+        }
+    });
+    Ok(())
+}
+
+fn upgrade_and_roll_back(released: Released) -> Result {
+    let directory = std::env::temp_dir().join(format!("devts-services-{}", std::process::id()));
+    std::fs::create_dir(&directory)?;
+    say(format_args!("the data and logs are in {}", directory.display()));
+    let mut checks = Checks::new(Deployment::start(directory.clone(), released)?);
+    let mut versions = [Version::Old; INSTANCES];
+    check(&mut checks, &versions)?;
+
+    for version in [Version::New, Version::Old] {
+        for index in 0..INSTANCES {
+            checks.deployment.replace(index, version)?;
+            versions[index] = version;
+            check(&mut checks, &versions)?;
+        }
+    }
+    drop(checks);
+    Ok(std::fs::remove_dir_all(directory)?)
+}
+
+fn check(checks: &mut Checks, versions: &[Version]) -> Result {
+    checks.run_all().map_err(|error| devts::Error::msg(format!("with {versions:?}, {error}")))?;
+    let jobs = checks.deployment.finished_jobs.len();
+    say(format_args!("{versions:?}: sessions, limits, presence and topics are shared, {jobs} jobs have run"));
+    Ok(())
+}
