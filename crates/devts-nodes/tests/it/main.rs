@@ -34,6 +34,7 @@ mod raft_core;
 mod reads;
 mod remote_puts;
 mod services;
+mod services_isolation;
 mod services_maps;
 mod sessions;
 mod sessions_axum;

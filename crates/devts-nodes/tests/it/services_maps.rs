@@ -219,7 +219,7 @@ fn page_shows_the_name_and_the_entries_of_its_own_map() {
         let app = shop.fill().await?;
         let render = async |map: &KvHandle| {
             let mut page = Page::new(app.services.kv().node()).store(map.clone()).token("t").router();
-            let request = Request::get("/").header("authorization", "Bearer t").body(Body::empty())?;
+            let request = Request::get("/?token=t").body(Body::empty())?;
             let body = to_bytes(page.call(request).await?.into_body(), usize::MAX).await?;
             Result::Ok(String::from_utf8(body.to_vec())?)
         };
