@@ -28,7 +28,7 @@ const STORE_DIRECTORY: &str = "queues";
 ///
 /// | methods | node | needs a quorum | survives a restart of all instances |
 /// |---|---|---|---|
-/// | `sessions`, [`kv`](Services::kv) | [`Kv`] | no | yes |
+/// | `sessions`, [`kv`](Services::kv), [`join_map`](Services::join_map) | [`Kv`] | no | yes |
 /// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`] | no | no |
 /// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`] with [`Queues`] | yes | yes |
 ///
@@ -66,6 +66,9 @@ impl Services {
     /// subdirectories `kv` and `queues` of the [data directory](Process::path). See the
     /// [example](Services#examples).
     ///
+    /// Each node [receives only the events of its own kind](devts::Builder::events_from), so your events cost
+    /// these nodes nothing. [`follow`](devts::Cluster::follow) on one of them still yields your events.
+    ///
     /// Like any join, the call waits until it reaches a running cluster, or until a majority of the expected
     /// instances has started. It does not wait for the store's quorum, so that a rolling upgrade can add the
     /// services to one instance at a time. [`Process::ready`] reports whether the store can serve.
@@ -87,9 +90,9 @@ impl Services {
         // The order must never change, because all instances must found a cluster with the same kind of node.
         // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
         // store is last so that it stops first: work under its leases can use the other two until it ends.
-        let kv = process.join(Kv::default()).data(kv_directory).await?;
-        let hub = stop_on_error(&kv, process.join(Hub::default()).await).await?;
-        let store = stop_on_error(&hub, process.join(store).await).await;
+        let kv = process.join(Kv::default()).events_from(&[]).data(kv_directory).await?;
+        let hub = stop_on_error(&kv, process.join(Hub::default()).events_from(&[]).await).await?;
+        let store = stop_on_error(&hub, process.join(store).events_from(&[]).await).await;
         let store = stop_on_error(&kv, store).await?;
         Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
     }
@@ -102,14 +105,51 @@ impl Services {
     /// use devts_nodes::{Hub, Kv, Services, queue::Queues, store::Store};
     ///
     /// # async fn example(process: devts::Process) -> devts::Result {
-    /// let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
-    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).await?;
-    /// let store = process.join(Store::open(process.path("queues")?)?.machine::<Queues>()).await?;
+    /// let kv = process.join(Kv::default()).events_from(&[]).data(process.path("kv")?).await?;
+    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).events_from(&[]).await?;
+    /// let store = Store::open(process.path("queues")?)?.machine::<Queues>();
+    /// let store = process.join(store).events_from(&[]).await?;
     /// let services = Services::from_parts(kv.into(), hub.into(), store.into());
     /// # Ok(()) }
     /// ```
     pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
         Services { kv, hub, queues }
+    }
+
+    /// Joins a further eventually consistent map, which is independent of [`kv`](Services::kv) and of the
+    /// maps with other names.
+    ///
+    /// Call it once per name at startup, on every instance, and keep the handle. The map is a [`Kv`] node of
+    /// the kind `kv#NAME`, and keeps its data in the subdirectory `kv#NAME` of the
+    /// [data directory](Process::path). A name has 1 to 64 ASCII letters, digits, `_`, `.` or `-`. Never
+    /// change it, because a new name is an empty map.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::temporary()?;
+    /// let services = devts_nodes::Services::start(&process).await?;
+    /// let carts = services.join_map(&process, "carts").await?;
+    ///
+    /// carts.put("ada", "tea").await?;
+    /// assert_eq!(services.kv().get("ada").await?, None);
+    /// # process.stop().await }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, if the process already has a map with this name, or with the
+    /// [`JoinError`](devts::errors::JoinError) of the node. The other nodes of the process keep running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the map's node, and no other.
+    // This takes `self` so that a map cannot become the first node of its process, whose kind must not change.
+    pub async fn join_map(&self, process: &Process, name: &str) -> devts::Result<KvHandle> {
+        // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
+        let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
+        Ok(process.join(Kv::default()).name(name).events_from(&[]).data(directory).await?.into())
     }
 
     /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
@@ -191,7 +231,7 @@ impl Services {
         self.store().lease(name)
     }
 
-    /// Returns a client that backs up and restores the sessions, the map and every store of the cluster. See
+    /// Returns a client that backs up and restores the sessions and every map and store of the cluster. See
     /// [`Backups`] for an example.
     #[must_use]
     pub fn backups(&self) -> Backups {

@@ -36,6 +36,8 @@ mod raft_core;
 mod reads;
 mod remote_puts;
 mod services;
+mod services_isolation;
+mod services_maps;
 mod sessions;
 mod sessions_axum;
 mod sessions_faults;
