@@ -8,6 +8,8 @@
 //! variables of `docs/deployment.md`. `cargo test --example counter` runs the simulation in
 //! `counter/tests.rs`.
 
+#![allow(clippy::print_stdout, reason = "the output of the example")]
+
 use devts::toolkit::{FeedSender, SharedReader, SharedState};
 use devts::{Builder, Context, Event, Feed, FeedItem, Node, NodeHandle, Process, Result};
 use futures_util::{StreamExt, stream};

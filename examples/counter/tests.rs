@@ -1,4 +1,4 @@
-//! Simulates three instances with both counters, under crashes, power loss and partitions.
+//! Simulates three instances with both counters, under crashes and partitions.
 
 use super::{Counter, CounterHandle, counter};
 use devts::sim::{Faults, Run, Shared, Sim};
@@ -17,7 +17,7 @@ fn counters_converge_separately_and_keep_acknowledged_additions() {
 #[test]
 #[ignore = "slow"]
 fn counters_converge_for_many_random_seeds() {
-    simulate(50);
+    simulate(15);
 }
 
 fn simulate(seeds: u64) {

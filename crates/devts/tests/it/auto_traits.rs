@@ -84,3 +84,16 @@ fn futures_of_a_turn(cx: &Context<Quiet>, app: &Cx, channel: &Channel<u8, u8>) {
     send_sync(channel.send(1));
     send_sync(channel.recv());
 }
+
+/// The ready-made nodes await these futures inside their own, which must stay `Send` and `Sync`.
+fn toolkit_futures_are_shared(cluster: &Cluster, reader: &toolkit::SharedReader<u8>) {
+    #[derive(Clone, Serialize, Deserialize, Event)]
+    #[event("query")]
+    struct Query;
+
+    fn is_send_and_sync(_: impl Send + Sync) {}
+    is_send_and_sync(reader.read(|value| *value));
+    is_send_and_sync(reader.lookup("key", |value, _, _| *value));
+    is_send_and_sync(cluster.request_owner("quiet", "key", Query));
+    is_send_and_sync(cluster.request_all("quiet", Query));
+}
