@@ -58,10 +58,7 @@ impl Server {
         let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
-        let kind = self.kind(cx).to_owned();
-        cx.open_when_unlocked(self.directory.clone(), move || {
-            open(machine_type, &kind, disk.clone(), new, now)
-        })
+        cx.open_when_unlocked(self.directory.clone(), move || open(machine_type, disk.clone(), new, now))
     }
 
     /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes

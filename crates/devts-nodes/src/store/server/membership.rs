@@ -8,7 +8,6 @@ use crate::store::raft::message::Hello;
 use crate::store::raft::replica::Replica;
 use crate::store::raft::voters::Reconfiguration;
 use crate::store::storage::record::{DiskId, DurableState};
-use devts::membership::GUEST;
 use devts::membership::PeerEvent;
 use devts::toolkit::log_line;
 use devts::{Member, NodeId};
@@ -146,18 +145,12 @@ impl Server {
         }
     }
 
-    /// Returns the kind of this store's nodes, including their name. A guest has no name, and its own kind
-    /// does not identify a store.
-    pub(super) fn kind<'a>(&self, cx: &'a Cx) -> &'a str {
-        if cx.kind() == GUEST { self.machine_type.kind } else { cx.kind() }
-    }
-
     /// Periodically sends `Hello` to new members, bootstraps the store, and adjusts its voters.
     pub(super) fn review_membership(&mut self, cx: &mut Cx) {
         if !self.members.start_review(cx.now()) {
             return;
         }
-        let is_peer = |member: &&Member| member.kind == self.kind(cx) && member.id != cx.id();
+        let is_peer = |member: &&Member| member.kind == self.machine_type.kind && member.id != cx.id();
         let others: Vec<NodeId> = cx.view().iter().filter(is_peer).map(|member| member.id).collect();
         self.members.retain_nodes(&others);
         let founders = self.replica.as_ref().map(Replica::founders).cloned().unwrap_or_default();

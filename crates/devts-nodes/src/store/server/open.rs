@@ -36,15 +36,14 @@ pub(super) enum Contents {
 }
 
 /// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only to
-/// the node kind, which includes the name of a named store.
+/// the node kind.
 pub(super) fn open(
     machine_type: MachineType,
-    kind: &str,
     disk: Arc<dyn Disk>,
     new: Identity,
     now: Duration,
 ) -> Result<Opened, DataError> {
-    let owner = Owner { cluster: String::new(), kind: kind.into(), node: None };
+    let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
     let mut file = backup::find(&*disk);
     let name = file.as_ref().map(|file| file.name);
     let new = if file.is_some() { Identity { disk: new.disk & MAX_DISK_ID, ..new } } else { new };
@@ -58,17 +57,17 @@ pub(super) fn open(
         // founder.
         journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
         drop((journal, archive));
-        return open(machine_type, kind, disk, new, now);
+        return open(machine_type, disk, new, now);
     }
     let has_received = name == Some(RECEIVED);
-    let received = file.filter(|_| has_received).and_then(|file| file.read(kind));
+    let received = file.filter(|_| has_received).and_then(|file| file.read(machine_type.kind));
     let mut backup_index = received.map(|data| data.index);
     let contents = match (stored, archive.zip(name)) {
         (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
             Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
         }),
         (None, Some((archive, name))) => {
-            let data = backup::select(&archive, kind).map_err(|why| format!("`{name}` {why}"));
+            let data = backup::select(&archive, machine_type.kind).map_err(|why| format!("`{name}` {why}"));
             data.and_then(|mut data| {
                 backup_index = Some(data.index);
                 let loaded = DecodedMachine::of(machine_type, &mut data.map.machine)?;

@@ -114,8 +114,7 @@ impl Server {
             Err(error) => return reply.fail(error),
         };
         let machine_type = self.machine_type;
-        let kind = self.kind(cx).to_owned();
-        let checked = unblock_disk(cx, move || check(machine_type, &kind, &file).map(|()| file));
+        let checked = unblock_disk(cx, move || check(machine_type, &file).map(|()| file));
         cx.then(checked, move |server, cx, checked| {
             let survey = server.survey(cx);
             match checked {
@@ -189,9 +188,9 @@ impl Server {
 }
 
 /// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, kind: &str, file: &Bytes) -> Result<(), String> {
+fn check(machine_type: MachineType, file: &Bytes) -> Result<(), String> {
     let archive = Archive::decode(file).ok_or_else(|| backup::DAMAGED.to_owned());
-    let data = archive.and_then(|archive| backup::select(&archive, kind));
+    let data = archive.and_then(|archive| backup::select(&archive, machine_type.kind));
     let mut data = data.map_err(|why| format!("the file {why}"))?;
     DecodedMachine::of(machine_type, &mut data.map.machine).map(drop)
 }

@@ -69,9 +69,9 @@ impl Server {
         let replica = self.replica.as_ref().filter(|_| self.has_entries());
         let state = replica.map(|replica| (replica.last().index, replica.map_with_whole_log()));
         let disk = self.disk.clone();
-        let kind = self.kind(cx).to_owned();
+        let kind = self.machine_type.kind;
         unblock_disk(cx, move || {
-            let from_file = || backup::find(&*disk)?.read(&kind).map(|data| (data.index, data.map));
+            let from_file = || backup::find(&*disk)?.read(kind).map(|data| (data.index, data.map));
             let (index, map) = state.or_else(from_file)?;
             Some(backup::write(index, &map))
         })
