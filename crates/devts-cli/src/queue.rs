@@ -151,13 +151,27 @@ impl Target {
     }
 }
 
+/// Returns the kind of the queues' store: the one that `--via` selects, or else the one without a name.
+async fn store_kind(guest: &Guest) -> Result<&str, Failure> {
+    let unnamed = <Store<Queues> as Node>::kind();
+    let is_named = |kind: &&str| kind.strip_prefix(unnamed).is_some_and(|name| name.starts_with('#'));
+    if let Some(kind) = guest.via.as_deref().filter(is_named) {
+        return Ok(kind);
+    }
+    let nodes = Nodes::of(guest).await?;
+    let mut kinds = nodes.list.iter().map(|node| node.kind.as_str());
+    if kinds.clone().any(|kind| kind == unnamed) {
+        return Ok(unnamed);
+    }
+    Err(Failure::not_found(match kinds.find(is_named) {
+        Some(kind) => format!("the cluster's job queues have a name: select them with `--via '{kind}'`"),
+        None => format!("the cluster has no job queues: none of its members has the kind `{unnamed}`"),
+    }))
+}
+
 /// Returns a client for a ready node of the queues' store, and waits up to `time` for one.
 async fn connect(guest: &Guest, time: Duration) -> Result<RemoteQueues, Failure> {
-    let kind = <Store<Queues> as Node>::kind();
-    if !Nodes::of(guest).await?.list.iter().any(|node| node.kind == kind) {
-        let text = format!("the cluster has no job queues: none of its members has the kind `{kind}`");
-        return Err(Failure::not_found(text));
-    }
+    let kind = store_kind(guest).await?;
     let until = guest.now() + time;
     loop {
         let view = guest.view();

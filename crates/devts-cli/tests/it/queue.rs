@@ -67,3 +67,19 @@ fn cluster_without_queues_is_reported() {
     let (code, error) = failure(&["queue", "list", &member.port()]);
     assert_eq!((code, error.contains("no job queues")), (4, true), "{error}");
 }
+
+#[test]
+fn named_store_is_selected_with_via() {
+    let directory = std::env::temp_dir().join(format!("devts-cli-named-queue-{}", std::process::id()));
+    let store = Store::open(&directory).unwrap().machine::<Queues>();
+    let member = Member::of(devts::join((), store).name("shop").expect(1));
+    let port = &member.port();
+    let mails = QueuesHandle::from(member.node.clone()).queue::<String>("mail");
+    member.block_on(mails.push("ada".into()).into_future()).unwrap();
+
+    let (code, error) = failure(&["queue", "list", port]);
+    assert!(code == 4 && error.contains("`--via 'raft-store/queues#shop'`"), "{error}");
+    assert_eq!(json(&["queue", "list", port, "--via", "raft-store/queues#shop"])[0]["ready"], 1);
+    member.block_on(member.node.stop()).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}
