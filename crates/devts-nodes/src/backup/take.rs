@@ -62,7 +62,7 @@ impl Backups {
         for (kind, state) in kinds {
             let is_map = Section::is_map_kind(&kind);
             let data = match state {
-                _ if kind == GUEST || kind == Hub::kind() => continue, // they store nothing
+                _ if kind == GUEST || kind.split('#').next() == Some(Hub::kind()) => continue, // they store nothing
                 KindState::Left if !self.includes(&kind) => continue,
                 _ if !has_backups(&kind) => {
                     Err("if these nodes keep data with `.data(..)`, copy their directories")

@@ -22,7 +22,6 @@ mod instances;
 mod layers;
 mod logs;
 mod named_maps;
-mod named_stores;
 mod old_names;
 mod on_disk;
 mod permissions;

@@ -409,6 +409,54 @@ fn timer_is_held_until_every_node_can_decode_its_command() {
     });
 }
 
+/// Grows by 1 KiB every ten seconds, from a repeating timer.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Leak(String);
+
+#[derive(Debug, Serialize, Deserialize)]
+enum LeakOrder {
+    Grow,
+    Clear,
+}
+
+impl Machine for Leak {
+    const NAME: &'static str = "leak";
+    const MAX_BYTES: usize = 8 << 10;
+    type Command = LeakOrder;
+    type Reply = ();
+
+    fn apply(&mut self, order: LeakOrder, at: &mut At) {
+        match order {
+            LeakOrder::Grow => {
+                self.0 += &"x".repeat(1 << 10);
+                at.timers::<Self>().set_after("grow", 10 * SECOND, &LeakOrder::Grow).unwrap();
+            }
+            LeakOrder::Clear => self.0.clear(),
+        }
+    }
+
+    fn makes_room(order: &LeakOrder) -> bool {
+        matches!(order, LeakOrder::Clear)
+    }
+}
+
+#[test]
+fn repeating_timer_is_held_while_the_state_is_far_above_its_limit() {
+    with_hosts(8, async |world, hosts| {
+        logs::capture();
+        let leak = start_all::<Leak>(&hosts[..3]).await?.remove(0);
+        leak.apply(LeakOrder::Grow).await?;
+        world.sleep(300 * SECOND).await;
+        // The size is measured once a minute.
+        assert!(leak.read(|leak| leak.0.len()).await? <= 20 << 10);
+        assert!(logs::count("the state exceeds `MAX_BYTES` by more than half") > 0);
+        leak.apply(LeakOrder::Clear).await?;
+        world.sleep(90 * SECOND).await;
+        assert!(leak.read(|leak| !leak.0.is_empty()).await?, "the timer did not resume");
+        Ok(())
+    });
+}
+
 /// The states are equal, so only the timers in the digests reveal the difference.
 #[test]
 #[ignore = "slow"]

@@ -232,6 +232,7 @@ fn tick<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
     }
     // The `peer` hook can report a departure several seconds after the view does.
     part.entries().into_iter().for_each(Entries::remove_departed);
+    part.router().into_iter().for_each(Router::forget_departed_guests);
 }
 
 fn receive_heartbeat(part: &mut impl Numbered, heartbeat: Heartbeat, from: Life) {

@@ -31,7 +31,8 @@ impl Cluster {
     /// Until the [timeout](RequestOwner::timeout), the request is retried while the owner is busy, is
     /// stopping or has just left, and while the kind has no ready member. Each attempt goes to the owner in
     /// the current view. The handler runs at most once, unless you declare the request
-    /// [`idempotent`](RequestOwner::idempotent).
+    /// [`idempotent`](RequestOwner::idempotent). A caller of that kind does not wait for a ready member: it
+    /// handles the request itself while there is none, as right after it has founded the cluster.
     ///
     /// While views differ, two callers can reach different owners for one key. Use a lease if there must
     /// never be two.

@@ -150,7 +150,7 @@ impl<M: Machine> Store<M> {
 }
 
 /// Starts the periodic turns and the tasks of a node that has joined.
-fn start_timers(cx: &Cx) {
+fn start_background_work(cx: &Cx) {
     let mut abandoned_runs = AbandonedRuns::default();
     let tick = |server: &mut Server, cx: &mut Cx| {
         server.tick(cx);
@@ -173,7 +173,7 @@ impl<M: Machine> devts::Node for Store<M> {
     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
         self.server().set_kind(cx.kind());
         self.server().start(cx).await?;
-        start_timers(cx);
+        start_background_work(cx);
         Ok(())
     }
 

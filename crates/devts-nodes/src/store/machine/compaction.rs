@@ -162,6 +162,18 @@ impl Compaction {
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
 
+    /// Returns why timers must not fire, if they must not.
+    ///
+    /// A full state does not stop them, because expiry is often what frees space. But a repeating timer has no
+    /// caller that an error would slow down, so it could grow the state or its log without bound.
+    pub(crate) fn why_timers_wait(&self, encoded: &EncodedMachine) -> Option<&'static str> {
+        if self.has_failed {
+            return Some("the state cannot be stored. See the earlier errors of this node");
+        }
+        let text = "the state exceeds `MAX_BYTES` by more than half. Free space, or raise the limit";
+        (encoded.state_len() > self.max_bytes.saturating_add(self.max_bytes / 2)).then_some(text)
+    }
+
     /// Returns the error for new commands, if the state currently accepts only commands that free up space.
     pub(crate) fn refusal(&self, encoded: &EncodedMachine) -> Option<StoreError> {
         if self.has_failed {

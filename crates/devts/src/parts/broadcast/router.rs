@@ -11,6 +11,7 @@
 use super::BroadcastStats;
 use crate::api::cluster::Cluster;
 use crate::api::handle::TurnError;
+use crate::members::member::Member;
 use crate::message::bytes::Bytes;
 use crate::message::event::Event;
 use crate::parts::error::PartError;
@@ -53,6 +54,8 @@ pub(crate) struct Router {
     positions: BTreeMap<Life, u64>,
     /// The peers that have sent their final heartbeat, and are about to leave.
     finished: BTreeSet<Life>,
+    /// The guests among the keys of `positions` and `finished`.
+    guests: BTreeSet<Life>,
     /// The number of peers that failed and have not returned or been replaced.
     absent: usize,
     /// Whether this member has sent its own final heartbeat.
@@ -114,6 +117,11 @@ impl Router {
     /// missing message cannot be merely late.
     pub(crate) fn expect(&mut self, from: Life, number: u64) {
         let position = self.positions.get(&from).copied();
+        let is_guest =
+            |handle: &PartHandle<Router>| handle.view().member(from.node).is_some_and(Member::is_guest);
+        if position.is_none() && self.handle.as_ref().is_some_and(is_guest) {
+            self.guests.insert(from);
+        }
         if number > position.unwrap_or(0) {
             self.report_gap(position.map_or(UNKNOWN, |position| number - position));
             self.advance(from, number);
@@ -141,6 +149,19 @@ impl Router {
             self.absent -= 1;
             self.report_gap(UNKNOWN);
         }
+    }
+
+    /// Forgets the guests that have left. They can publish, but their departure is not reported to a part.
+    pub(crate) fn forget_departed_guests(&mut self) {
+        let Some(view) = self.handle.as_ref().map(|handle| handle.view()) else { return };
+        self.guests.retain(|guest| {
+            let is_member = view.member(guest.node).is_some_and(|member| member.life() == *guest);
+            if !is_member {
+                self.positions.remove(guest);
+                self.finished.remove(guest);
+            }
+            is_member
+        });
     }
 
     pub(super) fn stats(&self) -> BroadcastStats {

@@ -28,7 +28,7 @@ const BATCH_TICKS: usize = 256;
 const BATCH_BYTES: usize = 256 << 10;
 /// How far the time of a [`Stall`] may run ahead before a tick records it, although no timer is due.
 const STALL_STEP: Duration = Duration::from_secs(1);
-/// The timeout of the query whether a peer can apply a batch, and the delay after a peer could not.
+/// The timeout of the query whether a peer can apply a batch, and the delay after timers were held back.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node needs to fire timers while it is the leader.
@@ -69,6 +69,11 @@ impl Server {
         if count == 0 {
             return;
         }
+        if let Some(why) =
+            self.map_at(0).and_then(|map| self.machine.compaction().why_timers_wait(&map.machine))
+        {
+            return self.hold_timers(why, cx);
+        }
         let is_unverified = |(disk, life): &(DiskId, Life)| self.ticker.verified.get(disk) != Some(life);
         let unverified: Vec<NodeId> =
             self.peers(cx).into_iter().filter(is_unverified).map(|(_, life)| life.node).collect();
@@ -80,13 +85,15 @@ impl Server {
             server.ticker.is_querying = false;
             match checked {
                 Ok(()) => server.append_ticks(count, time, cx),
-                Err(why) => {
-                    server.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
-                    let text = format!("the timers of `{}` are held back: {why}", server.machine_type.name);
-                    warn_throttled(cx, module_path!(), "held timers", text);
-                }
+                Err(why) => server.hold_timers(&why, cx),
             }
         });
+    }
+
+    fn hold_timers(&mut self, why: &str, cx: &Cx) {
+        self.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
+        let text = format!("the timers of `{}` are held back: {why}", self.machine_type.name);
+        warn_throttled(cx, module_path!(), "held timers", text);
     }
 
     /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
