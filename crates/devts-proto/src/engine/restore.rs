@@ -65,6 +65,7 @@ impl Engine {
                     link.flow.positions.get(&origin).copied()
                 }
             };
+            // A bystander of this node also ignores its earlier processes, and has only their positions.
             let shared =
                 env.links.values().filter(|link| !link.flow.is_bystander).filter_map(has).max().unwrap_or(0);
             self.events

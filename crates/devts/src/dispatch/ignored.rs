@@ -1,17 +1,25 @@
-//! Tracks the positions of the origins that this node ignores.
+//! Tracks the positions of the origins whose events this node skips: those that it ignores, and those of another
+//! kind whose unhandled events it has dropped.
 //!
 //! An ignored origin stays in the event set, because other nodes compare their own sets with this node's
 //! snapshots. Its position reaches the disk only with a stored state, so it is stale after a crash. That is
 //! harmless as long as the next process knows that it ignores the origin, and the journal therefore keeps the
-//! origin's type table, which names its kind.
+//! origin's type table, which names its kind. The tables of the last release do not, so a stale position in one
+//! of its departed processes can cause a snapshot transfer or a gap.
 
 use super::Dispatch;
 use crate::event_set::EventSet;
 use crate::members::origins::Route;
+use crate::queues::skipped::Skip;
 use devts_proto::Life;
 
 impl Dispatch {
-    /// Advances past events that the driver has skipped.
+    pub(super) fn take_skip(&mut self, origin: Life, Skip { last, lagged }: Skip) {
+        self.core.subscribers.skip(lagged);
+        self.skip_events(origin, last);
+    }
+
+    /// Advances past events that no handler needs.
     pub(super) fn skip_events(&mut self, origin: Life, last: u64) {
         let known = self.event_set.advance(origin, last);
         if known >= last {
@@ -22,8 +30,16 @@ impl Dispatch {
             return self.event_set.gaps.forget(origin);
         }
         self.core.counted().unknown += last - known;
-        // Later events of this origin are recorded again, and recovery would stop at the hole before them.
-        self.core.log.iter().for_each(|log| log.request_checkpoint());
+        self.unrecorded.insert(origin);
+    }
+
+    /// Requests a checkpoint if the events of `origin` that were just recorded follow a hole in the journal.
+    /// Recovery would stop at that hole.
+    #[inline]
+    pub(super) fn close_hole_in_journal(&mut self, origin: Life) {
+        if !self.unrecorded.is_empty() && self.unrecorded.remove(&origin) {
+            self.core.log.iter().for_each(|log| log.request_checkpoint());
+        }
     }
 
     /// Returns whether subscribers get `Lagged` for the events of `origin` that they miss.

@@ -37,7 +37,7 @@ use confirmations::HeldQueries;
 use devts_proto::{Life, NodeId};
 use log::Level;
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use stop::DrainLimit;
@@ -72,6 +72,8 @@ pub(crate) struct Dispatch {
     /// The events that have been applied to the node's state. Events that this node emitted itself are
     /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
     event_set: EventSet,
+    /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
+    unrecorded: BTreeSet<Life>,
     backlog: Backlog,
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
@@ -128,6 +130,7 @@ impl Dispatch {
             life: None,
             joined: false,
             event_set: EventSet::default(),
+            unrecorded: BTreeSet::new(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
             last_yield: core.runtime.now(),
@@ -218,7 +221,7 @@ impl Dispatch {
             }
             Item::OwnEvents { first, last, events } => self.own_events((first, last), events).await,
             Item::Gap { origin, first, last } => self.gap(Gap { origin, first, last }).await,
-            Item::Skipped { origin, events } => self.skip_events(origin, events.take()),
+            Item::Skipped { origin, skip } => self.take_skip(origin, skip.take()),
             Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
@@ -263,6 +266,7 @@ impl Dispatch {
         }
         self.core.log.iter().for_each(|log| log.forget(origin));
         self.targets.forget(origin);
+        self.unrecorded.remove(&origin);
         self.core.outcomes.forget(origin);
         self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
         self.transfer.forget(origin);

@@ -79,6 +79,7 @@ impl Dispatch {
         self.event_set.listed.insert(origin, next - 1);
         self.core.monitor.handled(origin, new, next - 1);
         self.core.log.iter().for_each(|log| log.handled((origin, new, handled), &events[start..end]));
+        self.close_hole_in_journal(origin);
         (next <= last).then(|| (next, events.slice(end..)))
     }
 

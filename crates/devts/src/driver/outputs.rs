@@ -13,6 +13,7 @@ use crate::node_core::Cause;
 use crate::node_core::join_error::JoinError;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
+use crate::queues::skipped::Skip;
 use crate::sync::lock;
 use crate::text::one_line;
 use crate::traces::TRACEPARENT;
@@ -110,7 +111,7 @@ impl Driver {
                 self.lower_baseline(origin, first);
                 self.route_gap(origin, first, last);
             }
-            Output::Skipped { origin, last } => self.skip_events(origin, last),
+            Output::Skipped { origin, last } => self.skip_events(origin, Skip::up_to(last)),
             Output::Forgotten { origin } => {
                 self.answers.forget(origin);
                 self.forget_route(origin);

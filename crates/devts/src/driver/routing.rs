@@ -6,11 +6,12 @@
 
 use super::Driver;
 use crate::members::kind::KindTag;
-use crate::members::origins::{Route, Uses};
+use crate::members::origins::Route;
 use crate::message::definitions;
 use crate::queues::mailbox::Item;
-use crate::queues::skipped::SkippedEvents;
+use crate::queues::skipped::{QueuedSkip, Skip};
 use bytes::Bytes;
+use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,22 @@ pub(super) struct Routing {
     /// The number of followed types at the last review of all origins.
     followed_types: usize,
     /// The last item of each origin for which that item is a run of skipped events.
-    skipped: BTreeMap<Life, SkippedEvents>,
+    skipped: BTreeMap<Life, QueuedSkip>,
+    /// The use that this node has for each origin with [`Route::OtherKind`] that has emitted events.
+    usage: BTreeMap<Life, Usage>,
+}
+
+/// The use that a node has had for the events of another kind. It only ever moves down this list, so an origin
+/// leaves at most one hole in the journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Usage {
+    /// No event was handled or followed. Dispatch still gets them, for the `rejected` hook.
+    #[default]
+    Unhandled,
+    /// Dispatch has fallen far behind, so the unhandled events are dropped.
+    Dropped,
+    /// An event was handled or followed, so the origin waits for dispatch like one of this node's kind.
+    Needed,
 }
 
 impl Driver {
@@ -31,36 +47,68 @@ impl Driver {
         events: Bytes,
         via: NodeId,
     ) {
+        let route = self.route(origin);
+        let usage = (route == Route::OtherKind).then(|| self.usage(origin, &events));
         let len = events.len();
         let mut item = Item::Events { origin, first, count, events, via: Some(via) };
-        let route = self.route(origin);
-        if matches!(route, Route::Handlers | Route::Subscribers) {
+        if route == Route::Handlers || usage == Some(Usage::Needed) {
             return self.pass_in_sequence(origin, item);
         }
         self.engine.consumed(via, len, 0);
-        // The `rejected` hook reports events without a handler, so they are dropped only if dispatch is far
-        // behind. Half of the budget is left for events that wait for a snapshot.
+        // Half of the budget is left for events that wait for a snapshot.
         let budget = self.core.config.held() / 2;
-        if route == Route::Unhandled && self.core.mailbox.prepay(&mut item, budget).is_some() {
+        let is_queued = route == Route::Subscribers || usage == Some(Usage::Unhandled);
+        if is_queued && self.core.mailbox.prepay(&mut item, budget).is_some() {
             return self.pass_in_sequence(origin, item);
         }
-        self.skip_events(origin, first + u64::from(count) - 1);
+        if usage.is_some() {
+            self.routing.usage.insert(origin, Usage::Dropped);
+        }
+        let lagged = if route == Route::Subscribers { count.into() } else { 0 };
+        self.skip_events(origin, Skip { last: first + u64::from(count) - 1, lagged });
+    }
+
+    /// Returns the use that this node has for an origin of another kind, including its next `events`.
+    fn usage(&mut self, origin: Life, events: &[u8]) -> Usage {
+        let usage = self.routing.usage.get(&origin).copied().unwrap_or_default();
+        if usage != Usage::Needed && self.needs_any(origin, events) {
+            self.routing.usage.insert(origin, Usage::Needed);
+            return Usage::Needed;
+        }
+        usage
+    }
+
+    /// Returns whether this node handles or follows one of these events.
+    fn needs_any(&self, origin: Life, mut events: &[u8]) -> bool {
+        let table = self.engine.types_of(origin);
+        let is_needed =
+            |name: &str| self.is_handled(name) || self.core.subscribers.follows(|other| other == name);
+        let mut checked = None;
+        while let Some((len, ty)) = event_at(events) {
+            if checked.replace(ty) != Some(ty)
+                && table.get(usize::from(ty)).is_none_or(|ty| is_needed(&ty.name))
+            {
+                return true;
+            }
+            events = events.get(EVENT_HEADER + len..).unwrap_or_default();
+        }
+        false
     }
 
     /// Passes a gap to dispatch, unless the events were not wanted anyway.
     pub(super) fn route_gap(&mut self, origin: Life, first: u64, last: u64) {
         match self.known_route(origin) {
-            Some(Route::Nowhere) => self.skip_events(origin, last),
+            Some(Route::Nowhere) => self.skip_events(origin, Skip::up_to(last)),
             _ => self.pass_in_sequence(origin, Item::Gap { origin, first, last }),
         }
     }
 
-    /// Notifies dispatch that it will not get the events of `origin` up to `last`, and does not need them.
-    pub(super) fn skip_events(&mut self, origin: Life, last: u64) {
-        if !self.routing.skipped.get(&origin).is_some_and(|events| events.extend(last)) {
-            let events = SkippedEvents::up_to(last);
-            self.routing.skipped.insert(origin, events.clone());
-            self.pass(Item::Skipped { origin, events });
+    /// Notifies dispatch of events of `origin` that it will not get.
+    pub(super) fn skip_events(&mut self, origin: Life, skip: Skip) {
+        if !self.routing.skipped.get(&origin).is_some_and(|queued| queued.extend(skip)) {
+            let skip = QueuedSkip::new(skip);
+            self.routing.skipped.insert(origin, skip.clone());
+            self.pass(Item::Skipped { origin, skip });
         }
     }
 
@@ -94,7 +142,7 @@ impl Driver {
     /// Decides where the events of `origin` go, from what is known about it now. Returns `None` if its kind is
     /// unknown.
     pub(super) fn review_origin(&mut self, origin: Life) -> Option<Route> {
-        let route = self.core.origins.classify(origin, self.kind_of(origin)?, self.uses_of(origin));
+        let route = self.core.origins.classify(origin, self.kind_of(origin)?, self.is_followed(origin));
         self.engine.ignore(origin, route == Route::Nowhere);
         Some(route)
     }
@@ -109,20 +157,21 @@ impl Driver {
             .or_else(|| claim.filter(|claim| claim.life == origin).map(|claim| tag(&claim.kind)))
     }
 
-    fn uses_of(&self, origin: Life) -> Uses {
-        let is_handled = |name: &str| self.core.handled.iter().any(|handled| handled.name == name);
+    fn is_handled(&self, name: &str) -> bool {
+        self.core.handled.iter().any(|handled| handled.name == name)
+    }
+
+    /// Returns whether `origin` may emit a type that this node follows and has no handler for.
+    fn is_followed(&self, origin: Life) -> bool {
         let table = self.engine.types_of(origin);
         let has_type = |name: &str| definitions::types_in(table).any(|(ty, _)| ty.name == name);
         // An origin whose table has not arrived may have any type.
-        let may_have_type = |name: &str| table.is_empty() || has_type(name);
-        Uses {
-            handles: definitions::types_in(table).any(|(ty, _)| is_handled(&ty.name)),
-            follows: self.core.subscribers.follows(|name| !is_handled(name) && may_have_type(name)),
-        }
+        self.core.subscribers.follows(|name| !self.is_handled(name) && (table.is_empty() || has_type(name)))
     }
 
     pub(super) fn forget_route(&mut self, origin: Life) {
         self.core.origins.forget(origin);
         self.routing.skipped.remove(&origin);
+        self.routing.usage.remove(&origin);
     }
 }

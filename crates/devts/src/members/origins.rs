@@ -16,9 +16,9 @@ use std::sync::Mutex;
 pub(crate) enum Route {
     /// To handlers, subscribers and the journal.
     Handlers,
-    /// As for `Handlers`, but the origin is of another kind and has no type that this node handles or
-    /// follows. Its emitters therefore do not wait for dispatch.
-    Unhandled,
+    /// As for `Handlers`, but the origin is of another kind. Its emitters wait for dispatch only once it has
+    /// emitted an event that this node handles or follows.
+    OtherKind,
     /// The origin is ignored, except by subscribers of types that this node has no handler for.
     Subscribers,
     /// The origin is ignored.
@@ -30,15 +30,6 @@ impl Route {
     pub(crate) fn is_ignored(self) -> bool {
         matches!(self, Route::Subscribers | Route::Nowhere)
     }
-}
-
-/// What a node can do with the event types of an origin.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Uses {
-    /// The node has a handler for one of the types.
-    pub(crate) handles: bool,
-    /// The node follows one of the types, and has no handler for that type.
-    pub(crate) follows: bool,
 }
 
 /// The origins whose kind is known. An origin of unknown kind is not ignored.
@@ -64,14 +55,15 @@ impl Origins {
         self.own
     }
 
-    /// Records the kind of an origin, and returns the route of its events.
-    pub(crate) fn classify(&self, origin: Life, kind: KindTag, uses: Uses) -> Route {
-        let route = self.route_for(kind, uses);
+    /// Records the kind of an origin, and returns the route of its events. `is_followed` says whether the origin
+    /// has a type that this node follows and has no handler for.
+    pub(crate) fn classify(&self, origin: Life, kind: KindTag, is_followed: bool) -> Route {
+        let route = self.route_for(kind, is_followed);
         lock(&self.known).insert(origin, (kind, route));
         route
     }
 
-    fn route_for(&self, kind: KindTag, uses: Uses) -> Route {
+    fn route_for(&self, kind: KindTag, is_followed: bool) -> Route {
         // A guest is a tool that an operator runs, and what it emits is meant for whichever node handles it.
         let is_guest = |kind: KindTag| kind.is_same_kind(KindTag::unnamed(GUEST));
         if kind.is_same_kind(self.own) || is_guest(kind) {
@@ -84,9 +76,9 @@ impl Origins {
         };
         match is_accepted {
             // No emitter waits for a guest in the first place.
-            true if uses.handles || uses.follows || is_guest(self.own) => Route::Handlers,
-            true => Route::Unhandled,
-            false if uses.follows && !is_namesake => Route::Subscribers,
+            true if is_guest(self.own) => Route::Handlers,
+            true => Route::OtherKind,
+            false if is_followed && !is_namesake => Route::Subscribers,
             false => Route::Nowhere,
         }
     }

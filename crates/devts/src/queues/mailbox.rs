@@ -6,7 +6,7 @@ use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
-use crate::queues::skipped::SkippedEvents;
+use crate::queues::skipped::QueuedSkip;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use bytes::Bytes;
@@ -58,7 +58,7 @@ pub(crate) enum Item {
     /// Events that no reachable member has any more.
     Gap { origin: Life, first: u64, last: u64 },
     /// Events that the driver has dropped or never received, because this node has no use for them.
-    Skipped { origin: Life, events: SkippedEvents },
+    Skipped { origin: Life, skip: QueuedSkip },
     /// The origin has departed and the cluster no longer tracks its events, so its bookkeeping can be
     /// dropped.
     Forgotten { origin: Life },

@@ -213,8 +213,8 @@ impl<N: Node> Builder<N> {
     /// [`follow`](crate::Cluster::follow) still yields the events of any kind if the node has no handler for
     /// their type.
     ///
-    /// List a [named](Builder::name) node with its name, as in `counter#likes`. Adding a kind later does not
-    /// deliver its earlier events.
+    /// List a [named](Builder::name) node with its name, as in `counter#likes`. Do not rely on the earlier events
+    /// of a kind that you add later: the node may get some of them, or a gap.
     ///
     /// ```no_run
     /// # struct Chat;

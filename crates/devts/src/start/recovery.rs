@@ -5,7 +5,7 @@ use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
 use crate::members::kind::KindTag;
-use crate::members::origins::{Origins, Uses};
+use crate::members::origins::Origins;
 use crate::node_core::join_error::JoinError;
 use crate::text::date::format_utc;
 use devts_proto::NodeId;
@@ -73,7 +73,7 @@ fn read(
 pub(super) fn resume(engine: &mut Engine, origins: &Origins, stored: &mut Recovered) -> Arc<Log> {
     for (origin, types) in &stored.types {
         if let Some(kind) = KindTag::in_table(types) {
-            origins.classify(*origin, kind, Uses::default());
+            origins.classify(*origin, kind, false);
         }
     }
     restore(engine, stored);

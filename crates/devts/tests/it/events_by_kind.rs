@@ -21,6 +21,7 @@ in_virtual_time!(
     events_of_a_guest_are_not_ignored,
     snapshots_pass_between_nodes_with_and_without_a_filter,
     hanging_handler_does_not_delay_emitters_of_another_kind,
+    hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -228,25 +229,54 @@ async fn snapshots_pass_between_nodes_with_and_without_a_filter(runtime: ArcRunt
     }
 }
 
-/// The hanging node has not called `events_from`, and gets more events than it may queue.
-async fn hanging_handler_does_not_delay_emitters_of_another_kind(runtime: ArcRuntime) {
+/// Starts a ledger and a chat whose handler hangs. The chat can queue 1 MiB of events that it does not need.
+async fn with_hanging_chat(
+    runtime: &ArcRuntime,
+    configure: fn(Builder<Chat>) -> Builder<Chat>,
+) -> (NodeHandle<Ledger>, NodeHandle<Chat>) {
     let mut config = devts::Config::lan();
     config.engine.history = 4 << 20;
     config.engine.receive_window = 1 << 20;
     config.engine.receive_budget = 4 << 20;
-    let writer = ledger(&runtime, ()).config(config.clone()).await.unwrap();
-    let chat = chat(&runtime, writer.address()).config(config).await.unwrap();
-    chat.send(chat.id(), Hang).await.unwrap();
+    let writer = ledger(runtime, ()).config(config.clone()).await.unwrap();
+    let chat = configure(chat(runtime, writer.address()).config(config)).await.unwrap();
+    // A call does not make the chat a receiver of the ledger's events.
+    writer.send(chat.id(), Hang).await.unwrap();
     runtime.sleep(SECOND).await;
+    (writer, chat)
+}
+
+async fn emit_without_delay(runtime: &ArcRuntime, writer: &NodeHandle<Ledger>, pages: u64) {
     let started = runtime.now();
-    for number in 0..3000 {
+    for number in 0..pages {
         writer.emit(Page::new(number)).await.unwrap();
     }
-    writer.emit(said("wanted")).await.unwrap();
     assert!(runtime.now() - started < SECOND);
     assert_eq!(writer.counted().engine.slow, 0);
+}
+
+/// The hanging node has not called `events_from`.
+async fn hanging_handler_does_not_delay_emitters_of_another_kind(runtime: ArcRuntime) {
+    let (writer, chat) = with_hanging_chat(&runtime, |chat| chat).await;
+    emit_without_delay(&runtime, &writer, 3000).await;
+    runtime.sleep(SECOND).await;
+    writer.emit(said("wanted")).await.unwrap();
     until(&runtime, async || chat.with(|chat, _| chat.0).await.unwrap() == 1).await;
     assert_eq!((chat.counted().unknown, chat.counted().missed), (3000, 0));
+}
+
+async fn hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows(runtime: ArcRuntime) {
+    let (writer, chat) = with_hanging_chat(&runtime, |chat| chat.events_from(&[])).await;
+    let mut pages = chat.follow::<Page>();
+    emit_without_delay(&runtime, &writer, 3000).await;
+    let mut next = 0;
+    while next < 3000 {
+        match pages.next().await.unwrap() {
+            FeedItem::Item(page) => assert_eq!(page.0, std::mem::replace(&mut next, page.0 + 1)),
+            FeedItem::Lagged(count) => next += count,
+        }
+    }
+    assert_eq!(next, 3000);
 }
 
 fn disk_contains(machine: &Machine, text: &str) -> bool {
