@@ -22,8 +22,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Selects the map that the user asked for, or else the unnamed `Kv`, or else a `Store` if the cluster has
-    /// no `Kv` node at all. A node that is down still counts, because it may be restarting.
+    /// Selects the map that the user asked for, or else the unnamed `Kv`, or else a `Store` if the cluster
+    /// has no `Kv` node at all. A node that is down still counts, because it may be restarting.
     pub(crate) async fn of(guest: &Guest, wants_store: bool, name: Option<&str>) -> Result<Kind, Failure> {
         let via = guest.via.as_deref();
         let wants_store = wants_store || name.is_none() && via.is_some_and(Store::is_kind);

@@ -25,7 +25,8 @@ pub(crate) struct ConfirmWrite {
     pub(crate) version: Version,
 }
 
-/// Waits until each ready replica has these entries or later ones. Returns those that did not confirm in time.
+/// Waits until each ready replica has these entries or later ones. Returns those that did not confirm in
+/// time.
 ///
 /// The view is read again after the responses, because a member that became ready in the meantime may be
 /// missing the entries too.

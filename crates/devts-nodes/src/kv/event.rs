@@ -14,7 +14,8 @@ pub struct Written {
 /// The event that replicates the writes of a named map.
 ///
 /// An unnamed `Kv` applies every [`Written`], whichever node emitted it, so this event needs a wire name of
-/// its own. The name is outside of the namespace `kv`, so that a `Kv` without a handler for it logs no warning.
+/// its own. The name is outside of the namespace `kv`, so that a `Kv` without a handler for it logs no
+/// warning.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("named-kv.write")]
 pub(crate) struct NamedWritten {

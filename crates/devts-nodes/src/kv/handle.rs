@@ -294,8 +294,8 @@ impl KvHandle {
     ///
     /// # Errors
     ///
-    /// The same as [`KvHandle::get_and_renew`], and [`KvError::Unconfirmed`] if a shorter TTL is not confirmed
-    /// in time.
+    /// The same as [`KvHandle::get_and_renew`], and [`KvError::Unconfirmed`] if a shorter TTL is not
+    /// confirmed in time.
     ///
     /// # Cancel safety
     ///
@@ -331,8 +331,8 @@ impl KvHandle {
 
     /// Returns the value of a key and its remaining TTL, which is `None` if the key never expires.
     ///
-    /// Unlike [`get`](KvHandle::get), this does not return a key in the short time between its deadline and its
-    /// removal.
+    /// Unlike [`get`](KvHandle::get), this does not return a key in the short time between its deadline and
+    /// its removal.
     ///
     /// # Examples
     ///

@@ -59,8 +59,8 @@ pub struct KvInfo {
 /// in total, which [`KvConfig::limits`] can raise. The map is lost when the last node stops, unless the nodes
 /// have a [data directory](devts::Builder::data).
 ///
-/// A cluster can have several maps. A `Kv` that is joined under a [name](devts::Builder::name) replicates only
-/// with those of the same name.
+/// A cluster can have several maps. A `Kv` that is joined under a [name](devts::Builder::name) replicates
+/// only with those of the same name.
 ///
 /// # Examples
 ///

@@ -145,7 +145,8 @@ impl Services {
     /// # Cancel safety
     ///
     /// Dropping the future stops the map's node, and no other.
-    // This takes `self` so that a map cannot become the first node of its process, whose kind must not change.
+    // This takes `self` so that a map cannot become the first node of its process, whose kind must not
+    // change.
     pub async fn join_map(&self, process: &Process, name: &str) -> devts::Result<KvHandle> {
         // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
         let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;

@@ -106,8 +106,8 @@ impl Engine {
     /// Sets whether this node needs only the position of `origin`, and not its events.
     ///
     /// [`Output::Skipped`](super::Output::Skipped) then takes the place of those events where possible. Some
-    /// are still delivered, such as those of a broadcast tree. The setting is cleared whenever the origin adds
-    /// event types, so that none of them is skipped before the caller has seen them.
+    /// are still delivered, such as those of a broadcast tree. The setting is cleared whenever the origin
+    /// adds event types, so that none of them is skipped before the caller has seen them.
     pub fn ignore(&mut self, origin: Life, ignores: bool) {
         self.events.ignore(&mut self.env, origin, ignores);
     }

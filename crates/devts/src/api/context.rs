@@ -138,8 +138,8 @@ impl<N> Context<N> {
     /// Like [`Context::emit`], and returns a future that completes when every member of this node's kind has
     /// applied the event. See [`Emit::everywhere`](crate::operations::Emit::everywhere) for the guarantees.
     ///
-    /// Pass the future to [`Context::then`] or to a task. Awaited in a turn, it fails immediately, because two
-    /// handlers that wait for each other's node would deadlock.
+    /// Pass the future to [`Context::then`] or to a task. Awaited in a turn, it fails immediately, because
+    /// two handlers that wait for each other's node would deadlock.
     ///
     /// # Errors
     ///

@@ -19,8 +19,8 @@ impl Cluster {
     /// [`Member::status`](crate::Member::status).
     ///
     /// Unlike [`set_info`](Cluster::set_info), this is not a membership change: no `peer` hook runs, and
-    /// [`membership`](Cluster::membership) reports nothing. It is cheap to call often, because only the latest
-    /// value is sent, at most ten times a second.
+    /// [`membership`](Cluster::membership) reports nothing. It is cheap to call often, because only the
+    /// latest value is sent, at most ten times a second.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Responds to the [`AppliedQuery`] of an emitter that waits with `everywhere`.
 //!
-//! The response is derived from the event set, so it makes no difference whether an event arrived by itself or
-//! in a snapshot.
+//! The response is derived from the event set, so it makes no difference whether an event arrived by itself
+//! or in a snapshot.
 
 use super::Dispatch;
 use crate::api::reply::Replier;

@@ -25,8 +25,8 @@ pub(super) struct Routing {
     usage: BTreeMap<Life, Usage>,
 }
 
-/// The use that a node has had for the events of another kind. It only ever moves down this list, so an origin
-/// leaves at most one hole in the journal.
+/// The use that a node has had for the events of another kind. It only ever moves down this list, so an
+/// origin leaves at most one hole in the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Usage {
     /// No event was handled or followed. Dispatch still gets them, for the `rejected` hook.
@@ -139,8 +139,8 @@ impl Driver {
         }
     }
 
-    /// Decides where the events of `origin` go, from what is known about it now. Returns `None` if its kind is
-    /// unknown.
+    /// Decides where the events of `origin` go, from what is known about it now. Returns `None` if its kind
+    /// is unknown.
     pub(super) fn review_origin(&mut self, origin: Life) -> Option<Route> {
         let route = self.core.origins.classify(origin, self.kind_of(origin)?, self.is_followed(origin));
         self.engine.ignore(origin, route == Route::Nowhere);

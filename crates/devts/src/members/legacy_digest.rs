@@ -4,8 +4,8 @@
 //! Membership records have no flag that marks such an info, so both releases recognise it by the node's kind
 //! and the info's schema, and do not report its updates as membership changes.
 //!
-//! Once no supported release does that, delete this file, and with it `Info::is_legacy_digest` and the code of
-//! `Views` that leaves digest updates unreported.
+//! Once no supported release does that, delete this file, and with it `Info::is_legacy_digest` and the code
+//! of `Views` that leaves digest updates unreported.
 
 const KIND: &str = "kv";
 const SCHEMA: &str = "{entries:u64,digest:u64}";

@@ -55,8 +55,8 @@ impl Origins {
         self.own
     }
 
-    /// Records the kind of an origin, and returns the route of its events. `is_followed` says whether the origin
-    /// has a type that this node follows and has no handler for.
+    /// Records the kind of an origin, and returns the route of its events. `is_followed` says whether the
+    /// origin has a type that this node follows and has no handler for.
     pub(crate) fn classify(&self, origin: Life, kind: KindTag, is_followed: bool) -> Route {
         let route = self.route_for(kind, is_followed);
         lock(&self.known).insert(origin, (kind, route));

@@ -127,8 +127,8 @@ impl Statuses {
         must_start
     }
 
-    /// Returns the announcement of this node's status if it has changed since the last call. After `None`, the
-    /// announcing task must exit.
+    /// Returns the announcement of this node's status if it has changed since the last call. After `None`,
+    /// the announcing task must exit.
     pub(crate) fn next_announcement(&self) -> Option<String> {
         let state = &mut *lock(&self.0);
         let announced = state.announced.take();

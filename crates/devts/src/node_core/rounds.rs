@@ -1,4 +1,5 @@
-//! The state that the concurrent `everywhere` calls of a node share. `api::everywhere::rounds` runs the rounds.
+//! The state that the concurrent `everywhere` calls of a node share. `api::everywhere::rounds` runs the
+//! rounds.
 
 use crate::message::applied::{AppliedQuery, AppliedReport};
 use crate::sync::oneshot::{Receiver, Sender};

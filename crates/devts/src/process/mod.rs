@@ -53,8 +53,8 @@ use std::time::Duration;
 /// same program is one instance of a cluster.
 ///
 /// Each node remains a member with its own id, mailbox and journal, so a slow handler in one node delays
-/// only the emitters of its own kind, and of events that it handles or follows. Members that share an address are shown and
-/// counted as one instance.
+/// only the emitters of its own kind, and of events that it handles or follows. Members that share an address
+/// are shown and counted as one instance.
 ///
 /// A `Process` is cheap to clone. Dropping it does not stop its nodes.
 #[derive(Clone)]

@@ -213,8 +213,8 @@ impl<N: Node> Builder<N> {
     /// [`follow`](crate::Cluster::follow) still yields the events of any kind if the node has no handler for
     /// their type.
     ///
-    /// List a [named](Builder::name) node with its name, as in `counter#likes`. Do not rely on the earlier events
-    /// of a kind that you add later: the node may get some of them, or a gap.
+    /// List a [named](Builder::name) node with its name, as in `counter#likes`. Do not rely on the earlier
+    /// events of a kind that you add later: the node may get some of them, or a gap.
     ///
     /// ```no_run
     /// # struct Chat;
@@ -276,8 +276,8 @@ impl<N: Node> Builder<N> {
     /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
     /// after the first deployment, so that a lost store is reported instead of being silently replaced.
     ///
-    /// The option does not affect how the cluster itself forms. The ready-made nodes follow it, and a node of your own
-    /// can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
+    /// The option does not affect how the cluster itself forms. The ready-made nodes follow it, and a node of
+    /// your own can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.options.bootstrap = Some(is_allowed);
         self

@@ -69,7 +69,8 @@ fn read(
     Journal::open_with(disk, owner, new, Recovered::read)
 }
 
-/// Restores the engine and the kinds of the stored origins, and returns the write buffer that continues the journal.
+/// Restores the engine and the kinds of the stored origins, and returns the write buffer that continues the
+/// journal.
 pub(super) fn resume(engine: &mut Engine, origins: &Origins, stored: &mut Recovered) -> Arc<Log> {
     for (origin, types) in &stored.types {
         if let Some(kind) = KindTag::in_table(types) {

@@ -164,8 +164,8 @@ impl Compaction {
 
     /// Returns why timers must not fire, if they must not.
     ///
-    /// A full state does not stop them, because expiry is often what frees space. But a repeating timer has no
-    /// caller that an error would slow down, so it could grow the state or its log without bound.
+    /// A full state does not stop them, because expiry is often what frees space. But a repeating timer has
+    /// no caller that an error would slow down, so it could grow the state or its log without bound.
     pub(crate) fn why_timers_wait(&self, encoded: &EncodedMachine) -> Option<&'static str> {
         if self.has_failed {
             return Some("the state cannot be stored. See the earlier errors of this node");

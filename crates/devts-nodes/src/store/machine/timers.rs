@@ -126,8 +126,8 @@ impl PendingTimers {
     /// Extends the digest of a state with these timers. Without timers it is unchanged, so that it can be
     /// compared with the digest of a release that has none.
     ///
-    /// The commands are left out, because two binaries can encode equal commands differently, for example if a
-    /// command contains a `HashMap`. A difference between commands shows once they are applied.
+    /// The commands are left out, because two binaries can encode equal commands differently, for example if
+    /// a command contains a `HashMap`. A difference between commands shows once they are applied.
     pub(super) fn extend_digest(&self, state: Digest) -> Digest {
         self.by_due.iter().fold(state, |digest, (due, key)| {
             let hash = hash_words(&[hash_bytes(key.as_bytes()), due.as_secs(), due.subsec_nanos().into()]);

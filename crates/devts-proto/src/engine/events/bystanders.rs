@@ -10,8 +10,8 @@
 //! - **A skip never passes the highest position that a recipient in another process has acknowledged.**
 //!   Otherwise, after the origin crashes, a bystander could announce events that no node has, and every
 //!   recipient would report a gap. The limit is lifted while the origin waits for no such recipient.
-//! - **Bystanders count neither as fast receivers nor as copies**, and are blamed only for the skips that they
-//!   were sent.
+//! - **Bystanders count neither as fast receivers nor as copies**, and are blamed only for the skips that
+//!   they were sent.
 
 use super::EventDelivery;
 use super::topology::{Topology, topology};

@@ -55,8 +55,8 @@ impl fmt::Display for UnconfirmedReason {
 pub struct Unconfirmed(pub(super) Vec<(NodeId, UnconfirmedReason)>);
 
 impl Unconfirmed {
-    /// Returns the nodes that did not confirm the event, in ascending order, each with the reason. The list is
-    /// never empty, and contains this node if the obstacle was here.
+    /// Returns the nodes that did not confirm the event, in ascending order, each with the reason. The list
+    /// is never empty, and contains this node if the obstacle was here.
     pub fn members(&self) -> &[(NodeId, UnconfirmedReason)] {
         &self.0
     }
