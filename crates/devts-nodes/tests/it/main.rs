@@ -26,6 +26,7 @@ mod old_names;
 mod on_disk;
 mod permissions;
 mod process;
+mod public_reports;
 mod queue;
 mod queue_commands;
 mod queue_delays;

@@ -67,7 +67,7 @@ impl Clocks {
     }
 }
 
-/// Keeps the time running for timers while it is far ahead of the clocks.
+/// Keeps the time running for timers while it is ahead of the clocks.
 ///
 /// That is the case after the clocks have jumped forward and were corrected. The time would stand still until
 /// they catch up, which can take years. So the leader measures such a period with its monotonic clock. It
@@ -81,6 +81,8 @@ pub(crate) struct Stall {
 
 /// During a [`Stall`], the time loses one part in this many.
 const SLEW: u32 = 100;
+/// The time may be this far ahead of the clocks without a [`Stall`], because the medians of two nodes differ.
+const MAX_LEAD: Duration = Duration::from_secs(1);
 
 impl Stall {
     pub(crate) fn is_active(&self) -> bool {
@@ -89,16 +91,13 @@ impl Stall {
 
     /// Returns the time for a tick. `agreed` is the time of the last command.
     pub(crate) fn time(&mut self, median: Duration, agreed: Duration, now: Duration) -> Duration {
-        if agreed.saturating_sub(median) <= TOLERANCE {
-            self.start = None;
-            return median.max(agreed);
-        }
         let measured =
             self.start.map(|(time, since)| time.saturating_add(now - since - (now - since) / SLEW));
-        measured.filter(|measured| *measured >= agreed).unwrap_or_else(|| {
-            self.start = Some((agreed, now));
-            agreed
-        })
+        if let Some(measured) = measured.filter(|measured| *measured >= agreed && *measured > median) {
+            return measured;
+        }
+        self.start = (agreed.saturating_sub(median) > MAX_LEAD).then_some((agreed, now));
+        median.max(agreed)
     }
 }
 
