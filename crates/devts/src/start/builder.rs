@@ -189,8 +189,8 @@ impl<N: Node> Builder<N> {
     ///
     /// The node's kind becomes that of its type, followed by `#` and the name: `counter#likes`. A name has 1
     /// to 64 ASCII letters, digits, `_`, `.` or `-`. Nodes of one type that have different names, or of which
-    /// only one has a name, exchange neither events nor snapshots. The data directory records the name, so a
-    /// node cannot be renamed.
+    /// only one has a name, exchange neither events nor snapshots. The data directory records the name, and
+    /// refuses another one.
     ///
     /// ```no_run
     /// # #[derive(Default)] struct Counter;

@@ -92,7 +92,7 @@ fn lock_file_records_the_events_of_parts_under_their_names() {
 
     // The file is complete, so the check fails on any change and never writes. The type of a part's values
     // and the name of its field do not affect it.
-    let path = "tests/data/parts.lock";
+    let path = "tests/it/parts/events.lock";
     let before = std::fs::read_to_string(path).unwrap_or_default();
     devts::testing::assert_events_locked::<Board>(path);
     devts::testing::assert_events_locked::<Changed>(path);
