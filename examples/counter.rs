@@ -41,6 +41,8 @@ struct Counter {
 
 #[devts::node("counter")]
 impl Node for Counter {
+    const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
     #[on]
     fn counted(&mut self, Counted(actor, count): Counted) {
         self.raise([(actor, count)]);

@@ -44,6 +44,8 @@ struct SharedSubscriptions(OnceLock<Subscriptions<Encoded>>);
 
 #[devts::node("hub", parts(topics = "hub"))]
 impl Node for Hub {
+    const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
         self.buckets.salt = cx.random();
         let subscriptions = self.topics.broadcast.subscriptions()?;

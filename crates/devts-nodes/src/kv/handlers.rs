@@ -24,6 +24,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[devts::node("kv")]
 impl Node for Kv {
+    const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
         self.notifier.cluster = Some((**cx).clone());
         self.notifier.changes.wait_for_disk(cx);

@@ -90,9 +90,9 @@ impl Services {
         // The order must never change, because all instances must found a cluster with the same kind of node.
         // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
         // store is last so that it stops first: work under its leases can use the other two until it ends.
-        let kv = process.join(Kv::default()).events_from(&[]).data(kv_directory).await?;
-        let hub = stop_on_error(&kv, process.join(Hub::default()).events_from(&[]).await).await?;
-        let store = stop_on_error(&hub, process.join(store).events_from(&[]).await).await;
+        let kv = process.join(Kv::default()).data(kv_directory).await?;
+        let hub = stop_on_error(&kv, process.join(Hub::default()).await).await?;
+        let store = stop_on_error(&hub, process.join(store).await).await;
         let store = stop_on_error(&kv, store).await?;
         Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
     }
@@ -105,10 +105,10 @@ impl Services {
     /// use devts_nodes::{Hub, Kv, Services, queue::Queues, store::Store};
     ///
     /// # async fn example(process: devts::Process) -> devts::Result {
-    /// let kv = process.join(Kv::default()).events_from(&[]).data(process.path("kv")?).await?;
-    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).events_from(&[]).await?;
+    /// let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
+    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).await?;
     /// let store = Store::open(process.path("queues")?)?.machine::<Queues>();
-    /// let store = process.join(store).events_from(&[]).await?;
+    /// let store = process.join(store).await?;
     /// let services = Services::from_parts(kv.into(), hub.into(), store.into());
     /// # Ok(()) }
     /// ```
@@ -150,7 +150,7 @@ impl Services {
     pub async fn join_map(&self, process: &Process, name: &str) -> devts::Result<KvHandle> {
         // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
         let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
-        Ok(process.join(Kv::default()).name(name).events_from(&[]).data(directory).await?.into())
+        Ok(process.join(Kv::default()).name(name).data(directory).await?.into())
     }
 
     /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.

@@ -18,6 +18,13 @@ use std::future::Future;
 ///
 /// Handlers and hooks run one at a time, as [turns](crate#turns).
 pub trait Node: Sized + Send + 'static {
+    /// The default of [`Builder::events_from`](crate::Builder::events_from) for this type. `None` accepts
+    /// every kind, as does a guest.
+    ///
+    /// Set it to `Some(&[])` in a reusable node that needs only the events of its replicas, so that its users
+    /// do not have to remember the option.
+    const EVENTS_FROM: Option<&'static [&'static str]> = None;
+
     /// Returns the name of this type of node, 1 to 255 bytes long. It is visible to all members, and nodes
     /// only exchange snapshots with nodes of the same kind.
     fn kind() -> &'static str;

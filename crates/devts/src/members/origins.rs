@@ -45,7 +45,7 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    pub(crate) fn new(own: KindTag, events_from: Option<&[String]>) -> Origins {
+    pub(crate) fn new(own: KindTag, events_from: Option<&[&str]>) -> Origins {
         let accepted = events_from.map(|kinds| kinds.iter().map(|kind| KindTag::unnamed(kind)).collect());
         Origins { own, accepted, known: Mutex::default() }
     }

@@ -67,7 +67,9 @@ use std::time::Duration;
 pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
     let mut events = Events::new();
     N::events(&mut events);
-    Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events)
+    let mut builder = Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events);
+    builder.options.default_events_from = N::EVENTS_FROM;
+    builder
 }
 
 /// The options of a node that is about to join a cluster. Created by [`join`].
@@ -110,6 +112,7 @@ impl Options {
             kind,
             name: None,
             events_from: None,
+            default_events_from: None,
             seeds,
             must_join: false,
             cluster: None,
@@ -181,6 +184,7 @@ impl<N: Node> Builder<N> {
     /// is bound to a node id, the guest takes an id derived from it.
     pub fn guest(mut self) -> Self {
         self.options.kind = GUEST.into();
+        self.options.default_events_from = None;
         (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
         self.must_join()
     }
@@ -206,7 +210,7 @@ impl<N: Node> Builder<N> {
     }
 
     /// Limits the emitted events that the node receives to those of its own kind, of the listed `kinds` and
-    /// of guests. By default it receives those of every kind.
+    /// of guests. The default is [`Node::EVENTS_FROM`], which normally accepts every kind.
     ///
     /// The events of other kinds do not reach the node's handlers or its journal, and missing them is no gap.
     /// In a full mesh they are not even sent to it. Sends, requests and channels are not affected, and

@@ -25,6 +25,8 @@ pub(crate) struct Options {
     pub(crate) kind: String,
     pub(crate) name: Option<String>,
     pub(crate) events_from: Option<Vec<String>>,
+    /// The node type's `EVENTS_FROM`.
+    pub(crate) default_events_from: Option<&'static [&'static str]>,
     pub(crate) seeds: Vec<String>,
     pub(crate) must_join: bool,
     pub(crate) cluster: Option<String>,
@@ -71,7 +73,9 @@ impl Options {
     /// Returns the table in which the node decides whose events it takes.
     pub(super) fn origins(&self) -> Origins {
         let own = if self.name.is_some() { KindTag::named(&self.kind) } else { KindTag::unnamed(&self.kind) };
-        Origins::new(own, self.events_from.as_deref())
+        let listed =
+            self.events_from.as_ref().map(|kinds| kinds.iter().map(String::as_str).collect::<Vec<_>>());
+        Origins::new(own, listed.as_deref().or(self.default_events_from))
     }
 }
 

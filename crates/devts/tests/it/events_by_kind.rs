@@ -19,6 +19,7 @@ in_virtual_time!(
     kinds_that_contain_the_separator_still_exchange_events,
     invalid_name_is_refused,
     events_of_a_guest_are_not_ignored,
+    default_of_a_type_applies_unless_the_option_is_set_or_the_node_is_a_guest,
     snapshots_pass_between_nodes_with_and_without_a_filter,
     hanging_handler_does_not_delay_emitters_of_another_kind,
     hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
@@ -205,6 +206,31 @@ async fn events_of_a_guest_are_not_ignored(runtime: ArcRuntime) {
     let guest = chat(&runtime, closed.address()).guest().await.unwrap();
     guest.emit(Note(1)).await.unwrap();
     until(&runtime, async || total(&closed).await == 1).await;
+}
+
+async fn default_of_a_type_applies_unless_the_option_is_set_or_the_node_is_a_guest(runtime: ArcRuntime) {
+    struct Private(usize);
+    #[devts::node("private")]
+    impl Node for Private {
+        const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
+        #[on]
+        fn note(&mut self, _: Note) {
+            self.0 += 1;
+        }
+    }
+
+    let emitter = ledger(&runtime, ()).await.unwrap();
+    let join = || devts::join(emitter.address(), Private(0)).runtime(runtime.clone()).must_join();
+    let closed = join().await.unwrap();
+    let open = join().events_from(&["ledger"]).await.unwrap();
+    let guest = join().guest().await.unwrap();
+    runtime.sleep(SECOND).await;
+    emitter.emit(Note(1)).await.unwrap();
+    runtime.sleep(SECOND).await;
+    for (node, count) in [(closed, 0), (open, 1), (guest, 1)] {
+        assert_eq!(node.with(|private, _| private.0).await.unwrap(), count);
+    }
 }
 
 async fn snapshots_pass_between_nodes_with_and_without_a_filter(runtime: ArcRuntime) {

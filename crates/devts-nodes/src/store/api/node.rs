@@ -170,6 +170,8 @@ fn start_background_work(cx: &Cx) {
 
 #[devts::node("raft-store", kind = Self::KIND)]
 impl<M: Machine> devts::Node for Store<M> {
+    const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
         self.server().set_kind(cx.kind());
         self.server().start(cx).await?;
