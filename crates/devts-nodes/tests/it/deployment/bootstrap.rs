@@ -2,7 +2,6 @@
 
 use super::fleet::{SECOND, Settings, voters, with_fleet};
 use crate::logs;
-use devts::sim::Fault;
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -68,13 +67,14 @@ fn guarded_instance_does_not_serve_beside_a_store_without_a_quorum() {
     });
 }
 
-/// The voters are present, so the new node joins their store. But no leader sends it the data.
+/// The voters are present, so the new node joins their store. But their disks stall, so no leader
+/// sends it the data.
 #[test]
 fn guarded_instance_does_not_serve_with_an_empty_replica() {
     with_fleet(5, async |fleet| {
         let old = fleet.deploy(3, Settings::THREE).await;
         for instance in &old {
-            fleet.world.apply(&Fault::DiskFull { node: instance.machine.id(), full: true })?;
+            instance.machine.disk().set_speed(Some(100));
         }
         _ = old[0].services.store().put("key", vec![0; 100_000]).await;
         let new = fleet.start(GUARDED).await;
