@@ -189,7 +189,8 @@ fn rolling_restart_after_crashes_leaves_no_zombie_entries() {
 /// <https://github.com/yjs/y-websocket/issues/122>
 #[test]
 fn unchanged_entries_and_statuses_return_after_a_reconnection() {
-    let (alone, others) = (MachineId(2), [MachineId(0), MachineId(1)]);
+    let alone = MachineId(2);
+    let others = [MachineId(0), MachineId(1)];
     for cut in [Fault::partition(alone, others), Fault::one_way(alone, others), Fault::one_way(others, alone)]
     {
         with_boards(3, async |boards| {
@@ -227,7 +228,8 @@ fn subscriber_that_is_briefly_unreachable_misses_nothing_silently() {
             }
             boards.heal().await;
             let items = drain(&mut lines);
-            let (mut previous, mut is_warned) = (0, false);
+            let mut previous = 0;
+            let mut is_warned = false;
             for item in items.iter().chain([&Item(last + 1)]) {
                 match *item {
                     Item(number) => {
@@ -246,7 +248,8 @@ fn subscriber_that_is_briefly_unreachable_misses_nothing_silently() {
 #[test]
 fn idempotent_requests_to_owners_succeed_quickly_during_a_rolling_restart() {
     with_boards(4, async |boards| {
-        let (caller, key) = (boards.node(0), Cell::new(0_u32));
+        let caller = boards.node(0);
+        let key = Cell::new(0_u32);
         let request = async || {
             let key = key.replace(key.get() + 1).to_string();
             caller.request_owner("board", key, Identify).idempotent().timeout(SECOND).await?;
