@@ -9,6 +9,15 @@ struct Testing;
 #[doc = include_str!("../../docs/web-services.md")]
 struct WebServices;
 
+#[doc = include_str!("../../docs/sessions.md")]
+struct Sessions;
+
+#[doc = include_str!("../../docs/rate-limits.md")]
+struct RateLimits;
+
+#[doc = include_str!("../../docs/jobs.md")]
+struct Jobs;
+
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 
