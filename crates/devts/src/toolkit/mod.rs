@@ -10,6 +10,7 @@
 //! | send a request to the owner of a key, or to all members of a kind | [`Cluster::request_owner`], [`Cluster::request_all`] |
 //! | limit a wait, and retry | [`Cluster::with_timeout`], [`Backoff`] |
 //! | publish metrics | [`Cluster::increment_counter`], [`Cluster::set_gauge`] |
+//! | warn before a bound is reached | [`report_usage`] |
 //! | log without blocking the node | [`log_line`], [`warn_throttled`] |
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`Cluster::open_directory`], [`Cluster::open_when_unlocked`] |
@@ -33,6 +34,7 @@ mod seeds;
 mod shared_reader;
 mod shared_state;
 mod standby;
+pub(crate) mod usage;
 
 #[cfg(doc)]
 use crate::api::cluster::Cluster;
@@ -47,6 +49,7 @@ pub use logging::{log_line, warn_throttled};
 pub use requests::{Replies, RequestAll, RequestOwner};
 pub use shared_reader::SharedReader;
 pub use shared_state::SharedState;
+pub use usage::report_usage;
 
 // These are stable, but either superseded or of use only to the other crates of devts.
 #[doc(hidden)]
