@@ -59,16 +59,19 @@
 
 mod error;
 mod handle;
+mod idempotency;
 mod limits;
 mod machine;
 mod push;
 mod remote;
 mod report;
 mod typed;
+mod typed_workers;
 mod worker;
 
 pub use error::QueueError;
 pub use handle::QueuesHandle;
+pub use idempotency::IdempotencyKey;
 pub use machine::Queues;
 #[doc(hidden)]
 pub use machine::command::{Command, Reply};

@@ -62,10 +62,12 @@ const LAYERS: &[&str] = &[
     "queue::limits",
     "queue::error",
     "queue::report",
+    "queue::idempotency",
     "queue::machine",
     "queue::push",
     "queue::worker",
     "queue::typed",
+    "queue::typed_workers",
     "queue::handle",
     "queue::remote",
     // The public API of the queues.

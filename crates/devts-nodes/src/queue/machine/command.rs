@@ -87,6 +87,10 @@ pub(crate) enum Outcome {
     },
     /// The worker is stopping. This does not count as an attempt.
     Released,
+    /// The handler has asked to run again after a delay. This does not count as an attempt either.
+    Postponed {
+        delay: u64,
+    },
 }
 
 /// Takes all jobs away from a worker, unless it has renewed its claims since `renewed`.
@@ -134,6 +138,7 @@ pub(crate) struct ClaimedJob {
     /// The log index of the command that claimed the job.
     pub(crate) claim: u64,
     pub(crate) payload: Bytes,
+    pub(crate) pushed: u64,
     pub(crate) failures: u32,
     pub(crate) rejections: u32,
 }

@@ -80,7 +80,14 @@ impl QueueState {
         let job = self.jobs.get(id)?;
         let State::Running { claim, .. } = job.state else { return None };
         let payload = job.payload.clone();
-        Some(ClaimedJob { id, claim, payload, failures: job.failures, rejections: job.rejections })
+        Some(ClaimedJob {
+            id,
+            claim,
+            payload,
+            pushed: job.pushed,
+            failures: job.failures,
+            rejections: job.rejections,
+        })
     }
 
     /// Applies the outcome of an attempt.
@@ -101,6 +108,7 @@ impl QueueState {
             Outcome::Completed => self.completed += u64::from(self.jobs.remove(id).is_some()),
             _ if !is_current => {}
             Outcome::Released => self.jobs.update(id, Job::put_back),
+            Outcome::Postponed { delay } => self.jobs.update(id, |job| job.state = next(Some(delay))),
             Outcome::Failed { error, retry } => self.fail(id, |job| {
                 job.failures = job.failures.saturating_add(1);
                 job.error = error;

@@ -3,6 +3,7 @@
 use super::context::Context;
 use super::policy::undecodable;
 use crate::attempt::{self, AttemptResult, catch_panic};
+use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::report::JobId;
 use bytes::Bytes;
@@ -14,8 +15,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// The id of the job. It is the same in every attempt, so it can serve as an idempotency key.
+    /// The id of the job. Ids repeat in every new store, so do not pass them to other systems.
     pub id: JobId,
+    /// A globally unique key that is the same in every attempt of the job.
+    pub idempotency_key: IdempotencyKey,
     /// One more than the number of attempts in which the handler has failed. A run that was interrupted by a
     /// crash or a stop is repeated with the same number.
     pub number: u32,
@@ -28,7 +31,11 @@ pub(crate) type Handler = Box<dyn FnMut(Bytes, Attempt) -> JobFuture + Send>;
 
 /// A panic while the handler is cloned is moved into the attempt, so that it does not end the worker.
 pub(super) fn prepare(handler: &mut Handler, job: &ClaimedJob) -> JobFuture {
-    let attempt = Attempt { id: job.id, number: job.failures.saturating_add(1) };
+    let attempt = Attempt {
+        id: job.id,
+        idempotency_key: IdempotencyKey::derive(job.id, job.pushed, &job.payload),
+        number: job.failures.saturating_add(1),
+    };
     match catch_unwind(AssertUnwindSafe(|| handler(job.payload.clone(), attempt))) {
         Ok(future) => future,
         Err(panic) => Box::pin(async move { resume_unwind(panic) }),
@@ -56,7 +63,7 @@ async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> O
 
 fn log(context: &Context, id: JobId, outcome: &Outcome) {
     match outcome {
-        Outcome::Completed => {}
+        Outcome::Completed | Outcome::Postponed { .. } => {}
         Outcome::Failed { error, retry: None } | Outcome::Undecodable { error, retry: None } => {
             context.warn(
                 "dead",

@@ -79,6 +79,7 @@ mod tests {
             id: JobId(id),
             claim: 7,
             payload: Default::default(),
+            pushed: 0,
             failures: earlier,
             rejections: earlier,
         }
