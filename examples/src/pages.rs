@@ -18,6 +18,9 @@ struct RateLimits;
 #[doc = include_str!("../../docs/jobs.md")]
 struct Jobs;
 
+#[doc = include_str!("../../docs/operating-queues.md")]
+struct OperatingQueues;
+
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 

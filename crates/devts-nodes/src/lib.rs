@@ -112,6 +112,7 @@ mod hub;
 mod hub_handle;
 mod kv;
 mod limits;
+mod network;
 #[cfg(feature = "page")]
 #[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
@@ -145,4 +146,4 @@ pub use kv::remote::{RemoteChanges, RemoteKv};
 pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};
-pub use services::Services;
+pub use services::{Services, ServicesBuilder};

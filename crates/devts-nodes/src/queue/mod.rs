@@ -57,6 +57,7 @@
 //! together 128 MiB. Each job counts as its encoding, its deduplication key and 512 bytes. Dead letters count
 //! too, and are never deleted automatically. A job can be delayed by up to 365 days.
 
+mod connect;
 mod error;
 mod handle;
 mod idempotency;

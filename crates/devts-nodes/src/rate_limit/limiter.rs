@@ -3,6 +3,7 @@
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Verdict};
+use crate::network::scale_timeout;
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
 use devts::toolkit::{RequestOwner, warn_throttled};
@@ -84,10 +85,11 @@ pub struct RateLimiter {
 
 impl RateLimiter {
     pub(crate) fn new(cluster: Cluster, name: String, limit: u32, period: Duration) -> RateLimiter {
-        RateLimiter { cluster, name, limit, period, timeout: DEFAULT_TIMEOUT }
+        let timeout = scale_timeout(&cluster, DEFAULT_TIMEOUT);
+        RateLimiter { cluster, name, limit, period, timeout }
     }
 
-    /// Sets how long a check waits for the key's owner. The default is 1 s.
+    /// Sets how long a check waits for the key's owner. The default is 1 s, or 2 s with `Profile::Wan`.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> RateLimiter {
         RateLimiter { timeout, ..self }

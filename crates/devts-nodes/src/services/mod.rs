@@ -1,9 +1,14 @@
 //! [`Services`]: starts the three nodes that a web service needs, and delegates to their handles.
 
+mod builder;
+mod settings;
+
+pub use builder::ServicesBuilder;
+
 use crate::backup::Backups;
 use crate::hub::error::HubError;
-use crate::hub::node::Hub;
 use crate::hub_handle::HubHandle;
+use crate::kv::config::KvConfig;
 use crate::kv::handle::KvHandle;
 use crate::kv::node::Kv;
 use crate::presence::Presence;
@@ -11,11 +16,13 @@ use crate::queue::{Queue, Queues, QueuesHandle};
 use crate::rate_limit::RateLimiter;
 #[cfg(feature = "sessions")]
 use crate::sessions::SessionStore;
-use crate::store::{LeaseBuilder, Store, StoreHandle};
+use crate::store::{LeaseBuilder, StoreHandle};
 use crate::topics::Subscription;
-use devts::{NodeHandle, Process};
+use devts::Process;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use settings::Settings;
+use std::sync::Arc;
 use std::time::Duration;
 
 // The directory names must never change, because a new name is an empty disk.
@@ -29,8 +36,8 @@ const STORE_DIRECTORY: &str = "queues";
 /// | methods | node | needs a quorum | survives a restart of all instances |
 /// |---|---|---|---|
 /// | `sessions`, [`kv`](Services::kv), [`join_map`](Services::join_map) | [`Kv`] | no | yes |
-/// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`] | no | no |
-/// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`] with [`Queues`] | yes | yes |
+/// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`](crate::Hub) | no | no |
+/// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`](crate::store::Store) with [`Queues`] | yes | yes |
 ///
 /// # Examples
 ///
@@ -51,16 +58,20 @@ const STORE_DIRECTORY: &str = "queues";
 /// # }
 /// ```
 ///
-/// In a test, pass [`Process::temporary`], or the process that the simulator provides.
+/// [`Services::builder`] changes the settings. In a test, pass [`Process::temporary`], or the process that the
+/// simulator provides. A script that only pushes jobs is not an instance, and uses
+/// [`RemoteQueues::connect`](crate::queue::RemoteQueues::connect) instead.
 #[derive(Clone, Debug)]
 pub struct Services {
     kv: KvHandle,
     hub: HubHandle,
     queues: QueuesHandle,
+    settings: Arc<Settings>,
 }
 
 impl Services {
-    /// Joins a [`Kv`], a [`Hub`] and a [`Store`] with [`Queues`], in that order.
+    /// Joins a [`Kv`], a [`Hub`](crate::Hub) and a [`Store`](crate::store::Store) with [`Queues`], with the
+    /// default settings.
     ///
     /// Call it once per process, and before you join the nodes that use it. The data is kept in the
     /// subdirectories `kv` and `queues` of the [data directory](Process::path). See the
@@ -82,38 +93,32 @@ impl Services {
     ///
     /// Dropping the future leaves the nodes that have already joined running. [`Process::stop`] stops them.
     pub async fn start(process: &Process) -> devts::Result<Services> {
-        // A problem with the data directory is found before the other instances see a new member.
-        let kv_directory = process.path(KV_DIRECTORY)?;
-        let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
-        let store = store.with_neighbours(vec![process.data_dir()?, kv_directory.clone()]);
-
-        // The order must never change, because all instances must found a cluster with the same kind of node.
-        // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
-        // store is last so that it stops first: work under its leases can use the other two until it ends.
-        let kv = process.join(Kv::default()).data(kv_directory).await?;
-        let hub = stop_on_error(&kv, process.join(Hub::default()).await).await?;
-        let store = stop_on_error(&hub, process.join(store).await).await;
-        let store = stop_on_error(&kv, store).await?;
-        Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
+        Services::builder().start(process).await
     }
 
-    /// Combines nodes that you have joined yourself, for settings that [`Services::start`] does not offer.
+    /// Returns a builder, to start the services with other settings. See [`ServicesBuilder`] for an example.
+    pub fn builder() -> ServicesBuilder {
+        ServicesBuilder::default()
+    }
+
+    /// Combines nodes that you have joined yourself, such as a `Kv` whose data is already in another
+    /// directory. To change settings, use [`Services::builder`] instead.
     ///
-    /// With the same order and directories as here, you can switch between the two in a rolling upgrade:
+    /// These are the nodes of [`Services::start`], so a rolling upgrade can switch between the two:
     ///
     /// ```no_run
     /// use devts_nodes::{Hub, Kv, Services, queue::Queues, store::Store};
     ///
     /// # async fn example(process: devts::Process) -> devts::Result {
     /// let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
-    /// let hub = process.join(Hub::default().rate_limit_capacity(10_000_000)).await?;
+    /// let hub = process.join(Hub::default()).await?;
     /// let store = Store::open(process.path("queues")?)?.machine::<Queues>();
     /// let store = process.join(store).await?;
     /// let services = Services::from_parts(kv.into(), hub.into(), store.into());
     /// # Ok(()) }
     /// ```
     pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
-        Services { kv, hub, queues }
+        Services { kv, hub, queues, settings: Arc::default() }
     }
 
     /// Joins a further eventually consistent map, which is independent of [`kv`](Services::kv) and of the
@@ -122,7 +127,8 @@ impl Services {
     /// Call it once per name at startup, on every instance, and keep the handle. The map is a [`Kv`] node of
     /// the kind `kv#NAME`, and keeps its data in the subdirectory `kv#NAME` of the
     /// [data directory](Process::path). A name has 1 to 64 ASCII letters, digits, `_`, `.` or `-`. Never
-    /// change it, because a new name is an empty map.
+    /// change it, because a new name is an empty map. The map has the settings of the
+    /// [builder](Services::builder).
     ///
     /// # Examples
     ///
@@ -148,9 +154,23 @@ impl Services {
     // This takes `self` so that a map cannot become the first node of its process, whose kind must not
     // change.
     pub async fn join_map(&self, process: &Process, name: &str) -> devts::Result<KvHandle> {
+        self.join_map_with(process, name, self.settings.kv.clone()).await
+    }
+
+    /// Like [`join_map`](Services::join_map), for a map with limits of its own.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`join_map`](Services::join_map).
+    pub async fn join_map_with(
+        &self,
+        process: &Process,
+        name: &str,
+        config: KvConfig,
+    ) -> devts::Result<KvHandle> {
         // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
         let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
-        Ok(process.join(Kv::default()).name(name).data(directory).await?.into())
+        Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
     }
 
     /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
@@ -261,13 +281,4 @@ impl Services {
     pub fn store(&self) -> &StoreHandle<Queues> {
         self.queues.store()
     }
-}
-
-/// Stops `node` if a later node has failed to join, and passes the result on.
-async fn stop_on_error<N: devts::Node, T, E>(node: &NodeHandle<N>, joined: Result<T, E>) -> Result<T, E> {
-    if joined.is_err() {
-        // The caller needs the error of the join. If `node` has failed too, it has logged why.
-        _ = node.stop().await;
-    }
-    joined
 }

@@ -46,7 +46,7 @@ assert_types! { is_shared:
     store::Schedule, store::Store, store::Store<Counter>,
 }
 
-assert_types! { is_sendable: nodes::Writing<'_> }
+assert_types! { is_sendable: nodes::Writing<'_>, nodes::ServicesBuilder }
 
 /// Asserts only `Send`, for futures that hold a timer or a boxed future and are therefore not `Sync`.
 fn send(_: impl IntoFuture<IntoFuture: Send>) {}
@@ -94,4 +94,10 @@ fn futures_of_a_machine(store: &StoreHandle<Counter>) {
     send(store.read(|_| 1));
     send(store.read_local(|_| 1));
     send(store.observe(|_| 1));
+}
+
+fn futures_of_a_process(process: &devts::Process, services: &nodes::Services) {
+    send(nodes::Services::start(process));
+    send(services.join_map(process, ""));
+    send(nodes::queue::RemoteQueues::connect(process));
 }

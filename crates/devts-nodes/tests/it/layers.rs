@@ -13,6 +13,7 @@ const LAYERS: &[&str] = &[
     "clock",
     "limits",
     "feed",
+    "network",
     "hub::error",
     "hub::rate_limit",
     "hub",
@@ -70,6 +71,7 @@ const LAYERS: &[&str] = &[
     "queue::typed_workers",
     "queue::handle",
     "queue::remote",
+    "queue::connect",
     // The public API of the queues.
     "queue",
     "backup",

@@ -75,6 +75,11 @@ pub enum ChannelError {
     },
     /// This node is stopping or has stopped.
     Stopped,
+    /// A client that chooses the peer itself found no member of this kind that responds.
+    NoMemberOfKind {
+        /// The kind, including the node's name if it has one.
+        kind: String,
+    },
 }
 
 impl ChannelError {
@@ -105,7 +110,8 @@ impl ChannelError {
 
     /// Returns `true` if retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, ChannelError::Full | ChannelError::Busy { .. } | ChannelError::NotMember { .. })
+        use ChannelError::{Busy, Full, NoMemberOfKind, NotMember};
+        matches!(self, Full | Busy { .. } | NotMember { .. } | NoMemberOfKind { .. })
     }
 
     /// Returns the peer that the error relates to, if any.
@@ -125,6 +131,9 @@ impl fmt::Display for ChannelError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ChannelError::NotMember { to } => send::not_member(f, *to),
+            ChannelError::NoMemberOfKind { kind } => {
+                write!(f, "cannot open a channel, because no member of kind `{kind}` responds: start one")
+            }
             ChannelError::Oneself => {
                 f.write_str("a node cannot open a channel to itself: choose another member")
             }

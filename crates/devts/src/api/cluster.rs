@@ -5,6 +5,7 @@ use crate::api::emit::Emit;
 use crate::api::request::Request;
 use crate::api::send::SendEvent;
 use crate::api::task::Task;
+use crate::config::Config;
 use crate::message::event::Event;
 use crate::node_core::Core;
 use crate::sync::lock;
@@ -305,6 +306,12 @@ impl Cluster {
     /// Returns the cluster size set with [`Builder::expect`](crate::Builder::expect), or 0 if none was set.
     pub fn expected(&self) -> usize {
         self.core.config.engine.expect
+    }
+
+    /// Returns the limits and timeouts with which this node runs, including those that it has inherited from
+    /// its [`Process`](crate::Process).
+    pub fn config(&self) -> &Config {
+        &self.core.config
     }
 
     /// Returns whether this node may create a new, empty store if it finds none.

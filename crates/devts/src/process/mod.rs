@@ -5,6 +5,7 @@
 
 mod data;
 mod env;
+mod guest;
 mod nodes;
 mod readiness;
 mod running;
@@ -15,6 +16,7 @@ mod systemd;
 pub use env::{EnvError, security_from_env, variable};
 pub use readiness::NotReady;
 pub use running::Outcome;
+pub use settings::seeds_from_env;
 
 use crate::api::node::Node;
 use crate::driver::port::Port;
@@ -26,6 +28,7 @@ use crate::start::seeds::ToSeeds;
 use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
+use devts_rt::Runtime;
 use env::Variables;
 pub(crate) use settings::Settings;
 use std::ffi::OsString;
@@ -191,6 +194,14 @@ impl Process {
     #[must_use]
     pub fn with_drain_timeout(self, timeout: Duration) -> Process {
         lock(&self.0.state).settings.drain_timeout = timeout;
+        self
+    }
+
+    /// Sets the runtime of all nodes and of [`Process::disk`], such as a machine of the simulator. See
+    /// [`Builder::runtime`] for the default.
+    #[must_use]
+    pub fn with_runtime(self, runtime: impl Runtime) -> Process {
+        lock(&self.0.state).settings.runtime = Some(Arc::new(runtime));
         self
     }
 

@@ -1,8 +1,10 @@
 //! Adds nodes to a process, one at a time. [`start`](mod@crate::start) does the work of starting each node.
 
 use super::Process;
+use super::env::SEEDS;
 use crate::dispatch::any_node::NewNode;
 use crate::node_core::join_error::JoinError;
+use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::{Cause, Core};
 use crate::start::inherited::Inherited;
 use crate::start::options::Options;
@@ -35,7 +37,10 @@ impl Process {
         node: NewNode,
     ) -> Result<Arc<Core>, JoinError> {
         if options.kind == GUEST {
-            return Err(JoinError::config("guest", "used with `devts::join`: a guest cannot share a port"));
+            return Err(JoinError::config(
+                "guest",
+                "replaced by `Process::join_as_guest`: a guest cannot share a port",
+            ));
         }
         let _pending = PendingJoin::new(&self);
         let _in_order = self.0.join_order.lock().await;
@@ -61,6 +66,11 @@ impl Process {
                 std::future::pending::<()>().await;
             });
         }
+        self.adopt(core).await
+    }
+
+    /// Makes a node that has joined a part of the process, or stops it if the process is stopping.
+    pub(super) async fn adopt(&self, core: Arc<Core>) -> Result<Arc<Core>, JoinError> {
         if !self.add_node(&core) {
             core.stop(Cause::Requested);
             core.wait_for_end().await;
@@ -86,6 +96,9 @@ impl Process {
         let security = options.security.clone();
         let rule = options.rule.clone();
         let core = start(options, node).await.map_err(|error| settings.name_variable(error))?;
+        if settings.has_variables {
+            warn_if_seeds_lead_nowhere(&core, &settings.seeds);
+        }
         lock(&self.0.state).inherited = Some(Inherited::new(&core, security, rule));
         Ok(core)
     }
@@ -103,5 +116,24 @@ impl Process {
         drop(state);
         watchers.into_iter().for_each(|watcher| watcher.send(()));
         true
+    }
+}
+
+/// Warns if the first node has founded a cluster of its own, although none of its seed addresses is its own.
+///
+/// The first of several instances finds itself among the seeds. Any other process was meant to join, and one
+/// that exits soon, such as a script, would be gone before the periodic warning that it is alone.
+fn warn_if_seeds_lead_nowhere(core: &Core, seeds: &[String]) {
+    let address = *lock(&core.address);
+    let is_own =
+        |seed: &String| *seed == address.to_string() || core.seed_fault(seed) == Some(SeedFault::Itself);
+    let is_alone = core.views.view().iter().all(|member| member.address == address);
+    if is_alone && core.config.engine.expect <= 1 && !seeds.is_empty() && !seeds.iter().any(is_own) {
+        let text = format!(
+            "no instance responded at {}, so this process has founded a cluster of its own, whose jobs and data \
+             no other instance sees: check {SEEDS}. A script should connect as a guest instead",
+            core.seeds_with_faults(seeds.iter().map(String::as_str), |_| true).join(", ")
+        );
+        core.log_line(Level::Warn, "devts", text);
     }
 }

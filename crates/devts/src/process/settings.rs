@@ -38,7 +38,6 @@ pub(crate) struct Settings {
     pub(super) data: Option<PathBuf>,
     /// Set if `data` is to be removed afterwards.
     pub(super) temporary: Option<Arc<TemporaryDirectory>>,
-    /// Set by the simulator.
     pub(super) runtime: Option<Arc<dyn Runtime>>,
     pub(super) drain_timeout: Duration,
     /// Whether the settings were read from variables, so that errors should name them.
@@ -66,7 +65,7 @@ impl Settings {
     }
 
     pub(super) fn read(variables: &Variables) -> Result<Settings, EnvError> {
-        let seeds = variables.get(SEEDS)?.map(|list| parse_seeds(&list)).transpose()?.unwrap_or_default();
+        let seeds = read_seeds(variables)?;
         let expect = variables.get(EXPECT)?.map(|count| parse_expect(&count)).transpose()?;
         if let Some(count @ 2..) = expect.filter(|_| seeds.is_empty()) {
             let problem = format!("is not set, but {EXPECT} is {count}: list the addresses of the instances");
@@ -109,25 +108,36 @@ impl Settings {
         self.seeds.is_empty()
     }
 
-    /// Fills in the options of the first node that its builder has left unset.
-    pub(super) fn apply(&self, options: &mut Options) -> Result<(), JoinError> {
+    /// Fills in the options that lead to the cluster, unless the node's builder has set them.
+    pub(super) fn apply_access(&self, options: &mut Options) {
         options.seeds.clone_from(&self.seeds);
-        if options.config.engine.expect == 0 {
-            options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));
-        }
         if options.config.engine.cluster.is_empty() {
             options.cluster = options.cluster.take().or_else(|| self.cluster.clone());
         }
-        options.bootstrap = options.bootstrap.or(self.bootstrap);
-        options.start_alone = options.start_alone.or(self.start_alone);
         options.security = options.security.take().or_else(|| self.security.clone());
         options.runtime = options.runtime.take().or_else(|| self.runtime.clone());
+    }
+
+    /// Fills in the options of the first node that its builder has left unset.
+    pub(super) fn apply(&self, options: &mut Options) -> Result<(), JoinError> {
+        self.apply_access(options);
+        if options.config.engine.expect == 0 {
+            options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));
+        }
+        options.bootstrap = options.bootstrap.or(self.bootstrap);
+        options.start_alone = options.start_alone.or(self.start_alone);
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
         if !self.has_variables {
             return Ok(());
         }
-        if self.runs_alone() {
+        if self.runs_alone() && self.cluster.is_some() && self.expect.is_none() {
+            log::warn!(
+                target: "devts",
+                "{CLUSTER} is set, but {SEEDS} is not: running as a single instance, whose jobs and data no other \
+                 instance sees. List the addresses of the instances, or set {EXPECT}=1 to run a single one"
+            );
+        } else if self.runs_alone() {
             log::info!(target: "devts", "{SEEDS} is not set: running as a single instance");
         }
         if options.bind.is_none() {
@@ -219,12 +229,23 @@ fn key_required(address: impl std::fmt::Display) -> JoinError {
     JoinError::Config(ConfigError { field: KEY_FILE.into(), must })
 }
 
-fn parse_seeds(list: &str) -> Result<Vec<String>, EnvError> {
+/// Reads `DEVTS_SEEDS` the way [`Process::from_env`](crate::Process::from_env) does, and returns the addresses
+/// as `host:port`. The list is empty if the variable is unset.
+///
+/// # Errors
+///
+/// Fails if an address is invalid.
+pub fn seeds_from_env() -> Result<Vec<String>, EnvError> {
+    read_seeds(&Variables::of_process())
+}
+
+fn read_seeds(variables: &Variables) -> Result<Vec<String>, EnvError> {
+    let list = variables.get(SEEDS)?.unwrap_or_default();
     let parse = |text| {
         let seed = parse_address(SEEDS, text, DEFAULT_PORT)?;
         address::seed(&seed).map_err(|why| EnvError::new(SEEDS, format!("is invalid: {text:?} {why}")))
     };
-    address::split(list).map(parse).collect()
+    address::split(&list).map(parse).collect()
 }
 
 fn parse_expect(text: &str) -> Result<usize, EnvError> {

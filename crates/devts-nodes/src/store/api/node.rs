@@ -1,5 +1,6 @@
 //! `Store`: the node type. It routes hooks and events to the [`Server`].
 
+use crate::network::scale_timeout;
 use crate::store::lease_state::runs::Runs;
 use crate::store::machine::Machine;
 use crate::store::machine::check::Check;
@@ -241,7 +242,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn leads(&mut self, _: LeadershipQuery, cx: &mut Context<Self>) -> bool {
-        self.server().leads_quorum(cx.now(), CONFIRMED)
+        self.server().leads_quorum(cx.now(), scale_timeout(cx, CONFIRMED))
     }
 
     #[on]

@@ -2,6 +2,7 @@
 
 use super::{Client, RETRY};
 use crate::limits::VALUE_MAX;
+use crate::network::scale_timeout;
 use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
 use crate::store::server::Server;
@@ -84,8 +85,9 @@ impl Client {
                 self.node().sleep(RETRY).await;
                 continue;
             };
+            let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
             let query = |node| {
-                self.node().request(node, CanDecodeQuery { command: command.clone() }).timeout(QUERY_TIMEOUT)
+                self.node().request(node, CanDecodeQuery { command: command.clone() }).timeout(timeout)
             };
             let responses = join_all(unverified.iter().copied().map(query)).await;
             let mut unresponsive = Vec::new();

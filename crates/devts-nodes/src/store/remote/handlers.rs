@@ -1,5 +1,6 @@
 //! The requests that other nodes send to a store, and their handlers.
 
+use super::stopping::admit_write;
 use crate::compat::store::error_code;
 use crate::kv::remote::{self, PAGE_BYTES, WatchMessage};
 use crate::store::client::{Client, TIMEOUT};
@@ -110,10 +111,15 @@ impl ReadRequest {
 
 impl WriteRequest {
     pub(crate) fn respond(self, reply: Reply<Option<u64>>, cx: &mut Cx) {
+        let guard = match admit_write(cx) {
+            Ok(guard) => guard,
+            Err(error) => return reply.fail(error_code::encode(&error)),
+        };
         let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
         let precondition = self.if_version.map_or(Precondition::Always, Precondition::Version);
         let put = store.put(Write { key: self.key, value: self.value, precondition });
         cx.spawn(async move {
+            let _guard = guard;
             match put.await {
                 Ok(version) => reply.send(Some(version)),
                 Err(StoreError::Changed { .. }) => reply.send(None),

@@ -1,6 +1,8 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
-use super::{ROUND_TRIP_MARGIN, RemoteStore};
+use super::RemoteStore;
+use super::route::Effect;
+use super::stopping::admit_write;
 use crate::compat::store::error_code;
 use crate::store::client::Client;
 use crate::store::error::StoreError;
@@ -29,7 +31,12 @@ pub(crate) struct MachineRequest {
 impl MachineRequest {
     pub(crate) fn respond(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
         let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
+        let guard = match self.is_command.then(|| admit_write(cx)).transpose() {
+            Ok(guard) => guard,
+            Err(error) => return reply.fail(error_code::encode(&error)),
+        };
         cx.spawn(async move {
+            let _guard = guard;
             match self.execute(machine_type, &store).await {
                 Ok(response) => reply.send(response.into()),
                 Err(error) => reply.fail(error_code::encode(&error)),
@@ -87,8 +94,12 @@ impl RemoteStore {
         is_command: bool,
         payload: Bytes,
     ) -> Result<Bytes, RequestError> {
-        let request =
-            MachineRequest { name: name.into(), is_command, payload, timeout_millis: self.timeout_millis() };
-        self.cluster.request(self.node, request).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+        let request = |timeout_millis| MachineRequest {
+            name: name.into(),
+            is_command,
+            payload: payload.clone(),
+            timeout_millis,
+        };
+        self.request(if is_command { Effect::Write } else { Effect::Read }, request).await
     }
 }

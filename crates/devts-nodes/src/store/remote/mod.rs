@@ -4,6 +4,8 @@
 pub(crate) mod backup;
 pub(crate) mod handlers;
 pub(crate) mod machine;
+mod route;
+mod stopping;
 
 use crate::compat::store::error_code;
 use crate::kv::remote::{RETRY_DELAY, RemoteChanges};
@@ -15,6 +17,8 @@ use bytes::Bytes;
 use devts::errors::{ChannelError, RequestError};
 use devts::{Cluster, NodeId};
 use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
+use route::{Effect, Replicas, Route};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default timeout that the store's node applies to a request.
@@ -58,7 +62,7 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
     cluster: Cluster,
-    node: NodeId,
+    route: Route,
     timeout: Duration,
 }
 
@@ -66,7 +70,28 @@ pub struct RemoteStore {
 impl RemoteStore {
     /// Creates a client that sends its requests to `node`, which can be any node of the store.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
-        RemoteStore { cluster: cluster.clone(), node, timeout: DEFAULT_TIMEOUT }
+        RemoteStore { cluster: cluster.clone(), route: Route::Node(node), timeout: DEFAULT_TIMEOUT }
+    }
+
+    /// Creates a client that uses whichever node of the store works, and so outlasts restarts and
+    /// deployments. `kind` is the [kind](devts::Member::kind) of the store's nodes.
+    ///
+    /// The client prefers the leader, and stays with a node until a request to it fails. It then retries on
+    /// the other nodes, and starts no further attempt after the [timeout](RemoteStore::within). A write is
+    /// retried only if it was definitely not applied, so a write that is in flight when its node crashes still
+    /// fails, and [may have happened](RemoteStore::may_have_happened).
+    ///
+    /// ```no_run
+    /// use devts_nodes::store::{RemoteStore, Store};
+    ///
+    /// # async fn example(guest: devts::Cluster) -> devts::Result {
+    /// let store = RemoteStore::of_kind(&guest, <Store as devts::Node>::kind());
+    /// println!("{:?}", store.get("limit").await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn of_kind(cluster: &Cluster, kind: impl Into<String>) -> RemoteStore {
+        let route = Route::Kind(Arc::new(Replicas::new(kind.into())));
+        RemoteStore { cluster: cluster.clone(), route, timeout: DEFAULT_TIMEOUT }
     }
 
     /// Sets the timeout of a request. Default: 10 s.
@@ -105,9 +130,14 @@ impl RemoteStore {
         value: Option<Bytes>,
         if_version: Option<u64>,
     ) -> Result<Option<u64>, RequestError> {
-        let write =
-            WriteRequest { key: key.into(), value, if_version, timeout_millis: self.timeout_millis() };
-        self.cluster.request(self.node, write).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+        let key = key.into();
+        let write = |timeout_millis| WriteRequest {
+            key: key.clone(),
+            value: value.clone(),
+            if_version,
+            timeout_millis,
+        };
+        self.request(Effect::Write, write).await
     }
 
     /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
@@ -145,8 +175,9 @@ impl RemoteStore {
     }
 
     async fn forget(&self, name: String, only_renumber: bool) -> Result<bool, RequestError> {
-        let forget = ForgetLeaseRequest { name, timeout_millis: self.timeout_millis(), only_renumber };
-        self.cluster.request(self.node, forget).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+        let forget =
+            |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
+        self.request(Effect::Write, forget).await
     }
 
     /// Returns a backup of the map, the leases and the state machine.
@@ -155,13 +186,19 @@ impl RemoteStore {
     /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
     /// [timeout](RemoteStore::within) applies to each piece of 4 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        self.download(self.piece(None).await?).await
+        let store = self.pinned().await?;
+        store.download(store.piece(None).await?).await
     }
 
     /// Returns a backup of the node's own replica, with all entries of its Raft log. This needs no quorum.
     pub(crate) async fn stale_backup(&self) -> Result<Bytes, RequestError> {
-        let timeout = self.timeout.saturating_add(ROUND_TRIP_MARGIN);
-        self.download(self.cluster.request(self.node, StaleBackupRequest {}).timeout(timeout).await?).await
+        let store = self.pinned().await?;
+        store.download(store.request(Effect::Read, |_| StaleBackupRequest {}).await?).await
+    }
+
+    /// Returns a client that stays with one node, because only that node has the further pieces of a backup.
+    async fn pinned(&self) -> Result<RemoteStore, RequestError> {
+        Ok(RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout))
     }
 
     async fn download(&self, mut piece: Piece) -> Result<Bytes, RequestError> {
@@ -176,8 +213,7 @@ impl RemoteStore {
     }
 
     async fn piece(&self, from: Option<(u64, usize)>) -> Result<Piece, RequestError> {
-        let request = BackupRequest { timeout_millis: self.timeout_millis(), from };
-        self.cluster.request(self.node, request).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+        self.request(Effect::Read, |timeout_millis| BackupRequest { timeout_millis, from }).await
     }
 
     /// Streams all later changes of keys that start with `prefix`, like
@@ -187,12 +223,15 @@ impl RemoteStore {
     /// `PeerGone`, the node has stopped or failed: watch another node.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
-        let changes =
-            RemoteChanges(self.cluster.open(self.node, WatchRequest { prefix: prefix.into() }).await?);
+        let node = self.node().await.map_err(|error| match error {
+            RequestError::NoMemberOfKind { kind } => ChannelError::NoMemberOfKind { kind },
+            _ => ChannelError::Stopped,
+        })?;
+        let changes = RemoteChanges(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
-            self.cluster.request(self.node, StatusRequest {}).await
+            self.cluster.request(node, StatusRequest {}).await
         {
             self.cluster.sleep(RETRY_DELAY).await;
         }
@@ -200,11 +239,8 @@ impl RemoteStore {
     }
 
     async fn read(&self, key: &str, is_prefix: bool, after: Option<String>) -> Result<Page, RequestError> {
-        let read = ReadRequest { key: key.into(), is_prefix, after, timeout_millis: self.timeout_millis() };
-        self.cluster.request(self.node, read).timeout(self.timeout.saturating_add(ROUND_TRIP_MARGIN)).await
-    }
-
-    fn timeout_millis(&self) -> u64 {
-        self.timeout.as_millis() as u64
+        let read =
+            |timeout_millis| ReadRequest { key: key.into(), is_prefix, after: after.clone(), timeout_millis };
+        self.request(Effect::Read, read).await
     }
 }

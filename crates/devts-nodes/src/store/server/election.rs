@@ -3,6 +3,7 @@
 
 use super::Server;
 use super::context::Cx;
+use crate::network::scale_timeout;
 use crate::store::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::store::raft::replica::Replica;
 use crate::store::raft::timer::{ELECTION, HEARTBEAT};
@@ -24,8 +25,9 @@ const STEP_DOWN: Duration = Duration::from_millis(50);
 impl Server {
     pub(super) fn restart_timer(&mut self, cx: &mut Cx) {
         let is_leader = self.replica.as_ref().is_some_and(Replica::is_leader);
-        let jitter = Duration::from_micros(cx.random() % ELECTION.as_micros() as u64);
-        let timeout = if is_leader { HEARTBEAT } else { ELECTION + jitter + self.latency.vote_delay() };
+        let election = scale_timeout(cx, ELECTION);
+        let jitter = Duration::from_micros(cx.random() % election.as_micros() as u64);
+        let timeout = if is_leader { HEARTBEAT } else { election + jitter + self.latency.vote_delay() };
         self.timer.set(cx.now() + timeout);
     }
 
@@ -89,12 +91,13 @@ impl Server {
         let last = replica.last();
         let voters: Vec<NodeId> =
             replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
+        let timeout = scale_timeout(cx, CONFIRMED);
         let queries = async move {
             let has_newer_log =
-                voters.iter().map(|to| node.request(*to, NewerLogQuery { last }).timeout(CONFIRMED));
+                voters.iter().map(|to| node.request(*to, NewerLogQuery { last }).timeout(timeout));
             let leads = async {
                 let Some(leader) = leader else { return false };
-                node.request(leader, LeadershipQuery).timeout(CONFIRMED).await == Ok(true)
+                node.request(leader, LeadershipQuery).timeout(timeout).await == Ok(true)
             };
             let (leads, has_newer_log) = join(leads, join_all(has_newer_log)).await;
             (leads, has_newer_log.contains(&Ok(true)))

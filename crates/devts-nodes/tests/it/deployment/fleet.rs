@@ -4,9 +4,8 @@
 use devts::rt::{BoxFuture, Runtime};
 use devts::sim::{Fault, Machine, Shared, World};
 use devts::{Process, Result};
-use devts_nodes::queue::Queues;
-use devts_nodes::store::{Store, status};
-use devts_nodes::{Hub, Kv, Services};
+use devts_nodes::Services;
+use devts_nodes::store::status;
 use futures_util::future::{Either, join_all, select};
 use std::net::IpAddr;
 use std::pin::pin;
@@ -14,7 +13,7 @@ use std::time::Duration;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(20);
-const NAME: &str = "shop.internal";
+pub(super) const NAME: &str = "shop.internal";
 const DNS_DELAY: Duration = Duration::from_millis(300);
 
 /// Runs a test in virtual time, on a platform without instances.
@@ -75,8 +74,11 @@ impl Fleet {
         Box::pin(async move {
             let machine = machine.start();
             fleet.set_listed(machine.ip(), true);
-            let process = Process::new(format!("{NAME}:4000").as_str()).with_data("data");
-            let services = join_services(&process, &machine, settings).await.unwrap();
+            let process =
+                Process::new(format!("{NAME}:4000").as_str()).with_data("data").with_runtime(machine.clone());
+            let services =
+                Services::builder().bind(4000).expect(settings.expect).bootstrap(settings.may_bootstrap);
+            let services = services.start(&process).await.unwrap();
             let instance = Instance {
                 machine,
                 process,
@@ -137,15 +139,6 @@ impl Fleet {
     pub(super) async fn throughout(&self, duration: Duration, holds: impl Fn() -> bool) -> bool {
         !self.within(duration, || !holds()).await
     }
-}
-
-/// Joins the nodes of `Services::start` by hand, which is the only way to choose their machine.
-async fn join_services(process: &Process, machine: &Machine, settings: Settings) -> Result<Services> {
-    let kv = process.join(Kv::default()).runtime(machine.clone()).bind(4000).data(process.path("kv")?);
-    let kv = kv.expect(settings.expect).bootstrap(settings.may_bootstrap).await?;
-    let hub = process.join(Hub::default()).await?;
-    let store = process.join(Store::on(process.disk("queues")?).machine::<Queues>()).await?;
-    Ok(Services::from_parts(kv.into(), hub.into(), store.into()))
 }
 
 #[derive(Clone)]

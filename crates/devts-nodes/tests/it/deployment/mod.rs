@@ -3,9 +3,11 @@
 
 mod availability;
 mod bootstrap;
+mod builder;
 mod fleet;
 mod old_copies;
 mod probes;
 mod replacement;
 mod reports;
+mod scripts;
 mod stopping;

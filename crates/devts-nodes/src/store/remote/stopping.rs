@@ -1,0 +1,24 @@
+//! Keeps a graceful stop from cutting off a remote write, whose outcome its sender could then never learn.
+
+use crate::store::error::StoreError;
+use crate::store::server::context::Cx;
+use devts::Member;
+use devts::operations::StopGuard;
+use std::time::Duration;
+
+/// The refusal of a stopping node. Clients recognize it by its text, which must therefore never change.
+pub(super) const STOPPING: StoreError = StoreError::Invalid { text: "the store's node is stopping" };
+
+/// How long a stop waits for the remote writes that are in flight.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// Returns a guard to hold until the write has completed.
+///
+/// Once a stop has been requested, a guest is refused, and turns to another node. A member is still served,
+/// without a guard, because it may be stopping too and need this node for its last work.
+pub(super) fn admit_write(cx: &Cx) -> Result<Option<StopGuard>, StoreError> {
+    match cx.delay_stop(GRACE) {
+        None if cx.view().member(cx.from()).is_some_and(Member::is_guest) => Err(STOPPING),
+        guard => Ok(guard),
+    }
+}
