@@ -56,3 +56,6 @@ struct Troubleshooting;
 
 #[doc = include_str!("../../docs/reference/limits.md")]
 struct Limits;
+
+#[doc = include_str!("../../docs/reference/metrics.md")]
+struct Metrics;

@@ -1,6 +1,6 @@
 //! `HubHandle`: the entry point to rate limits, presence and topics.
 
-use crate::hub::error::HubError;
+use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::presence::Presence;
 use crate::rate_limit::RateLimiter;
@@ -74,11 +74,33 @@ impl HubHandle {
     ///
     /// The subscription is in effect when this method returns. Topics are compared exactly, without
     /// wildcards. See [`Subscription`] for the guarantees and an example.
+    ///
+    /// If the topic exceeds 1 KiB, the error is logged and the subscription ends at once. For topics that
+    /// contain user input, prefer [`try_subscribe`](HubHandle::try_subscribe).
     pub fn subscribe<T>(&self, topic: impl AsRef<str>) -> Subscription<T>
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
         Subscription::new(Hub::subscribe(&self.node, topic.as_ref()))
+    }
+
+    /// Like [`subscribe`](HubHandle::subscribe), but returns the error for an invalid topic.
+    ///
+    /// ```no_run
+    /// # async fn example(hub: devts_nodes::HubHandle, room: &str) -> devts::Result {
+    /// let lines = hub.try_subscribe::<String>(format!("room/{room}"))?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`HubError::TooLarge`] if the topic exceeds 1 KiB.
+    pub fn try_subscribe<T>(&self, topic: impl AsRef<str>) -> Result<Subscription<T>, HubError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        let topic = topic.as_ref();
+        check_len("topic", topic, NAME_MAX).map(|()| self.subscribe(topic))
     }
 
     /// Publishes a message to the subscribers of `topic` on all instances, including this one.

@@ -1,4 +1,4 @@
-//! Tests trace propagation through `Kv` and `Store`.
+//! Tests trace propagation through `Kv`, `Store`, topics and jobs.
 //!
 //! The propagator is global, so these tests are a separate binary.
 
@@ -9,12 +9,14 @@
 #[path = "../../devts/tests/trace_context/harness.rs"]
 mod harness;
 
-use crate::harness::{INFO, SECOND, http_request, is_in, simulate, turns};
+use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::Result;
 use devts::rt::Runtime;
 use devts_nodes::store::{Store, StoreHandle};
-use devts_nodes::{Kv, KvHandle, RemoteKv};
+use devts_nodes::{Hub, HubHandle, Kv, KvHandle, RemoteKv};
 use futures_util::future::try_join_all;
+use opentelemetry::trace::SpanId;
+use opentelemetry_sdk::trace::SpanData;
 use std::path::Path;
 use std::sync::Arc;
 use tracing::Instrument;
@@ -74,6 +76,78 @@ fn store_write_is_traced_to_the_leader_but_not_through_replication() {
         assert_eq!(turns(&spans, "raft-store.ask", 1) + turns(&spans, "raft-store.propose", 1), 3);
         assert_eq!(turns(&spans, "raft-store.raft", 1), 0);
         assert!(spans.iter().all(|span| is_in(span, 1)));
+        Ok(())
+    });
+}
+
+fn named<'a>(spans: &'a [SpanData], name: &str) -> Vec<&'a SpanData> {
+    spans.iter().filter(|span| span.name == name).collect()
+}
+
+fn field(span: &SpanData, name: &str) -> String {
+    span.attributes.iter().find(|field| field.key.as_str() == name).unwrap().value.to_string()
+}
+
+fn is_root(span: &SpanData) -> bool {
+    span.parent_span_id == SpanId::INVALID
+}
+
+/// Stands for what the application does in a handler.
+async fn handle() {
+    drop(tracing::info_span!(target: "myapp", "handle"));
+}
+
+/// The last two hide the spans of devts, which must not break a trace.
+const FILTERS: [Filter; 3] = [INFO, Filter::Global("warn,myapp=info"), Filter::PerLayer("warn,myapp=info")];
+
+#[test]
+fn subscribers_on_all_instances_continue_the_trace_of_each_message() {
+    for filter in FILTERS {
+        simulate(filter, async |[first, second, _], exported| {
+            let hub = HubHandle::from(devts::join((), Hub::default()).runtime(first).await?);
+            let peer = devts::join(hub.node().address(), Hub::default()).runtime(second).must_join().await?;
+            let subscriptions = [&hub, &peer.into()].map(|hub| hub.subscribe::<u8>("room"));
+            hub.node().sleep(SECOND).await;
+            hub.publish("room", 1).instrument(http_request(1, "vendor=a")).await?;
+            hub.publish("room", 2).instrument(http_request(2, "")).await?;
+            hub.publish("room", 3).await?;
+            for mut lines in subscriptions {
+                let socket = async {
+                    for _ in 0..3 {
+                        lines.next().await;
+                        lines.span().instrument(handle()).await;
+                    }
+                };
+                socket.instrument(http_request(9, "")).await;
+                let spans = exported.take();
+                let handled = named(&spans, "handle");
+                assert!(is_in(handled[0], 1) && is_in(handled[1], 2), "{filter:?}");
+                assert!(!is_in(handled[2], 1) && !is_in(handled[2], 2), "{filter:?}");
+                assert_eq!(handled[0].span_context.trace_state().header(), "vendor=a");
+                assert_eq!(field(named(&spans, "message")[0], "topic"), "room");
+                assert!(named(&spans, "message").iter().all(|span| !is_in(span, 9)), "{filter:?}");
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn work_of_a_lease_runs_in_a_root_span_without_the_renewals() {
+    simulate(INFO, async |machines, exported| {
+        let stores = stores(machines).await?;
+        let node = stores[0].node().clone();
+        let work = async move |_lease| {
+            node.sleep(20 * SECOND).await;
+            handle().await;
+            Ok(())
+        };
+        http_request(1, "").in_scope(|| stores[0].lease("outbox").spawn(work));
+        stores[0].node().sleep(30 * SECOND).await;
+        let spans = exported.take();
+        assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["http", "handle", "lease"]);
+        assert!(is_root(&spans[2]) && spans[1].parent_span_id == spans[2].span_context.span_id());
+        assert_eq!(field(&spans[2], "lease"), "outbox");
         Ok(())
     });
 }

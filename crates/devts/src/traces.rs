@@ -3,7 +3,8 @@
 //! With the `tracing` feature, handlers and requests run in spans. To continue a trace on the receiving node,
 //! install a propagator with `propagate_trace_context`. To keep background work out of the current trace, use
 //! [`untraced`]. To keep heartbeats and polling from starting traces, mark their events as
-//! [background traffic](crate::Event::BACKGROUND).
+//! [background traffic](crate::Event::BACKGROUND). To continue a trace in work that is stored and runs later,
+//! use [`current_context`] and [`SpanKind`].
 
 // Wire format: in a process that has installed a propagator, each message is preceded by a
 // `devts.traceparent` event. That event is sent even if the context is empty, for two reasons. It replaces
@@ -15,13 +16,17 @@
 // still continues the trace and reports no unknown event.
 
 #[cfg(feature = "tracing")]
+mod callsite;
+#[cfg(feature = "tracing")]
 mod propagator;
 #[cfg(feature = "tracing")]
 mod spans;
+mod work;
 
 pub use crate::sync::scope::untraced;
 #[cfg(feature = "tracing")]
 pub use propagator::{propagate_trace_context, propagate_traces};
+pub use work::{SpanKind, WorkSpan, current_context};
 #[cfg(feature = "tracing")]
 pub(crate) use {
     propagator::outgoing,
@@ -61,6 +66,24 @@ impl TraceContext {
         let parent = WithCodec(Codec::Postcard, &self.traceparent).to_vec();
         let bodies = state.into_iter().chain([parent]).map(|body| body.expect("strings can be encoded"));
         bodies.filter(move |body| body.len() <= max_message).map(ValueToSend::Encoded)
+    }
+
+    /// Returns the text that [`current_context`] describes.
+    fn into_text(self) -> String {
+        match self {
+            TraceContext { traceparent, .. } if traceparent.len() > MAX_TRACEPARENT => String::new(),
+            TraceContext { traceparent, tracestate } if tracestate.is_empty() => traceparent,
+            TraceContext { traceparent, tracestate } => format!("{traceparent} {tracestate}"),
+        }
+    }
+
+    /// Reverses [`TraceContext::into_text`]. Returns `None` if the text describes no trace.
+    #[cfg(feature = "tracing")]
+    fn from_text(text: &str) -> Option<TraceContext> {
+        let (traceparent, tracestate) = text.split_once(' ').unwrap_or((text, ""));
+        let is_valid =
+            (1..=MAX_TRACEPARENT).contains(&traceparent.len()) && tracestate.len() <= MAX_TRACESTATE;
+        is_valid.then(|| TraceContext { traceparent: traceparent.into(), tracestate: tracestate.into() })
     }
 
     /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C

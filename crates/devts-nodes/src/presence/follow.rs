@@ -1,10 +1,12 @@
 //! [`PresenceFeed`]: a snapshot of a topic, followed by its changes.
 
 use super::entry::{PresenceEvent, decode_change};
+use crate::hub::error::{NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use devts::NodeHandle;
 use devts::parts::{Change, Encoded};
-use futures_util::stream::{BoxStream, iter, once};
+use devts::toolkit::warn_throttled;
+use futures_util::stream::{BoxStream, empty, iter, once};
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -45,6 +47,12 @@ pub struct PresenceFeed<M> {
 
 /// Follows a topic once the stream is first polled. The stream is empty if the hub is stopping by then.
 fn changes(node: NodeHandle<Hub>, topic: Arc<str>) -> BoxStream<'static, Change<Encoded>> {
+    if let Err(error) = check_len("topic", &*topic, NAME_MAX) {
+        let start: String = topic.chars().take(40).collect();
+        let text = format!("cannot follow the presence of the topic that starts with {start:?}: {error}");
+        warn_throttled(&node, module_path!(), "invalid topic", text);
+        return empty().boxed();
+    }
     let followed = once(node.with(move |hub, _| hub.topics.owned.follow(&topic)));
     followed.flat_map(|followed| iter(followed.ok().and_then(Result::ok))).flatten().fuse().boxed()
 }

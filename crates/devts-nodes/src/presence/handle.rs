@@ -2,7 +2,7 @@
 
 use super::entry::{EntryId, Roster, decode_roster};
 use super::follow::PresenceFeed;
-use crate::hub::error::{HubError, check_len};
+use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use devts::NodeHandle;
 use devts::parts::{self, Encoded, EntryGuard};
@@ -66,7 +66,8 @@ impl Presence {
     ///
     /// * [`HubError::TooLarge`] if the topic or the key exceeds 1 KiB, or the encoded metadata 4 KiB.
     /// * [`HubError::Encode`] if the metadata cannot be encoded.
-    /// * [`HubError::TooManyEntries`] if the entries of this instance would exceed 12 MiB.
+    /// * [`HubError::TooManyEntries`] if the entries of this instance would exceed 12 MiB. Small topics can use
+    ///   a reserve of 3 MiB beyond that, so that a huge topic does not make them fail.
     /// * [`HubError::Turn`] if the hub is stopping.
     ///
     /// # Cancel safety
@@ -83,8 +84,10 @@ impl Presence {
     ///
     /// # Errors
     ///
-    /// Returns [`HubError::Turn`] if the hub is stopping. Metadata that cannot be decoded is reported in its
-    /// [entry](super::Entry::meta).
+    /// * [`HubError::TooLarge`] if the topic exceeds 1 KiB.
+    /// * [`HubError::Turn`] if the hub is stopping.
+    ///
+    /// Metadata that cannot be decoded is reported in its [entry](super::Entry::meta).
     ///
     /// # Cancel safety
     ///
@@ -98,8 +101,29 @@ impl Presence {
 
     /// Returns a stream of the current entries, followed by every change. See [`PresenceFeed`] for an
     /// example.
+    ///
+    /// If the topic exceeds 1 KiB, the error is logged and the stream ends at once. For topics that contain
+    /// user input, prefer [`try_follow`](Presence::try_follow).
     pub fn follow<M: DeserializeOwned + Clone + Send + Sync + 'static>(&self) -> PresenceFeed<M> {
         PresenceFeed::new(self.node.clone(), self.topic.clone())
+    }
+
+    /// Like [`follow`](Presence::follow), but returns the error for an invalid topic.
+    ///
+    /// ```no_run
+    /// # async fn example(hub: devts_nodes::HubHandle, room: &str) -> devts::Result {
+    /// let events = hub.presence(format!("room/{room}")).try_follow::<String>()?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`HubError::TooLarge`] if the topic exceeds 1 KiB.
+    pub fn try_follow<M>(&self) -> Result<PresenceFeed<M>, HubError>
+    where
+        M: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        check_len("topic", &*self.topic, NAME_MAX).map(|()| self.follow())
     }
 
     async fn track_encoded(&self, key: String, meta: Encoded) -> Result<Tracked, HubError> {

@@ -209,6 +209,18 @@ impl Services {
         self.hub.subscribe(topic)
     }
 
+    /// Like [`subscribe`](Services::subscribe), but returns the error for an invalid topic.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`HubHandle::try_subscribe`], which has an example.
+    pub fn try_subscribe<T>(&self, topic: impl AsRef<str>) -> Result<Subscription<T>, HubError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.hub.try_subscribe(topic)
+    }
+
     /// Publishes a message to the subscribers of `topic` on all instances, including this one.
     ///
     /// ```no_run

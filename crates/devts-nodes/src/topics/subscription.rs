@@ -2,6 +2,7 @@
 
 use devts::FeedItem;
 use devts::parts::{self, Encoded};
+use devts::traces::WorkSpan;
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -22,7 +23,9 @@ use std::task::{Context, Poll, ready};
 ///
 /// * 4 MiB of messages were queued for this subscriber, and the oldest were dropped.
 /// * A message could not be decoded as a `T`. This is also logged.
-/// * This instance missed messages, because it was overloaded or partitioned from their publisher.
+/// * This instance fell behind a publisher, which skipped messages of this topic. Busy topics are skipped
+///   first.
+/// * This instance missed messages of unknown topics, for example during a partition.
 /// * Another instance failed, so its last messages may be lost, or a failed instance returned or was
 ///   replaced.
 ///
@@ -67,6 +70,24 @@ impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Subscription<T> {
     /// This method is cancel safe. No message is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<FeedItem<T>> {
         StreamExt::next(self).await
+    }
+
+    /// Creates a span in which to handle the item that was read last. It continues the trace in which the
+    /// message was published, on any instance, or starts a new one. See [`devts::traces`] for the setup.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn forward(line: devts_nodes::FeedItem<String>) {}
+    /// # async fn example(hub: devts_nodes::HubHandle) {
+    /// let mut lines = hub.subscribe::<String>("room/7");
+    /// while let Some(line) = lines.next().await {
+    ///     lines.span().instrument(forward(line)).await;
+    /// }
+    /// # }
+    /// ```
+    pub fn span(&self) -> WorkSpan {
+        self.encoded.span()
     }
 }
 

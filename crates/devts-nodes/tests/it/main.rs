@@ -5,6 +5,7 @@
 mod auto_traits;
 mod backup_files;
 mod backups;
+mod bounds;
 mod cluster;
 mod convergence;
 mod countdowns;

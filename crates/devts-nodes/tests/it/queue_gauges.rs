@@ -18,12 +18,13 @@ fn each_queue_has_its_own_series_beside_the_totals() {
         assert_eq!(ready.series, [("images".into(), 1), ("mail".into(), 2)].into());
 
         let page = include_str!("../../../../docs/reference/metrics.md");
-        for gauge in &stats.labeled_gauges {
+        let of_queues = || stats.labeled_gauges.iter().filter(|gauge| gauge.label == "queue");
+        for gauge in of_queues() {
             let total = gauge.name.replace("job_queue", "jobs");
             let row = format!("| `{total}` | {} | `{}` |", gauge.text, gauge.name);
             assert!(page.contains(&row), "docs/reference/metrics.md is missing this row:\n{row}");
         }
-        assert_eq!(page.matches("| `devts_job_queue_").count(), stats.labeled_gauges.len());
+        assert_eq!(page.matches("| `devts_job_queue_").count(), of_queues().count());
         Ok(())
     });
 }

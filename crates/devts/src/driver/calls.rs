@@ -308,6 +308,14 @@ impl Calls {
         self.channels.values().map(|channel| channel.endpoint.waiting())
     }
 
+    /// Returns the peer that has opened the most channels to this node, and their number.
+    pub(super) fn peer_with_most_channels(&self) -> Option<(NodeId, u64)> {
+        let mut counts = BTreeMap::<NodeId, u64>::new();
+        let opened_by_peer = self.channels.keys().filter(|(_, id)| id.0 % 2 == 1);
+        opened_by_peer.for_each(|(peer, _)| *counts.entry(*peer).or_default() += 1);
+        counts.into_iter().max_by_key(|(_, count)| *count)
+    }
+
     /// Registers an open channel along with its parked messages.
     pub(super) fn add_channel(&mut self, endpoint: Arc<Endpoint>, id: ChannelId, parked: VecDeque<Bytes>) {
         self.channels

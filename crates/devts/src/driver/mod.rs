@@ -33,6 +33,7 @@ mod stats;
 mod statuses;
 mod streams;
 mod untrusted;
+mod usage;
 
 use crate::members::member::PeerEvent;
 use crate::node_core::{Cause, Core};
@@ -330,6 +331,7 @@ impl Driver {
         self.watch_isolation(now);
         self.log_survivors(now);
         self.note_ended(now);
+        self.report_usage();
         self.core.log_repeated();
     }
 

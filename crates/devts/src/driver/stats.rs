@@ -45,6 +45,7 @@ impl Driver {
         stats.snapshot = core.awaited.get();
         stats.gauges = lock(&core.gauges).values().copied().collect();
         stats.labeled_gauges = lock(&core.labeled_gauges).values().cloned().collect();
+        stats.labeled_gauges.push(lock(&core.bounds).clone());
         stats.custom_counters = lock(&core.custom_counters).values().copied().collect();
         let guests = engine.known().map(|known| &known.claim).filter(|claim| claim.is_guest());
         stats.guests = guests.map(|claim| claim.life.node).collect();

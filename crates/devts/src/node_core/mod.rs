@@ -16,6 +16,7 @@ pub(crate) mod seed_fault;
 mod stop_guards;
 pub(crate) mod tasks;
 pub(crate) mod turn;
+mod usage;
 
 use crate::config::{Config, OnMinority, OnPanic};
 use crate::data::log::{Log, Mode};
@@ -122,6 +123,8 @@ pub(crate) struct Core {
     /// The gauges that the user's node has set, by name.
     pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
     pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
+    /// The usage of each bound.
+    pub(crate) bounds: Mutex<LabeledGauge>,
     pub(crate) custom_counters: Mutex<BTreeMap<&'static str, CustomCounter>>,
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
@@ -233,6 +236,7 @@ impl Core {
             counted: Mutex::default(),
             gauges: Mutex::default(),
             labeled_gauges: Mutex::default(),
+            bounds: Mutex::new(usage::gauge()),
             custom_counters: Mutex::default(),
             outbox: Mutex::new(Outbox::new(bounds)),
             reports: Mutex::default(),

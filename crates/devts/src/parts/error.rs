@@ -26,7 +26,8 @@ pub enum PartError {
     },
     /// The value cannot be encoded, or would be decoded as a different value.
     Encode(CodecError),
-    /// The entries of this member have reached their total size limit.
+    /// The entries of this member have reached their total size limit, and the topic is too large for the
+    /// reserve that is kept for small topics.
     Full,
     /// The part is not registered with its node, or the node has not joined yet.
     NotStarted,
@@ -67,7 +68,12 @@ pub(super) fn check_len(what: &'static str, len: usize, max: usize) -> Result<()
     if len > max { Err(PartError::TooLarge { what, len, max }) } else { Ok(()) }
 }
 
+/// Checks the length of a topic or a key.
+pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), PartError> {
+    check_len(what, name.len(), NAME_MAX)
+}
+
 /// Checks the length of a topic or a key, and copies it.
 pub(super) fn checked_name(what: &'static str, name: &str) -> Result<String, PartError> {
-    check_len(what, name.len(), NAME_MAX).map(|()| name.to_owned())
+    check_name(what, name).map(|()| name.to_owned())
 }

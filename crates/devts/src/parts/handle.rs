@@ -149,18 +149,37 @@ impl<P: 'static> PartHandle<P> {
     /// Panics if the part has not registered a handler for `E`.
     pub fn send_to_peers<E: Event + Clone>(&self, event: E) {
         let send = self.route().send;
-        for peer in self.view().iter().filter(|member| self.has_peer(member)) {
-            match send(self, peer.id, event.clone()) {
-                // One of the two members has just departed, and the `peer` hook deals with that.
-                Ok(()) | Err(SendError::NotMember { .. } | SendError::Stopped(_)) => {}
-                Err(error) => {
-                    let name = format!("{}.{}", self.name(), E::NAME);
-                    let text =
-                        format!("cannot send `{name}` to node {}, which will miss it: {error}", peer.id);
-                    warn_throttled(self, LOG_TARGET, &name, text);
-                }
+        self.for_each_peer(|peer| _ = self.is_sent(peer.node, send(self, peer.node, event.clone())));
+    }
+
+    pub(super) fn for_each_peer(&self, visit: impl FnMut(Life)) {
+        self.view().iter().filter(|member| self.has_peer(member)).map(Member::life).for_each(visit);
+    }
+
+    /// Sends an event to one peer, and logs a failure. Returns whether the event was queued.
+    pub(super) fn send_or_warn<E: Event>(&self, to: NodeId, event: E) -> bool {
+        self.is_sent(to, self.send(to, event))
+    }
+
+    fn is_sent<E: Event>(&self, to: NodeId, result: Result<(), SendError<E>>) -> bool {
+        match &result {
+            // One of the two members has just departed, and the `peer` hook deals with that.
+            Ok(()) | Err(SendError::NotMember { .. } | SendError::Stopped(_)) => {}
+            Err(error) => {
+                let name = format!("{}.{}", self.name(), E::NAME);
+                let text = format!("cannot send `{name}` to node {to}, which will miss it: {error}");
+                warn_throttled(self, LOG_TARGET, &name, text);
             }
         }
+        result.is_ok()
+    }
+
+    /// Returns the peers whose queue of calls exceeds its size, each with the excess in bytes.
+    pub(super) fn peers_behind(&self) -> Vec<(NodeId, usize)> {
+        let view = self.view();
+        let peers = view.iter().filter(|member| self.has_peer(member));
+        let outbox = self.core.outbox();
+        peers.map(|peer| (peer.id, outbox.excess(peer.id))).filter(|(_, excess)| *excess > 0).collect()
     }
 
     /// Sends a request to this part on one member, and waits up to `timeout` for the reply.

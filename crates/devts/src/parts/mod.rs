@@ -36,6 +36,7 @@
 //! [guest](crate::Builder::guest), which logs a warning about that.
 
 mod broadcast;
+mod congestion;
 mod error;
 mod handle;
 mod owned;

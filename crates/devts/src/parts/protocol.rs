@@ -6,6 +6,7 @@
 
 use super::broadcast::Broadcast;
 use super::broadcast::router::{Published, Router};
+use super::broadcast::skipped::Skipped;
 use super::handle::PartHandle;
 use super::owned::events::{Delta, Fetch, Snapshot};
 use super::owned::{Entries, Owned};
@@ -31,6 +32,8 @@ struct Heartbeat {
     presence_version: u64,
     /// Whether the sender is stopping, and will publish nothing more.
     is_final: bool,
+    #[serde(default)]
+    skipped: Option<Skipped>,
 }
 
 impl Event for Heartbeat {
@@ -140,7 +143,8 @@ macro_rules! numbered_part {
 
             fn stopping(&mut self, handle: &PartHandle<Self>) {
                 self.router().into_iter().for_each(Router::finish);
-                handle.send_to_peers(Heartbeat { is_final: true, ..next_heartbeat(self) });
+                let heartbeat = Heartbeat { is_final: true, ..next_heartbeat(self) };
+                send_heartbeats(self, &heartbeat, handle);
             }
         }
     };
@@ -228,16 +232,26 @@ fn tick<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
     let heartbeat = next_heartbeat(part);
     // Peers cannot have missed anything from a part that has never been used.
     if heartbeat != Heartbeat::default() {
-        handle.send_to_peers(heartbeat);
+        send_heartbeats(part, &heartbeat, handle);
     }
-    // The `peer` hook can report a departure several seconds after the view does.
-    part.entries().into_iter().for_each(Entries::remove_departed);
-    part.router().into_iter().for_each(Router::forget_departed_guests);
+    part.entries().into_iter().for_each(Entries::tick);
+    part.router().into_iter().for_each(Router::tick);
+}
+
+fn send_heartbeats<P: Numbered>(part: &mut P, heartbeat: &Heartbeat, handle: &PartHandle<P>) {
+    handle.for_each_peer(|peer| {
+        let skipped = part.router().and_then(|router| router.skipped.get(&peer).cloned());
+        if handle.send_or_warn(peer.node, Heartbeat { skipped, ..heartbeat.clone() })
+            && let Some(router) = part.router()
+        {
+            router.skipped.remove(&peer);
+        }
+    });
 }
 
 fn receive_heartbeat(part: &mut impl Numbered, heartbeat: Heartbeat, from: Life) {
     if let Some(router) = part.router() {
-        router.expect(from, heartbeat.published);
+        router.expect(from, heartbeat.published, heartbeat.skipped);
         if heartbeat.is_final {
             router.peer_finished(from);
         }
@@ -252,6 +266,7 @@ fn next_heartbeat(part: &mut impl Numbered) -> Heartbeat {
         published: part.router().map_or(0, |router| router.published),
         presence_version: part.entries().map_or(0, |entries| entries.version()),
         is_final: false,
+        skipped: None,
     }
 }
 

@@ -59,11 +59,24 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
         Subscriber { feed: feed_from_ring(&entry.ring, Arc::default()), topic, subscribers: self.clone() }
     }
 
-    /// Queues an item for the subscribers of `topic`. Returns how many older items were dropped to fit it.
-    pub(crate) fn push(&self, topic: &str, item: &T, bytes: usize) -> u64 {
-        // Pushing wakes a subscriber, which may unsubscribe at once, so the lock must be released first.
-        let ring = lock(&self.0).topics.get(topic).map(|topic| topic.ring.clone());
-        ring.map_or(0, |ring| ring.push(item.clone(), bytes + ITEM_OVERHEAD))
+    /// Returns a subscriber whose feed has already ended.
+    pub(crate) fn ended() -> Subscriber<T> {
+        let subscribers = Arc::new(Subscribers::default());
+        subscribers.close();
+        subscribers.subscribe("".into())
+    }
+
+    /// Queues an item for the subscribers of `topic`. `item` returns it with its size, and is called only if
+    /// there are any. Returns how many older items were dropped to fit it.
+    pub(crate) fn push(&self, topic: &str, item: impl FnOnce() -> (T, usize)) -> u64 {
+        let Some(ring) = self.ring(topic) else { return 0 };
+        let (item, bytes) = item();
+        ring.push(item, bytes + ITEM_OVERHEAD)
+    }
+
+    /// Reports `Lagged(count)` to the subscribers of one topic.
+    pub(crate) fn lag(&self, topic: &str, count: u64) {
+        self.ring(topic).inspect(|ring| ring.skip(count));
     }
 
     /// Reports `Lagged(count)` to the subscribers of all topics.
@@ -79,6 +92,11 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
 
     pub(crate) fn count(&self) -> usize {
         lock(&self.0).topics.values().map(|topic| topic.subscribers).sum()
+    }
+
+    /// Using a ring wakes a subscriber, which may unsubscribe at once, so the lock must be released first.
+    fn ring(&self, topic: &str) -> Option<Arc<FeedRing<T>>> {
+        lock(&self.0).topics.get(topic).map(|topic| topic.ring.clone())
     }
 
     fn rings(&self) -> Vec<Arc<FeedRing<T>>> {

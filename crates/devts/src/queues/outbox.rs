@@ -219,6 +219,11 @@ impl Outbox {
         Ok(self.push(Command::Call { to, ty, body: start..start + len, kind }))
     }
 
+    /// Returns by how many bytes the calls to a peer exceed the size at which tasks wait.
+    pub(crate) fn excess(&self, to: NodeId) -> usize {
+        self.queued.get(to).saturating_sub(self.bounds.soft)
+    }
+
     /// Encodes an event from this node to itself.
     pub(crate) fn call_self<E: Encode>(
         &mut self,

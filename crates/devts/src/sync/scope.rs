@@ -110,3 +110,10 @@ impl From<Span> for Scope {
         Scope { span: Some(span).filter(|span| !span.is_disabled()) }
     }
 }
+
+#[cfg(feature = "tracing")]
+impl From<Scope> for Span {
+    fn from(scope: Scope) -> Span {
+        scope.span.unwrap_or_else(Span::none)
+    }
+}

@@ -34,7 +34,7 @@ mod seeds;
 mod shared_reader;
 mod shared_state;
 mod standby;
-pub(crate) mod usage;
+mod usage;
 
 #[cfg(doc)]
 use crate::api::cluster::Cluster;

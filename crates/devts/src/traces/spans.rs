@@ -1,11 +1,12 @@
-//! Creates the `turn` and `request` spans, and chooses their level and parent.
+//! Creates the spans of turns, requests and other work, and chooses their level and parent.
 
 use super::TraceContext;
 use super::propagator::PROPAGATOR;
 use crate::sync::scope::{Scope, current_span};
 use devts_proto::NodeId;
+use std::fmt::Display;
 use tracing::callsite::{DefaultCallsite, Identifier};
-use tracing::field::{FieldSet, Value, display};
+use tracing::field::{Field, FieldSet, Value, display};
 use tracing::metadata::{Kind, LevelFilter};
 use tracing::{Level, Metadata, Span, debug_span, info_span};
 
@@ -72,6 +73,32 @@ pub(crate) fn turn_scope(
     } else {
         info_span!(target: TARGET, "turn", event, %from, %node).into()
     }
+}
+
+/// Creates the span of [`SpanKind::resume`](super::SpanKind::resume).
+pub(super) fn work_scope<const N: usize>(
+    metadata: impl FnOnce() -> &'static Metadata<'static>,
+    context: &str,
+    values: [&dyn Display; N],
+) -> Scope {
+    let parent =
+        PROPAGATOR.get().and_then(|propagator| Some((propagator, TraceContext::from_text(context)?)));
+    if parent.is_none() && LevelFilter::current() < LevelFilter::INFO {
+        return Scope::default();
+    }
+    let metadata = metadata();
+    if parent.is_none() && !tracing::dispatcher::get_default(|subscriber| subscriber.enabled(metadata)) {
+        return Scope::default();
+    }
+    let mut fields = metadata.fields().iter();
+    let keys: [Field; N] = std::array::from_fn(|_| fields.next().expect("a span kind has `N` fields"));
+    let values = values.map(display);
+    let values: [(_, Option<&dyn Value>); N] = std::array::from_fn(|at| (&keys[at], Some(&values[at] as _)));
+    let span = Span::new_root(metadata, &metadata.fields().value_set(&values));
+    if let Some((propagator, parent)) = parent {
+        propagator.set_parent(&span, parent);
+    }
+    span.into()
 }
 
 /// Creates a handler's span (named `turn`) without consulting the subscriber's filter. The macros of

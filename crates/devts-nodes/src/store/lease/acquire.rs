@@ -13,6 +13,7 @@ use crate::store::storage::map::{Precondition, Versioned};
 use crate::store::waiters::watchers::Change;
 use devts::operations::Task;
 use devts::toolkit::{Backoff, log_line};
+use devts::traces::SpanKind;
 use devts::{Feed, FeedItem, Result};
 use futures_util::future::{BoxFuture, select};
 use log::Level;
@@ -29,6 +30,9 @@ const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts the work of a lease. It is called each time this node acquires the lease.
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
+
+/// The span of continuous work, for as long as its node holds the lease.
+static LEASE: SpanKind<2> = SpanKind::new("devts_nodes::store", "lease", ["lease", "fence"]);
 
 /// The stored grant, as a candidate for the lease last saw it.
 struct ObservedGrant {
@@ -63,7 +67,9 @@ impl LeaseClient {
             let work: LeaseWork = Box::new(move |lease| {
                 // A previous version of the application may have had a schedule.
                 lease.set_plan(Plan::default());
-                work(lease)
+                let span = LEASE.root([&lease.client().name(), &lease.fence()]);
+                let work = span.in_scope(|| work(lease));
+                Box::pin(span.instrument(work))
             });
             select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
         };

@@ -195,8 +195,11 @@ impl Compaction {
     /// refused and a new measurement may change that.
     fn is_due(&self, encoded: &EncodedMachine, now: Duration) -> bool {
         let len = encoded.state_len();
-        let is_large = encoded.commands_len()
-            >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(MIN_COMMAND_BYTES);
+        // Only a compaction measures the state, so one is due before the state can be far past the 80 % at
+        // which its size is announced, and again at the limit.
+        let mark = if len < self.max_bytes / 5 * 4 { self.max_bytes / 10 * 9 } else { self.max_bytes };
+        let is_large =
+            encoded.commands_len() >= (len / 2).min(mark.saturating_sub(len)).max(MIN_COMMAND_BYTES);
         (is_large || self.refusal(encoded).is_some()) && !self.is_current(encoded) && now >= self.retry_at
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 // These limits decide what a command does, so all releases must have the same ones.
-const MAX_TIMERS: usize = 100_000;
+pub(crate) const MAX_TIMERS: usize = 100_000;
 const MAX_KEY_LEN: usize = 1 << 10;
 const MAX_COMMAND_LEN: usize = 64 << 10;
 

@@ -20,6 +20,7 @@ pub(crate) mod rollback;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
+mod usage;
 
 use crate::store::lease_state::jobs::ScheduledJobs;
 use crate::store::lease_state::ownership::Ownership;

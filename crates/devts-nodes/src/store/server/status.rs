@@ -88,6 +88,7 @@ impl Server {
         let status = self.status_without_leases(cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
         self.publish_availability(cx);
+        self.report_usage(cx);
         let runs = self.runs();
         for (name, text, value) in RUN_GAUGES {
             cx.set_gauge(name, text, runs.values().map(value).sum());

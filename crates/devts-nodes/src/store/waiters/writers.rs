@@ -18,7 +18,7 @@ const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
 ///
 /// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
 /// whether a command frees up space.
-const MAX_BYTES: [usize; Namespace::COUNT] = [8 << 20, 7 << 20];
+pub(crate) const MAX_BYTES: [usize; Namespace::COUNT] = [8 << 20, 7 << 20];
 
 /// Matches applied log entries to the callers that are waiting for them.
 #[derive(Debug, Default)]

@@ -1,5 +1,6 @@
 //! Tests of `Hub`, with one module for each of its parts, and the helpers that they share.
 
+mod isolation;
 mod node;
 mod peers;
 mod presence;

@@ -97,8 +97,9 @@ fn overloaded_instance_delays_no_publisher_and_reports_what_it_missed() {
         let mut lines = s.hub(1).subscribe::<u32>("room");
         s.apply(Fault::pause(MachineId(1), SECOND));
         let started = s.cluster.world().now();
-        for _ in 0..50 {
-            s.hub(0).publish("bulk", Bytes::from(vec![0; 250 << 10])).await?;
+        // No topic is busy, and there are too many to name them all.
+        for topic in 0..100 {
+            s.hub(0).publish(topic.to_string(), Bytes::from(vec![0; 250 << 10])).await?;
         }
         s.hub(0).publish("room", 1).await?;
         assert!(s.cluster.world().now() - started < SECOND);

@@ -26,6 +26,15 @@ impl LabeledGauge {
         LabeledGauge { name, text, label, series: BTreeMap::new(), omitted: 0 }
     }
 
+    /// Sets one series, unless it is new and the gauge has reached its limit.
+    pub(crate) fn set(&mut self, label_value: &str, value: u64) {
+        if let Some(current) = self.series.get_mut(label_value) {
+            *current = value;
+        } else if self.series.len() < Self::MAX_SERIES {
+            self.series.insert(label_value.to_owned(), value);
+        }
+    }
+
     /// Sets the given series, and all others to 0.
     pub(crate) fn update(&mut self, series: BTreeMap<String, u64>) {
         self.series.values_mut().for_each(|value| *value = 0);

@@ -1,6 +1,7 @@
 //! [`Broadcast`]: best-effort messages to the subscribers on all members of a kind.
 
 pub(super) mod router;
+pub(super) mod skipped;
 pub(super) mod subscription;
 
 use super::error::{PartError, checked_name};
@@ -77,18 +78,19 @@ impl<T: Value> Broadcast<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
+    /// * [`PartError::TooLarge`] if the topic exceeds 1 KiB.
+    /// * [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
     pub fn subscribe(&self, topic: &str) -> Result<Subscription<T>, PartError> {
-        Ok(self.subscriptions()?.subscribe(topic))
+        self.subscriptions()?.try_subscribe(topic)
     }
 
     /// Returns a value with which tasks can subscribe without waiting for a turn.
     ///
     /// # Errors
     ///
-    /// The same as [`Broadcast::subscribe`].
+    /// Returns [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
     pub fn subscriptions(&self) -> Result<Subscriptions<T>, PartError> {
-        self.router.handle().map(|_| Subscriptions::new(self.router.subscribers.clone()))
+        self.router.handle().map(|handle| Subscriptions::new(self.router.subscribers.clone(), handle))
     }
 
     /// Returns the part's counters, for example to publish them with

@@ -1,23 +1,27 @@
 //! Passes messages to the local subscribers of their topic, and detects the messages that this member
 //! missed.
 //!
-//! The invariant is that no loss is silent. The topic of a missed message is unknown, so every subscriber
-//! gets `Lagged`. A loss shows in one of three ways:
+//! The invariant is that no loss is silent. Unless the publisher names the topic of a missed message, every
+//! subscriber gets `Lagged`. A loss shows in one of three ways:
 //!
 //! * A message arrives whose number is not the next one.
 //! * A heartbeat reports a number that never arrived. This covers the last message before a pause.
 //! * A peer departs without a final heartbeat. It may have accepted messages that it never sent.
 
 use super::BroadcastStats;
+use super::skipped::Skipped;
+use super::subscription::Message;
 use crate::api::cluster::Cluster;
 use crate::api::handle::TurnError;
 use crate::members::member::Member;
 use crate::message::bytes::Bytes;
 use crate::message::event::Event;
+use crate::parts::congestion::Congestion;
 use crate::parts::error::PartError;
 use crate::parts::handle::PartHandle;
 use crate::parts::subscribers::Subscribers;
-use crate::parts::value::{Encoded, Undecodable};
+use crate::parts::value::Undecodable;
+use crate::traces::current_context;
 use devts_codec::encode::Codec;
 use devts_proto::Life;
 use serde::{Deserialize, Serialize};
@@ -34,6 +38,8 @@ pub(crate) struct Published {
     number: u64,
     topic: String,
     payload: Bytes,
+    #[serde(default)]
+    skipped: Option<Skipped>,
 }
 
 impl Event for Published {
@@ -47,9 +53,12 @@ pub(crate) struct Router {
     /// Set before the first turn, unlike `handle`, which is set when the node has joined.
     pub(crate) cluster: Option<Cluster>,
     handle: Option<PartHandle<Router>>,
-    pub(super) subscribers: Arc<Subscribers<Encoded>>,
+    pub(super) subscribers: Arc<Subscribers<Message>>,
     /// The number of this member's latest message.
     pub(crate) published: u64,
+    congestion: Congestion,
+    /// For each peer, the messages that were not sent to it, until an event that says so has been queued.
+    pub(crate) skipped: BTreeMap<Life, Skipped>,
     /// For each peer, the number up to which its messages were delivered or reported as missed.
     positions: BTreeMap<Life, u64>,
     /// The peers that have sent their final heartbeat, and are about to leave.
@@ -96,35 +105,59 @@ impl Router {
         }
         self.published += 1;
         // A message from before the join is not sent, and peers detect that from its number.
-        if let Some(handle) = &self.handle {
-            handle.send_to_peers(Published {
-                number: self.published,
-                topic: topic.clone(),
-                payload: payload.clone(),
-            });
-        }
+        self.send_to_peers(&topic, &payload);
         self.deliver(&topic, payload);
         Ok(())
     }
 
+    fn send_to_peers(&mut self, topic: &str, payload: &Bytes) {
+        let Some(handle) = &self.handle else { return };
+        let number = self.published;
+        let congested = self.congestion.peers_to_skip(handle, topic, payload.len());
+        handle.for_each_peer(|peer| {
+            let message = || {
+                let skipped = self.skipped.get(&peer).cloned();
+                Published { number, topic: topic.to_owned(), payload: payload.clone(), skipped }
+            };
+            if !congested.contains(&peer.node) && handle.send_or_warn(peer.node, message()) {
+                self.skipped.remove(&peer);
+            } else {
+                self.skipped.entry(peer).or_default().add(number, topic);
+            }
+        });
+    }
+
     pub(crate) fn receive(&mut self, from: Life, message: Published) {
-        self.expect(from, message.number.saturating_sub(1));
+        self.expect(from, message.number.saturating_sub(1), message.skipped);
         self.advance(from, message.number);
         self.deliver(&message.topic, message.payload);
     }
 
     /// Reports a gap unless all messages of `from` up to `number` have arrived. Sends arrive in order, so a
     /// missing message cannot be merely late.
-    pub(crate) fn expect(&mut self, from: Life, number: u64) {
-        let position = self.positions.get(&from).copied();
+    pub(crate) fn expect(&mut self, from: Life, number: u64, skipped: Option<Skipped>) {
         let is_guest =
             |handle: &PartHandle<Router>| handle.view().member(from.node).is_some_and(Member::is_guest);
-        if position.is_none() && self.handle.as_ref().is_some_and(is_guest) {
+        if !self.positions.contains_key(&from) && self.handle.as_ref().is_some_and(is_guest) {
             self.guests.insert(from);
         }
+        if let Some(skipped) = skipped {
+            self.report_skipped(from, &skipped);
+        }
+        let position = self.positions.get(&from).copied();
         if number > position.unwrap_or(0) {
             self.report_gap(position.map_or(UNKNOWN, |position| number - position));
             self.advance(from, number);
+        }
+    }
+
+    /// Reports a gap to the subscribers of its topics only, unless earlier messages are missing too.
+    fn report_skipped(&mut self, from: Life, skipped: &Skipped) {
+        let position = self.positions.get(&from).copied().unwrap_or(0);
+        if (skipped.after..skipped.last).contains(&position) {
+            self.gaps += 1;
+            skipped.topics.iter().for_each(|(topic, count)| self.subscribers.lag(topic, *count));
+            self.advance(from, skipped.last);
         }
     }
 
@@ -151,8 +184,14 @@ impl Router {
         }
     }
 
+    pub(crate) fn tick(&mut self) {
+        self.congestion.decay();
+        self.skipped.retain(|peer, _| self.handle.as_ref().is_some_and(|handle| handle.is_peer(*peer)));
+        self.forget_departed_guests();
+    }
+
     /// Forgets the guests that have left. They can publish, but their departure is not reported to a part.
-    pub(crate) fn forget_departed_guests(&mut self) {
+    fn forget_departed_guests(&mut self) {
         let Some(view) = self.handle.as_ref().map(|handle| handle.view()) else { return };
         self.guests.retain(|guest| {
             let is_member = view.member(guest.node).is_some_and(|member| member.life() == *guest);
@@ -174,9 +213,14 @@ impl Router {
         }
     }
 
+    /// The current span is the publisher's, or that of a handler which continues the publisher's trace.
     fn deliver(&mut self, topic: &str, payload: Bytes) {
-        let bytes = payload.len();
-        self.dropped += self.subscribers.push(topic, &self.undecodable.watch(topic, payload), bytes);
+        self.dropped += self.subscribers.push(topic, || {
+            let trace = current_context();
+            let bytes = payload.len() + trace.len();
+            let trace = (!trace.is_empty()).then(|| trace.into());
+            (Message { value: self.undecodable.watch(topic, payload), trace }, bytes)
+        });
     }
 
     fn advance(&mut self, from: Life, number: u64) {

@@ -140,7 +140,7 @@ impl Index {
     }
 
     fn report(&mut self, record: &Record, change: EncodedChange) {
-        self.dropped += self.subscribers.push(&record.topic, &change, record.size());
+        self.dropped += self.subscribers.push(&record.topic, || (change, record.size()));
     }
 }
 

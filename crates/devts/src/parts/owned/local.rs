@@ -3,15 +3,14 @@
 use super::Entries;
 use super::events::{Delta, Record, Snapshot};
 use super::index::{EntryId, Keys};
+use super::usage::Usage;
 use crate::message::bytes::Bytes;
+use crate::parts::congestion::Congestion;
 use crate::parts::error::PartError;
 use crate::sync::lock;
 use devts_proto::Life;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-
-/// The maximum total size of a member's own entries. A [`Snapshot`] must fit in one message of 16 MiB.
-const BYTES_MAX: usize = 12 << 20;
 
 /// The entries whose guards were dropped, and that no turn has removed yet. A destructor cannot wait for a
 /// turn. The set is bounded by the number of entries.
@@ -19,7 +18,8 @@ pub(super) type Released = Arc<Mutex<BTreeSet<EntryId>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct LocalEntries {
-    pub(super) bytes: usize,
+    pub(super) usage: Usage,
+    congestion: Congestion,
     pub(super) released: Released,
     version: u64,
     last_number: u64,
@@ -59,10 +59,17 @@ impl Entries {
         if released.is_empty() {
             return;
         }
-        for id in &released {
-            self.local.bytes -= self.index.remove(*id).map_or(0, |record| record.size());
+        for record in released.iter().filter_map(|id| self.index.remove(*id)) {
+            self.local.usage.release(&record.topic, record.size());
         }
         self.replicate(None, released.iter().map(|id| id.number).collect());
+    }
+
+    pub(in crate::parts) fn tick(&mut self) {
+        // The `peer` hook can report a departure several seconds after the view does.
+        self.remove_departed();
+        self.local.congestion.decay();
+        self.handle.iter().for_each(|handle| self.local.usage.report(handle));
     }
 
     pub(in crate::parts) fn version(&self) -> u64 {
@@ -76,11 +83,7 @@ impl Entries {
 
     fn put(&mut self, record: Record) -> Result<EntryId, PartError> {
         let id = EntryId { owner: self.handle()?.life(), number: record.number };
-        let bytes = self.local.bytes - self.index.get(id).map_or(0, Record::size) + record.size();
-        if bytes > BYTES_MAX {
-            return Err(PartError::Full);
-        }
-        self.local.bytes = bytes;
+        self.local.usage.resize(&record.topic, self.index.get(id).map_or(0, Record::size), record.size())?;
         self.index.put(id.owner, record.clone());
         self.replicate(Some(record), Vec::new());
         Ok(id)
@@ -88,7 +91,16 @@ impl Entries {
 
     fn replicate(&mut self, put: Option<Record>, removed: Vec<u64>) {
         self.local.version += 1;
-        let handle = self.handle().expect("only a started part has entries");
-        handle.send_to_peers(Delta { version: self.local.version, put, removed });
+        let handle = self.handle.as_ref().expect("only a started part has entries");
+        // A peer that is skipped notices the missing version, and fetches a snapshot.
+        let skipped = put.as_ref().map_or_else(Vec::new, |record| {
+            self.local.congestion.peers_to_skip(handle, &record.topic, record.key.len() + record.meta.len())
+        });
+        let delta = Delta { version: self.local.version, put, removed };
+        handle.for_each_peer(|peer| {
+            if !skipped.contains(&peer.node) {
+                handle.send_or_warn(peer.node, delta.clone());
+            }
+        });
     }
 }

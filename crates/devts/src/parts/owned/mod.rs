@@ -9,8 +9,9 @@ pub(super) mod guard;
 pub(super) mod index;
 mod local;
 mod replicas;
+mod usage;
 
-use super::error::{PartError, checked_name};
+use super::error::{PartError, check_name, checked_name};
 use super::handle::PartHandle;
 use super::value::{Value, encode};
 use changes::{Changes, Roster};
@@ -58,7 +59,8 @@ impl<T: Value> Owned<T> {
     ///
     /// * [`PartError::TooLarge`] if the topic or the key exceeds 1 KiB, or the encoded value 256 KiB.
     /// * [`PartError::Encode`] if the value cannot be encoded.
-    /// * [`PartError::Full`] if the entries of this member would exceed 12 MiB.
+    /// * [`PartError::Full`] if the entries of this member would exceed 12 MiB. Small topics can use a reserve
+    ///   of 3 MiB beyond that, so that a huge topic does not make them fail.
     /// * [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
     pub fn insert(&mut self, topic: &str, key: &str, value: &T) -> Result<EntryGuard<T>, PartError> {
         let handle = self.entries.handle()?.clone();
@@ -85,9 +87,12 @@ impl<T: Value> Owned<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`PartError::NotStarted`] if the part is not registered, or the node has not joined. A value
-    /// that cannot be decoded is reported in its [entry](super::Entry::value).
+    /// * [`PartError::TooLarge`] if the topic exceeds 1 KiB.
+    /// * [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
+    ///
+    /// A value that cannot be decoded is reported in its [entry](super::Entry::value).
     pub fn list(&self, topic: &str) -> Result<Roster<T>, PartError> {
+        check_name("topic", topic)?;
         Ok(changes::decode_roster(self.entries.list(topic)?))
     }
 
@@ -102,6 +107,7 @@ impl<T: Value> Owned<T> {
     ///
     /// The same as [`Owned::list`].
     pub fn follow(&mut self, topic: &str) -> Result<Changes<T>, PartError> {
+        check_name("topic", topic)?;
         let handle = self.entries.handle()?.clone();
         Ok(Changes::new(handle, &mut self.entries, topic.into()))
     }
@@ -148,7 +154,7 @@ impl Entries {
     fn stats(&self) -> OwnedStats {
         OwnedStats {
             entries: self.index.len() as u64,
-            bytes: self.local.bytes as u64,
+            bytes: self.local.usage.total() as u64,
             repairs: self.replicas.repairs,
             dropped: self.index.dropped,
             undecodable: self.index.undecodable.count(),

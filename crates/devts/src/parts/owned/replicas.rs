@@ -82,7 +82,7 @@ impl Entries {
     }
 
     /// Removes the entries of all peers that are no longer in the view.
-    pub(in crate::parts) fn remove_departed(&mut self) {
+    pub(super) fn remove_departed(&mut self) {
         let owners: Vec<Life> = self.replicas.by_owner.keys().copied().collect();
         owners.into_iter().for_each(|owner| self.remove_if_departed(owner));
     }

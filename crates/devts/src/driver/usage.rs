@@ -1,0 +1,37 @@
+//! Reports the usage of the bounds that every node has.
+
+use super::Driver;
+use crate::diagnostics::stats::LabeledGauge;
+use crate::sync::lock;
+
+/// The engine's limit on the channels that one peer has opened.
+const MAX_PEER_CHANNELS: u64 = 1024;
+
+impl Driver {
+    pub(super) fn report_usage(&self) {
+        let core = &self.core;
+        let connections = self.links.len() + self.closing.count();
+        core.report_usage("connections", connections as u64, core.config.connections as u64, || {
+            "At the limit, new connections are closed. Raise `connections`, and `ulimit -n` with it".into()
+        });
+
+        let members = core.views.view().len() as u64;
+        core.report_usage("members", members, core.config.engine.max_members as u64, || {
+            "At the limit, no node or guest can join. Raise `engine.max_members`, or run fewer nodes".into()
+        });
+
+        let busiest = self.calls.peer_with_most_channels();
+        core.report_usage("channels", busiest.map_or(0, |(_, count)| count), MAX_PEER_CHANNELS, || {
+            let peer = busiest.map(|(peer, _)| peer.to_string()).unwrap_or_default();
+            format!("At the limit, further channels from node {peer} are closed. Drop those that are unused")
+        });
+
+        let gauges = lock(&core.labeled_gauges);
+        let largest = gauges.values().map(|gauge| (gauge.series.len(), gauge.name)).max();
+        drop(gauges);
+        let (series, name) = largest.unwrap_or_default();
+        core.report_usage("gauge_series", series as u64, LabeledGauge::MAX_SERIES as u64, || {
+            format!("At the limit, `{name}` omits new values of its label until the node restarts")
+        });
+    }
+}
