@@ -52,6 +52,25 @@ const HEALTHY: &[(&str, &str)] = &[
     ("devts_store_degraded{kind=\"raft-store/bank\"}", "0x80"),
     ("devts_store_leases", "2x80"),
     ("devts_store_voters", "3x80"),
+    ("devts_bound_used_percent{kind=\"kv\",bound=\"members\"}", "1x80"),
+    ("devts_bound_used_percent{kind=\"hub\",bound=\"hub.entries\"}", "79x80"),
+    // A busy queue in which some attempts fail, also as reported by a node that restarts.
+    ("devts_job_queue_completed{queue=\"mail\"}", "500+100x80"),
+    ("devts_job_queue_failures{queue=\"mail\"}", "20+3x80"),
+    ("devts_job_queue_completed{queue=\"mail\",node=\"restarted\"}", "500+100x38 0x3 4800+100x37"),
+    ("devts_job_queue_failures{queue=\"mail\",node=\"restarted\"}", "20+3x38 0x3 149+3x37"),
+    // An idle queue with earlier failures.
+    ("devts_job_queue_completed{queue=\"idle\"}", "9x80"),
+    ("devts_job_queue_failures{queue=\"idle\"}", "4x80"),
+    ("devts_job_queue_completed{queue=\"idle\",node=\"restarted\"}", "9x38 0x3 9x37"),
+    ("devts_job_queue_failures{queue=\"idle\",node=\"restarted\"}", "4x38 0x3 4x37"),
+    // A job that has succeeded in its fourth attempt, and one that has just failed once.
+    ("devts_job_queue_completed{queue=\"invoices\"}", "5x30 6x49"),
+    ("devts_job_queue_failures{queue=\"invoices\"}", "0x29 3x25 4x24"),
+    ("devts_job_queue_dead{queue=\"mail\"}", "0x80"),
+    ("devts_job_queue_dead_removed{queue=\"mail\"}", "7x80"),
+    ("devts_job_queue_age_seconds{queue=\"mail\"}", "2x80"),
+    ("devts_job_queue_running_age_seconds{queue=\"mail\"}", "30x80"),
 ];
 
 /// Returns the alerts that fire after 15 minutes when `faults` replace the corresponding healthy series.
@@ -84,7 +103,7 @@ fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, Str
 #[test]
 fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
     let alerts = alerts();
-    assert!(alerts.len() >= 14, "{alerts:?}");
+    assert!(alerts.len() >= 24, "{alerts:?}");
     let none: &[(&str, &str)] = &[];
     match firing(&alerts, none) {
         Err(error) => return skipped("the alerts", &error),
@@ -115,6 +134,28 @@ fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
         ("a store is degraded", "devts_store_degraded{kind=\"raft-store/bank\"}", "0x40 1x40"),
         ("all nodes of the store are down", "devts_store_*", "1x40 stale"),
         ("a job runs nowhere", "devts_store_leases", "2x40 1x40"),
+        ("a bound fills up", "devts_bound_used_percent{kind=\"hub*", "79x40 80x40"),
+        (
+            "every attempt in a busy queue fails",
+            "devts_job_queue_completed{queue=\"mail*",
+            "0+100x38 3800x41",
+        ),
+        // The retries of one job, whose delay doubles from 1 s.
+        (
+            "a quiet queue has failed for 2 min",
+            "devts_job_queue_failures{queue=\"idle\"}",
+            "4x52 8 9 10x1 11x9",
+        ),
+        (
+            "a quiet queue has failed for 15 min",
+            "devts_job_queue_failures{queue=\"idle\"}",
+            "4 9 10x2 11x3 12x7 13x17 14x45",
+        ),
+        ("the first job of a queue fails", "devts_job_queue_failures{queue=\"idle*", "_x55 4 5 6x1 7x9"),
+        ("a job becomes a dead letter", "devts_job_queue_dead", "0x40 1x40"),
+        ("a dead letter is removed", "devts_job_queue_dead_removed", "7x50 8x40"),
+        ("no worker takes the jobs", "devts_job_queue_age_seconds", "0x30 15+15x49"),
+        ("a job hangs", "devts_job_queue_running_age_seconds", "0x10 15+15x69"),
     ] {
         let firing = firing(&alerts, &[(series, values)]).unwrap();
         assert!(!firing.is_empty(), "{what}");
