@@ -14,7 +14,7 @@ pub struct IdempotencyKey(u128);
 impl IdempotencyKey {
     /// Derives the key from what is stored. No release may change the result, because a job outlives them.
     ///
-    /// The id and the time of the push separate the jobs of one store. The random number in the payload's
+    /// The id and the time of the push separate the jobs of one store. The nonce in the payload's
     /// header separates stores with the same history.
     pub(super) fn derive(id: JobId, pushed: u64, payload: &[u8]) -> IdempotencyKey {
         let bits = u128::from(hash_bytes(payload)) << 64 | u128::from(hash_words(&[id.get(), pushed]));

@@ -1,13 +1,13 @@
 //! The limits of queues and jobs.
 //!
-//! Callers check these limits, or send them along with a command. The state machine reads none of them, so a
+//! Callers check these limits, or send them along with a command. No transition of the state reads them, so a
 //! release can change them without changing what a stored command does.
 
 use std::time::Duration;
 
 /// The maximum length of a queue's name.
 pub(super) const NAME_BYTES: usize = 128;
-/// The maximum length of a deduplication key.
+/// The maximum length of a deduplication key or a concurrency key.
 pub(super) const KEY_BYTES: usize = 256;
 /// The maximum size of an encoded job.
 pub(super) const JOB_BYTES: usize = 256 << 10;
@@ -17,9 +17,18 @@ pub(super) const DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) const ERROR_BYTES: usize = 300;
 /// The default capacity of a queue, in jobs.
 pub(super) const QUEUE_JOBS: u64 = 100_000;
+/// The default capacity of a queue, in bytes.
 pub(super) const QUEUE_BYTES: u64 = 64 << 20;
-/// Half of the machine's `MAX_BYTES`, so that a push reaches this exact limit before the store's soft limit.
-pub(super) const TOTAL_BYTES: u64 = 128 << 20;
+/// The bytes that a capacity beyond the default allows for each job.
+pub(super) const JOB_BYTES_IF_RAISED: u64 = 768;
+/// Less than the machine's `MAX_BYTES`, so that a queue reaches its own limit before that of the store.
+pub(super) const MAX_QUEUE_BYTES: u64 = 768 << 20;
+/// What all queues hold together, apart from their reserves and raised capacities.
+pub(super) const SHARED_BYTES: u64 = 128 << 20;
+/// What a queue can hold however full the others are.
+pub(super) const RESERVED_BYTES: u64 = 4 << 20;
+/// How long dead letters are kept by default.
+pub(super) const DEAD_RETENTION: Duration = Duration::from_secs(180 * 24 * 3600);
 /// The maximum number of queues that hold jobs.
 pub(super) const QUEUES: u64 = 256;
 /// The maximum concurrency of a worker. The outcomes of that many jobs must fit into one command.

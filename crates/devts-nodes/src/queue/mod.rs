@@ -32,9 +32,10 @@
 //! # Guarantees
 //!
 //! - When [`Queue::push`] returns `Ok`, the job is durable on a quorum. It stays in the queue until a handler
-//!   has completed it, or until you delete it.
+//!   has completed it, until you delete or [replace](Push::replace_key) it, or until it has been a dead letter
+//!   for [too long](Queue::dead_retention).
 //! - A job can run more than once, and after a partition or a pause two runs can overlap. Make handlers
-//!   idempotent, for example with [`Attempt::id`].
+//!   idempotent, for example with [`Attempt::idempotency_key`].
 //! - Jobs start in the order in which they become due, and can finish in any order.
 //! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
 //!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
@@ -53,19 +54,25 @@
 //!
 //! # Limits
 //!
-//! An encoded job can have 256 KiB. A queue holds [100 000 jobs](Queue::capacity) and 64 MiB, and all queues
-//! together 128 MiB. Each job counts as its encoding, its deduplication key and 512 bytes. Dead letters count
-//! too, and are never deleted automatically. A job can be delayed by up to 365 days.
+//! An encoded job can have 256 KiB, and can be delayed by up to 365 days. By default a queue holds
+//! [100 000 unfinished jobs](Queue::capacity) and 64 MiB. Each job counts as its encoding, its deduplication key
+//! and about 520 bytes. All queues share 128 MiB, but each can always use 4 MiB and what its capacity has beyond
+//! 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, and never block a push.
 
+mod announce;
+mod capacity;
 mod connect;
 mod error;
 mod handle;
+mod header;
 mod idempotency;
 mod limits;
 mod machine;
+mod parent;
 mod push;
 mod remote;
 mod report;
+mod settings;
 mod typed;
 mod typed_workers;
 mod worker;
@@ -76,7 +83,8 @@ pub use idempotency::IdempotencyKey;
 pub use machine::Queues;
 #[doc(hidden)]
 pub use machine::command::{Command, Reply};
-pub use push::{Push, Pushed};
+pub use push::bulk::{PushAll, PushAllError, PushedAll};
+pub use push::single::{Push, Pushed};
 pub use remote::RemoteQueues;
 pub use report::{DeadJob, JobId, QueueStats, Selection};
 pub use typed::Queue;

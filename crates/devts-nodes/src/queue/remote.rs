@@ -1,13 +1,18 @@
-//! `RemoteQueues`: inspects and repairs the queues from a node of another kind.
+//! `RemoteQueues`: pushes jobs, and inspects and repairs the queues, from a node of another kind.
 
+use super::capacity::Capacity;
 use super::machine::Queues;
 use super::machine::command::Operation;
 use super::machine::inspect::Query;
+use super::push::bulk::PushAll;
+use super::push::single::Push;
+use super::push::target::{Access, Target};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
 use crate::store::{Machine, RemoteStore};
 use devts::Result;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A client for operating the queues from a node that holds no replica, such as a guest.
@@ -30,24 +35,56 @@ use serde::de::DeserializeOwned;
 /// # Errors
 ///
 /// Calls fail with the [`RequestError`](devts::errors::RequestError) of the [`RemoteStore`], or if the response
-/// cannot be decoded.
+/// cannot be decoded. Pushes fail with a [`QueueError`](super::QueueError).
 ///
 /// # Cancel safety
 ///
-/// A cancelled retry or deletion may or may not take effect. Reads have no side effects.
+/// A cancelled push, retry or deletion may or may not take effect. Reads have no side effects.
 #[derive(Clone, Debug)]
 pub struct RemoteQueues {
     store: RemoteStore,
+    capacity: Capacity,
 }
 
 impl From<RemoteStore> for RemoteQueues {
     fn from(store: RemoteStore) -> RemoteQueues {
-        RemoteQueues { store }
+        RemoteQueues { store, capacity: Capacity::default() }
     }
 }
 
 #[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteQueues {
+    /// Sets the [capacity](super::Queue::capacity) that the pushes of this client assume for their queue.
+    #[must_use]
+    pub fn capacity(mut self, jobs: u64) -> RemoteQueues {
+        self.capacity = Capacity::for_jobs(jobs);
+        self
+    }
+
+    /// Adds a job to a queue, like [`Queue::push`](super::Queue::push).
+    ///
+    /// ```no_run
+    /// # async fn example(queues: devts_nodes::queue::RemoteQueues) -> devts::Result {
+    /// queues.push("index", &7_u64).dedup_key("article/7").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn push<T: Serialize + DeserializeOwned>(&self, queue: &str, job: &T) -> Push {
+        Push::new(self.target(queue), to_cbor(job))
+    }
+
+    /// Adds any number of jobs to a queue, like [`Queue::push_all`](super::Queue::push_all).
+    pub fn push_all<'a, T: Serialize + DeserializeOwned>(
+        &self,
+        queue: &str,
+        jobs: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
+    ) -> PushAll<'a, T> {
+        PushAll::new(self.target(queue), jobs.into_iter())
+    }
+
+    fn target(&self, queue: &str) -> Target {
+        Target { access: Access::Remote(self.store.clone()), queue: queue.into(), capacity: self.capacity }
+    }
+
     /// Returns the depth, age and failures of all queues, sorted by name.
     pub async fn stats(&self) -> Result<Vec<QueueStats>> {
         self.query(Query::Stats).await

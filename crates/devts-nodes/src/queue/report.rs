@@ -14,6 +14,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The id of a job. It is unique among all queues of a store, and stays the same across attempts.
+///
+/// Other systems need an [`IdempotencyKey`](super::IdempotencyKey) instead, because ids repeat in every store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JobId(pub(super) u64);
@@ -70,6 +72,9 @@ pub struct QueueStats {
     pub running: u64,
     /// The dead letters.
     pub dead: u64,
+    /// The dead letters so far that were removed because of their [age](super::Queue::dead_retention) or
+    /// their [number](super::Queue::dead_capacity).
+    pub dead_removed: u64,
     /// How long the oldest ready job has been due. Zero if no job is ready.
     pub age: Duration,
     /// How long ago the oldest running job was claimed. Zero if no job is running.

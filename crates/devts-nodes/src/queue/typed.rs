@@ -1,8 +1,9 @@
 //! `Queue`: one named queue with its type of job. It only erases that type and delegates.
 
-use super::limits::QUEUE_JOBS;
 use super::machine::Queues;
-use super::push::Push;
+use super::push::bulk::PushAll;
+use super::push::single::Push;
+use super::push::target::{Access, Target};
 use super::report::QueueStats;
 use super::worker::policy::Policy;
 use crate::store::{StoreError, StoreHandle};
@@ -37,23 +38,82 @@ use std::time::Duration;
 pub struct Queue<T> {
     pub(super) store: StoreHandle<Queues>,
     pub(super) name: String,
-    capacity: u64,
     pub(super) policy: Policy,
     job: PhantomData<fn(T) -> T>,
 }
 
 impl<T> Queue<T> {
     pub(super) fn new(store: StoreHandle<Queues>, name: String) -> Queue<T> {
-        Queue { store, name, capacity: QUEUE_JOBS, policy: Policy::default(), job: PhantomData }
+        Queue { store, name, policy: Policy::default(), job: PhantomData }
     }
 
-    /// Sets the number of jobs, including dead letters, at which a push fails. Default: 100 000.
+    /// Sets the number of unfinished jobs at which a push fails. Default: 100 000.
     ///
-    /// The [limits in bytes](super#limits) apply as well.
+    /// A queue is also full at 64 MiB. Beyond 100 000 jobs, this call raises that limit to 768 bytes per job,
+    /// which allows for jobs that encode to 240 bytes on average. See [`Queue::capacity_bytes`].
     #[must_use]
     pub fn capacity(mut self, jobs: u64) -> Queue<T> {
-        self.capacity = jobs;
+        self.policy.queue.jobs = jobs;
         self
+    }
+
+    /// Sets the [size](super#limits) of the unfinished jobs at which a push fails, up to 768 MiB. By default
+    /// it follows from the [capacity](Queue::capacity).
+    ///
+    /// Every instance keeps all jobs in memory, several times over.
+    #[must_use]
+    pub fn capacity_bytes(mut self, bytes: u64) -> Queue<T> {
+        self.policy.queue.bytes = Some(bytes);
+        self
+    }
+
+    /// Sets how many dead letters the workers keep. Default: the [capacity](Queue::capacity), and at least
+    /// 100 000.
+    ///
+    /// Beyond that number, or beyond the queue's [limit in bytes](Queue::capacity_bytes), the oldest are
+    /// removed within seconds. That is logged, and counted in [`QueueStats::dead_removed`].
+    #[must_use]
+    pub fn dead_capacity(mut self, jobs: u64) -> Queue<T> {
+        self.policy.queue.dead_jobs = Some(jobs);
+        self
+    }
+
+    /// Sets how long the workers keep a dead letter. Default: 180 days.
+    #[must_use]
+    pub fn dead_retention(mut self, retention: Duration) -> Queue<T> {
+        self.policy.queue.dead_retention = retention;
+        self
+    }
+
+    /// Limits the number of this queue's jobs that run at the same time on all instances together.
+    ///
+    /// Set it on every instance, before you start the workers. A job whose worker is cut off stops counting
+    /// when its claim expires, although it may still be running.
+    ///
+    /// ```no_run
+    /// # fn example(queues: devts_nodes::queue::QueuesHandle) {
+    /// // The provider allows five connections, however many instances there are.
+    /// queues.queue::<String>("sms").cluster_concurrency(5).workers(5, async |to| println!("texting {to}"));
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn cluster_concurrency(mut self, jobs: u64) -> Queue<T> {
+        self.policy.queue.run_limits.per_queue = Some(jobs);
+        self
+    }
+
+    /// Like [`Queue::cluster_concurrency`], for the jobs that have the same [key](Push::concurrency_key).
+    ///
+    /// Jobs with other keys, or without one, overtake those that wait for their key.
+    #[must_use]
+    pub fn concurrency_per_key(mut self, jobs: u64) -> Queue<T> {
+        self.policy.queue.run_limits.per_lane = Some(jobs);
+        self
+    }
+
+    fn target(&self) -> Target {
+        let access = Access::Local(self.store.clone());
+        Target { access, queue: self.name.clone(), capacity: self.policy.queue.capacity() }
     }
 
     /// Returns the depth, age and failures of this queue. The read is linearizable.
@@ -87,6 +147,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// Adds a job. Awaiting the result returns once the job is durable on a quorum.
     ///
     /// Use [`Push::delay`] to run it later, and [`Push::dedup_key`] to avoid queueing the same work twice.
+    /// In the handler of a job of another queue, a push waits up to 10 s for capacity.
     ///
     /// ```no_run
     /// # async fn example(mails: devts_nodes::queue::Queue<String>) -> devts::Result {
@@ -105,14 +166,41 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     ///
     /// If the future is dropped, the job is queued at most once, possibly later.
     pub fn push(&self, job: T) -> Push {
-        Push {
-            store: self.store.clone(),
-            queue: self.name.clone(),
-            capacity: self.capacity,
-            payload: to_cbor(&job),
-            key: None,
-            delay: Duration::ZERO,
-        }
+        Push::new(self.target(), to_cbor(&job))
+    }
+
+    /// Adds any number of jobs in order, and waits for capacity as the workers drain the queue.
+    ///
+    /// The iterator is consumed in batches. While jobs are running, the push leaves a quarter of the capacity
+    /// free for other pushes.
+    ///
+    /// **In the handler of a job, a retry does not repeat the jobs that earlier attempts have pushed**, even
+    /// if those have completed. They are recognized by their content or their [key](PushAll::dedup_key), so
+    /// the order can change, and the handler can make any number of calls. The handler must await the push
+    /// itself, not in a task that it spawns.
+    ///
+    /// ```no_run
+    /// # async fn readers_of(issue: u32) -> std::io::Result<Vec<String>> { Ok(Vec::new()) }
+    /// # use devts_nodes::queue::Queue;
+    /// # fn example(newsletters: Queue<u32>, mails: Queue<(u32, String)>) {
+    /// newsletters.workers(1, async move |issue| {
+    ///     let readers = readers_of(issue).await?;
+    ///     mails.push_all(readers.into_iter().map(|reader| (issue, reader))).await?;
+    ///     devts::Result::Ok(())
+    /// });
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Stops at the first job for which [`Queue::push`] would fail, except that a full queue is an error only
+    /// after the [stall timeout](PushAll::stall_timeout). The error says how many jobs were pushed.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the jobs up to some point are queued, and the others are not.
+    pub fn push_all<'a>(&self, jobs: impl IntoIterator<Item = T, IntoIter: Send + 'a>) -> PushAll<'a, T> {
+        PushAll::new(self.target(), jobs.into_iter())
     }
 }
 

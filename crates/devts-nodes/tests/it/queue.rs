@@ -462,7 +462,8 @@ fn failing_jobs_become_dead_letters_and_block_no_other() {
         assert_eq!(dead[1].decode::<u64>()?, 1);
         workers.stop().await;
         queue.push(4).await?;
-        assert!(matches!(queue.push(5).await, Err(QueueError::Full { jobs: 4, dead: 3, .. })));
+        let full = queue.clone().capacity(1).push(5).await;
+        assert!(matches!(full, Err(QueueError::Full { jobs: 4, dead: 3, .. })));
         run.sleep(3 * SECOND).await;
         check_gauges(&node(&run, 2)).await?;
 

@@ -10,7 +10,8 @@ fn each_queue_has_its_own_series_beside_the_totals() {
             queues(&run, 0).queue(name).push(0).await?;
         }
         run.sleep(Duration::from_secs(3)).await;
-        let stats = node(&run, 1).stats().await?;
+        let mut stats = node(&run, 1).stats().await?;
+        stats.labeled_gauges.retain(|gauge| gauge.label == "queue");
         let total = stats.gauges.iter().find(|gauge| gauge.name == "devts_jobs_ready").unwrap();
         assert_eq!(total.value, 3);
         let ready = stats.labeled_gauges.iter().find(|gauge| gauge.name == "devts_job_queue_ready").unwrap();

@@ -3,7 +3,11 @@
 //! Commands are stored and replayed, so a variant never changes its fields or its effect: new behaviour needs
 //! a new variant. To keep that rare, limits and retry policies are decided by the caller and travel in the
 //! command. Times and delays are in milliseconds.
+//!
+//! A release cannot be rolled back once a command that it added has been applied. So callers use the oldest
+//! command that does what they need.
 
+use crate::queue::capacity::Usage;
 use crate::queue::report::{JobId, Selection};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,6 +27,9 @@ pub(crate) enum Operation {
     RetryWaiting { queue: String, jobs: Selection },
     DeleteWaiting { queue: String, jobs: Selection },
     Advance { queue: String, from: Clock, by: u64 },
+    PushAll { queue: String, batch: Batch },
+    LimitedExchange { queue: String, exchange: Exchange, limits: RunLimits },
+    RemoveDead { queue: String, retention: Retention },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +38,47 @@ pub(crate) struct NewJob {
     /// The deduplication key, or empty.
     pub(crate) key: String,
     pub(crate) delay: u64,
+}
+
+/// Jobs that are pushed in order, up to the first one that exceeds the bounds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    pub(crate) jobs: Vec<BatchJob>,
+    pub(crate) bounds: Bounds,
+    /// The queue and the id of the job that makes this push, and remembers the marks.
+    pub(crate) parent: Option<(String, JobId)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BatchJob {
+    pub(crate) job: NewJob,
+    pub(crate) on_conflict: OnConflict,
+    /// The job is skipped if the parent has pushed one with this mark before.
+    pub(crate) mark: Option<u64>,
+}
+
+/// What happens to a new job if an unfinished one has its key. If both stay, they never run at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OnConflict {
+    Discard,
+    DiscardIfWaiting,
+    /// A waiting job is removed. A running job finishes its attempt, and is not retried.
+    Replace,
+}
+
+/// How many jobs may run in the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RunLimits {
+    pub(crate) per_queue: Option<u64>,
+    pub(crate) per_lane: Option<u64>,
+}
+
+/// The dead letters to keep. The oldest are removed first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retention {
+    pub(crate) jobs: u64,
+    pub(crate) bytes: u64,
+    pub(crate) age: u64,
 }
 
 /// The time of a queue, in its two parts. An `Advance` applies only if neither has changed since it was read.
@@ -42,7 +90,7 @@ pub(crate) struct Clock {
     pub(crate) offset: u64,
 }
 
-/// The limits that a push must not exceed.
+/// The limits that a push must not exceed. They include the dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bounds {
     pub(crate) jobs: u64,
@@ -110,16 +158,53 @@ pub struct Reply(pub(crate) Response);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Response {
-    Pushed(JobId),
-    Duplicate(JobId),
-    Full {
-        jobs: u64,
-        dead: u64,
-    },
-    AllFull,
+    Pushed(PushReply),
     Claims(WorkerClaims),
     /// The number of jobs that the command affected.
     Count(u64),
+}
+
+/// The reply to a push. It travels between releases as CBOR with named fields, so a new field needs a default.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PushReply {
+    /// A result for each job before the refused one.
+    pub(crate) results: Vec<PushResult>,
+    pub(crate) refusal: Option<Refusal>,
+    /// What the queue holds after the push.
+    pub(crate) usage: Usage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PushResult {
+    Queued(JobId),
+    /// The parent has pushed this job before.
+    Repeated(JobId),
+    /// The job was discarded in favour of the job `id`.
+    Duplicate {
+        id: JobId,
+        is_running: bool,
+        is_different: bool,
+    },
+}
+
+impl PushResult {
+    pub(crate) fn id(self) -> JobId {
+        use PushResult::{Duplicate, Queued, Repeated};
+        let (Queued(id) | Repeated(id) | Duplicate { id, .. }) = self;
+        id
+    }
+
+    pub(crate) fn is_queued(self) -> bool {
+        matches!(self, PushResult::Queued(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    Full,
+    TooManyQueues,
+    /// The parent has completed in another run, or was deleted.
+    ParentEnded,
 }
 
 /// The state of a worker after an [`Exchange`].

@@ -14,7 +14,7 @@ struct Gauge {
     combine: fn(u64, u64) -> u64,
 }
 
-const GAUGES: [Gauge; 9] = [
+const GAUGES: [Gauge; 10] = [
     Gauge {
         names: ["devts_jobs_ready", "devts_job_queue_ready"],
         text: "jobs that are due and wait for a worker",
@@ -37,6 +37,12 @@ const GAUGES: [Gauge; 9] = [
         names: ["devts_jobs_dead", "devts_job_queue_dead"],
         text: "dead letters",
         value: |queue| queue.dead,
+        combine: u64::saturating_add,
+    },
+    Gauge {
+        names: ["devts_jobs_dead_removed", "devts_job_queue_dead_removed"],
+        text: "dead letters that were removed because of their age or number",
+        value: |queue| queue.dead_removed,
         combine: u64::saturating_add,
     },
     Gauge {

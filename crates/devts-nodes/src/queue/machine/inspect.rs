@@ -1,8 +1,12 @@
 //! Reads of the state: for workers and for operators.
 
 use super::Queues;
-use super::jobs::State;
+use super::command::RunLimits;
+use super::jobs::{Jobs, State};
 use super::state::{Holder, QueueState, millis};
+use crate::queue::capacity::{Amount, Usage};
+use crate::queue::header::content;
+use crate::queue::limits::QUEUE_BYTES;
 use crate::queue::report::{DeadJob, JobId, QueueStats};
 use devts::NodeId;
 use devts::toolkit::to_cbor_unchecked;
@@ -21,23 +25,31 @@ const PAGE_BYTES: usize = 256 << 10;
 pub(crate) enum Query {
     Stats,
     DeadJobs { queue: String, after: Option<JobId> },
+    Usage { queue: String },
 }
 
 /// What a worker needs to know to decide whether to send a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WorkerView {
-    /// The time of the store at which the first waiting job is due.
+    /// The time of the store at which the first job that may start is due.
     pub(crate) first_due: Option<u64>,
     pub(crate) holds_jobs: bool,
 }
 
 impl Queues {
-    pub(crate) fn worker_view(&self, queue: &str, worker: u64) -> WorkerView {
+    pub(crate) fn worker_view(&self, queue: &str, worker: u64, limits: RunLimits) -> WorkerView {
         let Some(queue) = self.queues.get(queue) else { return WorkerView::default() };
         WorkerView {
-            first_due: queue.jobs.first_waiting().map(|(due, _)| due.saturating_sub(queue.offset)),
+            first_due: queue.jobs.first_startable(limits).map(|(due, _)| due.saturating_sub(queue.offset)),
             holds_jobs: queue.holders.contains_key(&worker),
         }
+    }
+
+    /// Returns the number of jobs that workers other than `worker` hold.
+    pub(crate) fn running_elsewhere(&self, queue: &str, worker: u64) -> u64 {
+        let elsewhere =
+            |queue: &QueueState| queue.jobs.count_running() - queue.jobs.held_by(worker).count() as u64;
+        self.queues.get(queue).map_or(0, elsewhere)
     }
 
     pub(crate) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
@@ -48,6 +60,27 @@ impl Queues {
     pub(crate) fn offset_in_use(&self, queue: &str) -> Option<u64> {
         let queue = self.queues.get(queue)?;
         (queue.jobs.len() > queue.jobs.dead().len() as u64).then_some(queue.offset)
+    }
+
+    pub(crate) fn usage(&self, name: &str) -> Usage {
+        let amount = |measure: fn(&Jobs) -> (u64, u64)| {
+            let others = self.queues.iter().filter(|(other, _)| *other != name);
+            let shared_by_others = others.map(|(_, queue)| measure(&queue.jobs).1.min(QUEUE_BYTES)).sum();
+            let (jobs, bytes) = self.queues.get(name).map(|queue| measure(&queue.jobs)).unwrap_or_default();
+            Amount { jobs, bytes, shared_by_others }
+        };
+        Usage {
+            unfinished: amount(|jobs| {
+                (jobs.len() - jobs.dead().len() as u64, jobs.bytes() - jobs.dead_bytes())
+            }),
+            dead: amount(|jobs| (jobs.dead().len() as u64, jobs.dead_bytes())),
+            running: self.queues.get(name).map_or(0, |queue| queue.jobs.count_running()),
+        }
+    }
+
+    /// Returns the time of the store at which the oldest dead letter of a queue died.
+    pub(crate) fn first_death(&self, queue: &str) -> Option<u64> {
+        Some(self.queues.get(queue)?.jobs.oldest_dead()?.0)
     }
 
     pub(crate) fn stats(&self, time: Duration) -> Vec<QueueStats> {
@@ -78,6 +111,7 @@ impl Queues {
         match query {
             Query::Stats => to_cbor_unchecked(&self.stats(time)).ok(),
             Query::DeadJobs { queue, after } => to_cbor_unchecked(&self.dead_jobs(&queue, after)).ok(),
+            Query::Usage { queue } => to_cbor_unchecked(&self.usage(&queue)).ok(),
         }
     }
 }
@@ -97,8 +131,9 @@ impl QueueState {
             name: name.into(),
             ready,
             delayed,
-            running: self.jobs.len() - ready - delayed - dead,
+            running: self.jobs.count_running(),
             dead,
+            dead_removed: self.dead_removed,
             age: Duration::from_millis(
                 self.jobs.first_waiting().map_or(0, |(due, _)| now.saturating_sub(due)),
             ),
@@ -121,7 +156,7 @@ impl QueueState {
             died: Duration::from_millis(since),
             attempts: job.failures.saturating_add(job.losses).saturating_add(job.rejections),
             error: job.error.clone(),
-            payload: job.payload.clone(),
+            payload: content(&job.payload),
         })
     }
 }

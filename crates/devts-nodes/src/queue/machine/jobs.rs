@@ -3,6 +3,9 @@
 //! Only the jobs are stored. The indexes are rebuilt when a state is decoded, and stay exact because a job
 //! changes only by being removed and inserted again.
 
+use super::command::RunLimits;
+use super::waiting::{Place, Waiting};
+use crate::queue::header::Lane;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -11,6 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What a job is charged beyond its payload and key. It covers the other fields and an error message, so a
 /// failure never needs space that the push has not reserved. Changing it would change what `Push` does.
 const OVERHEAD: usize = 512;
+
+/// Returns the size of a job, as it counts towards the limits.
+pub(crate) fn weight(payload: &[u8], key: &str) -> u64 {
+    (payload.len() + key.len() + OVERHEAD) as u64
+}
+
+/// The jobs that a job has pushed in bulk, by their marks.
+pub(super) type Children = BTreeMap<u64, JobId>;
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// A stored job. Times are in milliseconds since the Unix epoch. The times of a push and of a death are those
 /// of the store, and all others are those of the queue.
@@ -29,6 +44,14 @@ pub(super) struct Job {
     pub(super) rejections: u32,
     /// Why the last attempt did not complete.
     pub(super) error: String,
+    /// Whether the job waits while another one with its key is running.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_exclusive: bool,
+    /// Whether the job was replaced while it was running, so that it ends with this attempt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_replaced: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    children: Option<Box<Children>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +62,24 @@ pub(super) enum State {
 }
 
 impl Job {
+    pub(super) fn new(payload: Bytes, key: String, pushed: u64, due: u64) -> Job {
+        Job {
+            payload,
+            key,
+            pushed,
+            state: State::Waiting { due },
+            failures: 0,
+            losses: 0,
+            rejections: 0,
+            error: String::new(),
+            is_exclusive: false,
+            is_replaced: false,
+            children: None,
+        }
+    }
+
     pub(super) fn weight(&self) -> u64 {
-        (self.payload.len() + self.key.len() + OVERHEAD) as u64
+        weight(&self.payload, &self.key)
     }
 
     /// Returns a running job to the place in the queue that it was claimed from.
@@ -58,14 +97,18 @@ impl Job {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Jobs {
     by_id: BTreeMap<JobId, Job>,
-    /// By due time.
-    waiting: BTreeSet<(u64, JobId)>,
+    waiting: Waiting,
     /// By worker.
     running: BTreeSet<(u64, JobId)>,
+    /// The number of running jobs in each lane that has any.
+    running_by_lane: BTreeMap<Lane, u64>,
     dead: BTreeSet<JobId>,
-    /// Several jobs can have the same key, because a dead letter can be retried after its key was reused.
+    dead_by_time: BTreeSet<(u64, JobId)>,
+    /// Several jobs can have the same key: a running job and its successor, and a dead letter that is retried
+    /// after its key was reused.
     keys: BTreeSet<(String, JobId)>,
     bytes: u64,
+    dead_bytes: u64,
 }
 
 const FIRST: JobId = JobId(0);
@@ -73,11 +116,19 @@ const LAST: JobId = JobId(u64::MAX);
 
 impl Jobs {
     pub(super) fn insert(&mut self, id: JobId, job: Job) {
+        let lane = Lane::of_payload(&job.payload);
         match job.state {
-            State::Waiting { due } => self.waiting.insert((due, id)),
-            State::Running { worker, .. } => self.running.insert((worker, id)),
-            State::Dead { .. } => self.dead.insert(id),
-        };
+            State::Waiting { due } => self.waiting.insert(lane, (due, id)),
+            State::Running { worker, .. } => {
+                self.running.insert((worker, id));
+                *self.running_by_lane.entry(lane).or_default() += 1;
+            }
+            State::Dead { since } => {
+                self.dead.insert(id);
+                self.dead_by_time.insert((since, id));
+                self.dead_bytes += job.weight();
+            }
+        }
         if job.holds_key() {
             self.keys.insert((job.key.clone(), id));
         }
@@ -87,11 +138,21 @@ impl Jobs {
 
     pub(super) fn remove(&mut self, id: JobId) -> Option<Job> {
         let job = self.by_id.remove(&id)?;
+        let lane = Lane::of_payload(&job.payload);
         match job.state {
-            State::Waiting { due } => self.waiting.remove(&(due, id)),
-            State::Running { worker, .. } => self.running.remove(&(worker, id)),
-            State::Dead { .. } => self.dead.remove(&id),
-        };
+            State::Waiting { due } => self.waiting.remove(lane, (due, id)),
+            State::Running { worker, .. } => {
+                self.running.remove(&(worker, id));
+                if let Some(count @ 2..) = self.running_by_lane.remove(&lane) {
+                    self.running_by_lane.insert(lane, count - 1);
+                }
+            }
+            State::Dead { since } => {
+                self.dead.remove(&id);
+                self.dead_by_time.remove(&(since, id));
+                self.dead_bytes -= job.weight();
+            }
+        }
         if job.holds_key() {
             self.keys.remove(&(job.key.clone(), id));
         }
@@ -99,10 +160,13 @@ impl Jobs {
         Some(job)
     }
 
+    /// Changes a job. A replaced job is removed instead if the change ends its attempt.
     pub(super) fn update(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
         if let Some(mut job) = self.remove(id) {
             change(&mut job);
-            self.insert(id, job);
+            if !job.is_replaced || matches!(job.state, State::Running { .. }) {
+                self.insert(id, job);
+            }
         }
     }
 
@@ -110,18 +174,41 @@ impl Jobs {
         self.by_id.get(&id)
     }
 
-    /// Returns a waiting or running job that has this deduplication key.
-    pub(super) fn with_key(&self, key: &str) -> Option<JobId> {
-        self.keys.range((key.to_owned(), FIRST)..=(key.to_owned(), LAST)).next().map(|(_, id)| *id)
+    /// No index depends on a job's children, so they can change in place.
+    pub(super) fn children_mut(&mut self, id: JobId) -> Option<&mut Children> {
+        Some(self.by_id.get_mut(&id)?.children.get_or_insert_default())
+    }
+
+    pub(super) fn is_running(&self, id: JobId) -> bool {
+        self.get(id).is_some_and(|job| matches!(job.state, State::Running { .. }))
+    }
+
+    /// Returns the waiting and running jobs that have this deduplication key.
+    pub(super) fn with_key(&self, key: &str) -> impl Iterator<Item = JobId> + use<'_> {
+        self.keys.range((key.to_owned(), FIRST)..=(key.to_owned(), LAST)).map(|(_, id)| *id)
     }
 
     /// Returns the waiting job that is due first, with its due time.
-    pub(super) fn first_waiting(&self) -> Option<(u64, JobId)> {
-        self.waiting.first().copied()
+    pub(super) fn first_waiting(&self) -> Option<Place> {
+        self.waiting.first()
+    }
+
+    /// Like [`Jobs::first_waiting`], among the jobs that the running ones allow to start.
+    pub(super) fn first_startable(&self, limits: RunLimits) -> Option<Place> {
+        if limits.per_queue.is_some_and(|limit| self.count_running() >= limit) {
+            return None;
+        }
+        let is_open = |lane| {
+            let running = self.running_by_lane.get(&lane).copied().unwrap_or_default();
+            lane == Lane::NONE || limits.per_lane.is_none_or(|limit| running < limit)
+        };
+        let is_blocked =
+            |job: &Job| job.is_exclusive && self.with_key(&job.key).any(|id| self.is_running(id));
+        self.waiting.first_allowed(is_open, |id| !self.get(id).is_some_and(is_blocked))
     }
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = JobId> {
-        self.waiting.iter().map(|(_, id)| *id)
+        self.waiting.ids()
     }
 
     /// Returns when the job that has been running longest was claimed.
@@ -135,8 +222,11 @@ impl Jobs {
 
     /// Returns the number of waiting jobs that are due at `now`, and the number that are not.
     pub(super) fn count_waiting(&self, now: u64) -> (u64, u64) {
-        let delayed = self.waiting.range((now.saturating_add(1), FIRST)..).count();
-        ((self.waiting.len() - delayed) as u64, delayed as u64)
+        self.waiting.count(now)
+    }
+
+    pub(super) fn count_running(&self) -> u64 {
+        self.running.len() as u64
     }
 
     pub(super) fn held_by(&self, worker: u64) -> impl Iterator<Item = JobId> {
@@ -145,6 +235,15 @@ impl Jobs {
 
     pub(super) fn dead(&self) -> &BTreeSet<JobId> {
         &self.dead
+    }
+
+    /// Returns the job that has been dead longest, with the time of its death.
+    pub(super) fn oldest_dead(&self) -> Option<(u64, JobId)> {
+        self.dead_by_time.first().copied()
+    }
+
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.dead_bytes
     }
 
     pub(super) fn len(&self) -> u64 {

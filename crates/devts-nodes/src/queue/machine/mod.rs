@@ -1,23 +1,26 @@
 //! `Queues`: the replicated state of all queues. It does no I/O.
 //!
 //! The state is stored as CBOR with named fields. A new field needs `#[serde(default)]`, and only new
-//! commands may change it. `tests.rs` has the samples that every release must read.
+//! commands may change it. It is omitted while it has its default, so that a job takes no more space and the
+//! state stays readable for a rollback. `tests.rs` has the samples that every release must read.
 
 pub(super) mod command;
 mod gauges;
 pub(super) mod inspect;
-mod jobs;
+pub(super) mod jobs;
+mod push;
 pub(super) mod state;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
-use crate::queue::report::JobId;
+use crate::queue::announce;
 use crate::store::{At, Machine};
-use command::{Bounds, Command, NewJob, Operation, Reply, Response, WorkerClaims};
+use command::{Batch, BatchJob, Command, Exchange, OnConflict, Operation, Reply, Response, RunLimits};
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor_unchecked;
-use jobs::{Job, State};
+use jobs::is_default;
 use serde::{Deserialize, Serialize};
 use state::{QueueState, millis};
 use std::collections::BTreeMap;
@@ -32,10 +35,14 @@ pub struct Queues {
     queues: BTreeMap<String, QueueState>,
     /// The time of the last command. A read can carry an earlier time, at which a new job would seem delayed.
     time: u64,
+    /// A job's id is the log index of its push plus this number, which grows when a push adds several jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    extra_ids: u64,
 }
 
 impl Machine for Queues {
     const NAME: &'static str = "queues";
+    const MAX_BYTES: usize = 1 << 30;
     type Command = Command;
     type Reply = Reply;
 
@@ -43,12 +50,20 @@ impl Machine for Queues {
         let time = millis(at.time());
         self.time = time;
         Reply(match operation {
-            Operation::Push { queue, job, bounds } => self.push(queue, job, bounds, at),
-            Operation::Exchange { queue, exchange } => Response::Claims(
-                self.queues
-                    .get_mut(&queue)
-                    .map_or_else(WorkerClaims::default, |queue| queue.exchange(exchange, at)),
-            ),
+            Operation::Push { queue, job, bounds } => {
+                let jobs = vec![BatchJob { job, on_conflict: OnConflict::Discard, mark: None }];
+                Response::Pushed(self.push(&queue, Batch { jobs, bounds, parent: None }, at))
+            }
+            Operation::PushAll { queue, batch } => Response::Pushed(self.push(&queue, batch, at)),
+            Operation::Exchange { queue, exchange } => {
+                self.exchange(&queue, exchange, RunLimits::default(), at)
+            }
+            Operation::LimitedExchange { queue, exchange, limits } => {
+                self.exchange(&queue, exchange, limits, at)
+            }
+            Operation::RemoveDead { queue, retention } => {
+                self.count(&queue, |queue| queue.remove_dead(retention, time))
+            }
             Operation::Expire { queue, expiry } => self.count(&queue, |queue| queue.expire(expiry, at)),
             Operation::RetryDead { queue, jobs } => self.count(&queue, |queue| queue.retry_dead(jobs, time)),
             Operation::DeleteDead { queue, jobs } => self.count(&queue, |queue| queue.delete_dead(jobs)),
@@ -66,11 +81,12 @@ impl Machine for Queues {
 
     /// A push reserves all the space that its job will need, and the other commands are how a queue drains.
     fn makes_room(Command(operation): &Command) -> bool {
-        !matches!(operation, Operation::Push { .. })
+        !matches!(operation, Operation::Push { .. } | Operation::PushAll { .. })
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {
         gauges::publish(node, &self.stats(time));
+        announce::all(node, &self.queues.keys().map(|name| (name.as_str(), self.usage(name))).collect());
     }
 
     fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>> {
@@ -80,52 +96,16 @@ impl Machine for Queues {
     fn encode_reply(Reply(response): Reply) -> Vec<u8> {
         match response {
             Response::Count(count) => to_cbor_unchecked(&count).unwrap_or_default(),
-            _ => Vec::new(),
+            Response::Pushed(reply) => to_cbor_unchecked(&reply).unwrap_or_default(),
+            Response::Claims(_) => Vec::new(),
         }
     }
 }
 
 impl Queues {
-    fn push(&mut self, name: String, new: NewJob, bounds: Bounds, at: &At) -> Response {
-        let time = millis(at.time());
-        let empty = QueueState::default();
-        let queue = self.queues.get(&name).unwrap_or(&empty);
-        let job = Job {
-            payload: new.payload,
-            key: new.key,
-            pushed: time,
-            state: State::Waiting { due: queue.now(time).saturating_add(new.delay) },
-            failures: 0,
-            losses: 0,
-            rejections: 0,
-            error: String::new(),
-        };
-        let jobs = &queue.jobs;
-        if let Some(id) = jobs.with_key(&job.key) {
-            return Response::Duplicate(id);
-        }
-        if jobs.len() >= bounds.jobs || jobs.bytes() + job.weight() > bounds.bytes {
-            return Response::Full { jobs: jobs.len(), dead: jobs.dead().len() as u64 };
-        }
-        let total: u64 = self.queues.values().map(|queue| queue.jobs.bytes()).sum();
-        if total + job.weight() > bounds.total_bytes || !self.make_space_for(&name, bounds.queues) {
-            return Response::AllFull;
-        }
-        let id = JobId(at.index());
-        self.queues.entry(name).or_default().jobs.insert(id, job);
-        Response::Pushed(id)
-    }
-
-    /// Returns whether a queue with this name exists or can be added. Empty queues are kept for their
-    /// counters, until their places are needed.
-    fn make_space_for(&mut self, name: &str, max_queues: u64) -> bool {
-        if self.queues.contains_key(name) {
-            return true;
-        }
-        if self.queues.len() as u64 >= max_queues {
-            self.queues.retain(|_, queue| queue.jobs.len() > 0);
-        }
-        (self.queues.len() as u64) < max_queues
+    fn exchange(&mut self, queue: &str, exchange: Exchange, limits: RunLimits, at: &At) -> Response {
+        let claims = self.queues.get_mut(queue).map(|queue| queue.exchange(exchange, limits, at));
+        Response::Claims(claims.unwrap_or_default())
     }
 
     fn count(&mut self, queue: &str, change: impl FnOnce(&mut QueueState) -> u64) -> Response {

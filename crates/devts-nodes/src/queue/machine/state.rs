@@ -1,7 +1,9 @@
 //! The state of one queue, and the transitions of its jobs between waiting, running and dead.
 
-use super::command::{ClaimedJob, Clock, Exchange, Expiry, Outcome, Report, WorkerClaims};
-use super::jobs::{Job, Jobs, State};
+use super::command::{
+    ClaimedJob, Clock, Exchange, Expiry, Outcome, Report, Retention, RunLimits, WorkerClaims,
+};
+use super::jobs::{Job, Jobs, State, is_default};
 use crate::queue::report::{JobId, Selection};
 use crate::store::At;
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,9 @@ pub(super) struct QueueState {
     pub(super) failures: u64,
     /// How far the time of this queue is ahead of the store's. It grows while the store's time stands still.
     pub(super) offset: u64,
+    /// The dead letters that the retention has removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) dead_removed: u64,
 }
 
 /// A worker that holds jobs.
@@ -51,7 +56,7 @@ impl QueueState {
         u64::from(is_unchanged)
     }
 
-    pub(super) fn exchange(&mut self, exchange: Exchange, at: &At) -> WorkerClaims {
+    pub(super) fn exchange(&mut self, exchange: Exchange, limits: RunLimits, at: &At) -> WorkerClaims {
         let Exchange { worker, node, reports, limit, is_stopping } = exchange;
         let time = millis(at.time());
         let now = self.now(time);
@@ -59,7 +64,9 @@ impl QueueState {
             self.record(worker, report, time);
         }
         for _ in self.jobs.held_by(worker).count() as u64..limit {
-            let Some((due, id)) = self.jobs.first_waiting().filter(|(due, _)| *due <= now) else { break };
+            let Some((due, id)) = self.jobs.first_startable(limits).filter(|(due, _)| *due <= now) else {
+                break;
+            };
             let running = State::Running { worker, claim: at.index(), due, since: now };
             self.jobs.update(id, |job| job.state = running);
         }
@@ -70,7 +77,7 @@ impl QueueState {
             jobs: self.jobs.held_by(worker).filter_map(|id| self.claimed(id)).collect(),
             upcoming: self
                 .jobs
-                .first_waiting()
+                .first_startable(limits)
                 .filter(|(due, _)| *due > now)
                 .map(|(due, _)| (due - self.offset, due - now)),
         }
@@ -174,6 +181,21 @@ impl QueueState {
 
     pub(super) fn delete_dead(&mut self, selection: Selection) -> u64 {
         self.select_dead(selection).into_iter().filter_map(|id| self.jobs.remove(id)).count() as u64
+    }
+
+    /// Removes the oldest dead letters until the rest is within the retention. Returns their number.
+    pub(super) fn remove_dead(&mut self, Retention { jobs, bytes, age }: Retention, time: u64) -> u64 {
+        let mut removed = 0;
+        while let Some((since, id)) = self.jobs.oldest_dead()
+            && (self.jobs.dead().len() as u64 > jobs
+                || self.jobs.dead_bytes() > bytes
+                || time.saturating_sub(since) >= age)
+        {
+            self.jobs.remove(id);
+            removed += 1;
+        }
+        self.dead_removed += removed;
+        removed
     }
 
     /// Makes waiting jobs due now at the latest. Returns their number.

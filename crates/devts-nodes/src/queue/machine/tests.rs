@@ -2,8 +2,11 @@
 
 use super::Queues;
 use super::command::{
-    Bounds, ClaimedJob, Clock, Command, Exchange, Expiry, NewJob, Operation, Outcome, Report, Response,
+    Batch, BatchJob, Bounds, ClaimedJob, Clock, Command, Exchange, Expiry, NewJob, OnConflict, Operation,
+    Outcome, PushResult, Refusal, Report, Response, Retention, RunLimits,
 };
+use crate::queue::header::{Header, Lane};
+use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::limits;
 use crate::queue::report::{JobId, QueueStats, Selection};
 use crate::store::{At, Machine};
@@ -59,9 +62,15 @@ impl Fixture {
         reply.0
     }
 
+    /// Returns the result for the last job of a push.
+    fn try_push(&mut self, operation: Operation) -> Result<PushResult, Refusal> {
+        let Response::Pushed(mut reply) = self.apply(operation) else { panic!("not a push") };
+        reply.refusal.map_or_else(|| Ok(reply.results.pop().unwrap()), Err)
+    }
+
     fn push(&mut self, key: &str, delay: u64) -> JobId {
-        match self.apply(push_to("mail", 1, key, delay)) {
-            Response::Pushed(id) => id,
+        match self.try_push(push_to("mail", 1, key, delay)) {
+            Ok(PushResult::Queued(id)) => id,
             other => panic!("the push was refused: {other:?}"),
         }
     }
@@ -163,13 +172,13 @@ fn key_is_taken_until_its_job_completes_or_dies() {
     let mut queue = Fixture::default();
     let dead = queue.bury("order");
     let id = queue.push("order", 0);
-    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(id));
-    assert!(matches!(queue.apply(push_to("other", 1, "order", 0)), Response::Pushed(_)));
+    assert_eq!(queue.try_push(push_to("mail", 1, "order", 0)).map(PushResult::id), Ok(id));
+    assert!(queue.try_push(push_to("other", 1, "order", 0)).is_ok_and(PushResult::is_queued));
     let job = queue.claim(1, 1).remove(0);
-    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(id));
+    assert_eq!(queue.try_push(push_to("mail", 1, "order", 0)).map(PushResult::id), Ok(id));
     queue.apply(Operation::RetryDead { queue: "mail".into(), jobs: dead.into() });
     queue.report(1, &job, Outcome::Completed);
-    assert_eq!(queue.apply(push_to("mail", 1, "order", 0)), Response::Duplicate(dead));
+    assert_eq!(queue.try_push(push_to("mail", 1, "order", 0)).map(PushResult::id), Ok(dead));
     let job = queue.claim(1, 1).remove(0);
     assert_eq!(job.failures, 0, "a retried dead letter has all its attempts");
     queue.report(1, &job, Outcome::Completed);
@@ -177,11 +186,11 @@ fn key_is_taken_until_its_job_completes_or_dies() {
 }
 
 #[test]
-fn dead_letters_count_towards_the_capacity_and_deleting_them_spares_other_jobs() {
+fn dead_letters_count_towards_the_bounds_of_a_command_and_deleting_them_spares_other_jobs() {
     let mut queue = Fixture::default();
     let dead = queue.bury("");
     let waiting: Vec<JobId> = (1..BOUNDS.jobs).map(|_| queue.push("", 0)).collect();
-    assert_eq!(queue.apply(push_to("mail", 1, "", 0)), Response::Full { jobs: 10, dead: 1 });
+    assert_eq!(queue.try_push(push_to("mail", 1, "", 0)), Err(Refusal::Full));
     assert_eq!(queue.queues.dead_jobs("mail", Some(dead)), []);
     let delete = |jobs| Operation::DeleteDead { queue: "mail".into(), jobs };
     assert_eq!(queue.apply(delete(waiting[0].into())), Response::Count(0));
@@ -257,12 +266,12 @@ fn interval_advances_the_time_of_a_queue_only_once() {
 fn bytes_and_names_are_bounded() {
     let mut queue = Fixture::default();
     let dead = queue.bury("");
-    assert!(matches!(queue.apply(push_to("a", 90_000, "", 0)), Response::Pushed(_)));
-    assert_eq!(queue.apply(push_to("a", 10_000, "", 0)), Response::Full { jobs: 1, dead: 0 });
-    assert_eq!(queue.apply(push_to("mail", 90_000, "", 0)), Response::AllFull);
-    assert_eq!(queue.apply(push_to("b", 1, "", 0)), Response::AllFull);
+    assert!(queue.try_push(push_to("a", 90_000, "", 0)).is_ok_and(PushResult::is_queued));
+    assert_eq!(queue.try_push(push_to("a", 10_000, "", 0)), Err(Refusal::Full));
+    assert_eq!(queue.try_push(push_to("mail", 90_000, "", 0)), Err(Refusal::Full));
+    assert_eq!(queue.try_push(push_to("b", 1, "", 0)), Err(Refusal::TooManyQueues));
     queue.apply(Operation::DeleteDead { queue: "mail".into(), jobs: dead.into() });
-    assert!(matches!(queue.apply(push_to("b", 1, "", 0)), Response::Pushed(_)));
+    assert!(queue.try_push(push_to("b", 1, "", 0)).is_ok_and(PushResult::is_queued));
 }
 
 #[test]
@@ -276,7 +285,76 @@ fn largest_job_is_stored_in_no_more_than_its_weight() {
     assert!(to_cbor(jobs).unwrap().len() as u64 <= jobs.bytes());
 }
 
-/// A history with every command and outcome, which leaves a job in every state.
+/// A job with a key and a concurrency key, either of which can be empty.
+fn keyed(key: &str, lane: &str, on_conflict: OnConflict, mark: Option<u64>) -> BatchJob {
+    let lane = if lane.is_empty() { Lane::NONE } else { Lane::of_key(lane) };
+    let payload = Header { nonce: 7, lane, ..Header::default() }.prepend_to(&[7]);
+    BatchJob { job: NewJob { payload, key: key.into(), delay: 0 }, on_conflict, mark }
+}
+
+fn push_all(parent: Option<JobId>, jobs: impl Into<Vec<BatchJob>>) -> Operation {
+    let batch = Batch { jobs: jobs.into(), bounds: BOUNDS, parent: parent.map(|id| ("mail".into(), id)) };
+    Operation::PushAll { queue: "mail".into(), batch }
+}
+
+#[test]
+fn jobs_with_one_key_never_overlap_whichever_is_retried() {
+    let mut queue = Fixture::default();
+    let first = queue.push("feed", 0);
+    let running = queue.claim(1, 1).remove(0);
+    let successor = || push_all(None, [keyed("feed", "", OnConflict::DiscardIfWaiting, None)]);
+    let second = queue.try_push(successor()).unwrap().id();
+    assert_eq!(queue.try_push(successor()).map(PushResult::id), Ok(second));
+    let other = queue.push("", 0);
+    assert_eq!(ids(&queue.claim(2, 5)), [other]);
+    queue.report(1, &running, failed(Some(1)));
+    let running = queue.claim(3, 5);
+    assert_eq!(ids(&running), [second]);
+    queue.time = 1;
+    assert_eq!(queue.claim(4, 5), []);
+    queue.report(3, &running[0], Outcome::Completed);
+    assert_eq!(ids(&queue.claim(4, 5)), [first]);
+}
+
+#[test]
+fn replaced_job_is_not_retried_after_its_successor() {
+    let mut queue = Fixture::default();
+    queue.push("article", 0);
+    let stale = queue.claim(1, 1).remove(0);
+    let latest =
+        queue.try_push(push_all(None, [keyed("article", "", OnConflict::Replace, None)])).unwrap().id();
+    queue.apply(expire(1, stale.claim));
+    assert_eq!((ids(&queue.claim(2, 5)), queue.stats().unfinished()), (vec![latest], 1));
+}
+
+#[test]
+fn waiting_job_can_be_replaced_in_a_full_queue() {
+    let mut queue = Fixture::default();
+    (0..BOUNDS.jobs).for_each(|key| _ = queue.push(&key.to_string(), 0));
+    let replace = |key| push_all(None, [keyed(key, "", OnConflict::Replace, None)]);
+    assert!(queue.try_push(replace("3")).is_ok_and(PushResult::is_queued));
+    assert_eq!(queue.try_push(replace("new")), Err(Refusal::Full));
+}
+
+#[test]
+fn parent_that_has_ended_cannot_push() {
+    let mut queue = Fixture::default();
+    let parent = queue.push("", 0);
+    let job = queue.claim(1, 1).remove(0);
+    let fan_out = || push_all(Some(parent), [keyed("", "", OnConflict::Discard, Some(1))]);
+    let child = queue.try_push(fan_out()).unwrap().id();
+    assert_eq!(queue.try_push(fan_out()), Ok(PushResult::Repeated(child)));
+    queue.report(1, &job, Outcome::Completed);
+    assert_eq!(queue.try_push(fan_out()), Err(Refusal::ParentEnded));
+}
+
+#[test]
+fn idempotency_key_of_a_stored_job_is_stable() {
+    let key = IdempotencyKey::derive(JobId(7), 1_800_000_000_000, b"\x01");
+    assert_eq!(key.to_string(), "92a3188d-5346-86cb-86ab-17a86287f802");
+}
+
+/// A history with every command and outcome of the first samples, which leaves a job in every state.
 fn history() -> Vec<Operation> {
     let report = |job, outcome| Report { job: JobId(job), claim: 8, outcome };
     let mut history: Vec<_> = ["a", "", "", "", "", "f", ""].map(|key| push_to("mail", 2, key, 0)).into();
@@ -304,18 +382,48 @@ fn history() -> Vec<Operation> {
     history
 }
 
+/// A history with the commands and outcomes that the first samples do not have. It sets every field that they
+/// do not have.
+fn later_history() -> Vec<Operation> {
+    let plain = |lane| keyed("", lane, OnConflict::Discard, None);
+    let limited = |reports| Operation::LimitedExchange {
+        queue: "mail".into(),
+        exchange: Exchange { worker: 1, node: 1, reports, limit: 9, is_stopping: false },
+        limits: RunLimits { per_queue: Some(5), per_lane: Some(1) },
+    };
+    let report = |job, outcome| Report { job: JobId(job), claim: 2, outcome };
+    let first = ["a", "b"].map(|key| keyed(key, "", OnConflict::Discard, None));
+    vec![
+        push_all(None, [&first[..], &["x", "x", "y", "", ""].map(plain)].concat()),
+        limited(Vec::new()),
+        push_all(Some(JobId(1)), [keyed("a", "", OnConflict::DiscardIfWaiting, Some(9))]),
+        push_all(None, [keyed("b", "", OnConflict::Replace, None)]),
+        limited(vec![
+            report(3, Outcome::Postponed { delay: 60_000 }),
+            report(5, failed(None)),
+            report(6, failed(None)),
+        ]),
+        Operation::RemoveDead {
+            queue: "mail".into(),
+            retention: Retention { jobs: 1, bytes: 10_000, age: 60_000 },
+        },
+    ]
+}
+
 /// Every later release must decode these commands, and replay them to this state. Never rewrite the files.
 #[test]
 fn stored_commands_replay_to_the_stored_state() {
-    let sample =
-        |name| std::fs::read(format!("{}/tests/data/queues-1/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let mut queue = Fixture::default();
-    for operation in history() {
-        queue.time += 1000;
-        queue.apply(operation);
+    for (directory, history) in [("queues-1", history()), ("queues-2", later_history())] {
+        let path = |name| format!("{}/tests/data/{directory}/{name}", env!("CARGO_MANIFEST_DIR"));
+        let mut queue = Fixture::default();
+        for operation in history.clone() {
+            queue.time += 1000;
+            queue.apply(operation);
+        }
+        let commands: Vec<Command> =
+            Codec::Cbor.decode(&std::fs::read(path("commands.cbor")).unwrap()).unwrap();
+        assert_eq!(commands.into_iter().map(|command| command.0).collect::<Vec<_>>(), history);
+        // Equal bytes show that a state without the later fields is still the one that older releases compute.
+        assert_eq!(to_cbor(&queue.queues).unwrap(), std::fs::read(path("state.cbor")).unwrap());
     }
-    let commands: Vec<Command> = Codec::Cbor.decode(&sample("commands.cbor")).unwrap();
-    assert_eq!(commands.into_iter().map(|command| command.0).collect::<Vec<_>>(), history());
-    let stored: Queues = Codec::Cbor.decode(&sample("state.cbor")).unwrap();
-    assert_eq!((stored.queues, stored.time), (queue.queues.queues, queue.time));
 }

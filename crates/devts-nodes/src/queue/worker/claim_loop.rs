@@ -4,15 +4,16 @@
 //! commands the worker watches the local replica, so it writes nothing while it has nothing to do.
 
 use super::context::Context;
+use super::exchange;
 use super::handler::{self, Handler};
 use super::pacing::Pacing;
 use crate::attempt::{COMMIT_TIMEOUT, first};
+use crate::queue::header::Lane;
 use crate::queue::machine::Queues;
-use crate::queue::machine::command::{
-    ClaimedJob, Command, Exchange, Operation, Outcome, Report, Response, WorkerClaims,
-};
+use crate::queue::machine::command::{ClaimedJob, Exchange, Outcome, Report, WorkerClaims};
 use crate::queue::machine::inspect::WorkerView;
 use crate::queue::machine::state::millis;
+use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use crate::store::StoreError;
 use devts::Feed;
@@ -162,7 +163,8 @@ impl ClaimLoop {
     fn projection(&self) -> impl Fn(&Queues) -> WorkerView + Send + use<> {
         let queue = self.context.queue.clone();
         let worker = self.id;
-        move |queues| queues.worker_view(&queue, worker)
+        let limits = self.context.policy.queue.run_limits;
+        move |queues| queues.worker_view(&queue, worker, limits)
     }
 
     /// Returns how long it is until claims must be renewed, or until a job can be claimed.
@@ -245,7 +247,6 @@ impl ClaimLoop {
             limit,
             is_stopping: node.is_draining(),
         };
-        let command = Command(Operation::Exchange { queue: context.queue.clone(), exchange });
         let sent = node.now();
         // Without a quorum, the call would hold up a stop for its whole timeout.
         let abandon = async {
@@ -253,9 +254,9 @@ impl ClaimLoop {
             node.sleep(COMMIT_TIMEOUT).await;
             Err(StoreError::Unknown)
         };
-        let reply = first(context.store.apply(command), abandon).await;
+        let reply = first(exchange::commit(&context, exchange), abandon).await;
         self.is_in_doubt |= matches!(reply, Err(StoreError::Unknown));
-        let Response::Claims(held) = reply?.0 else { unreachable!("not a response to an exchange") };
+        let held = reply?;
         self.is_in_doubt = false;
         let is_renewal = !self.running.is_empty() && sent >= self.renewed + RENEWAL;
         self.renewed = sent;
@@ -302,8 +303,15 @@ impl ClaimLoop {
     fn start(&mut self, job: ClaimedJob) {
         let id = job.id;
         let (sender, receiver) = oneshot::channel();
-        let future = handler::prepare(&mut self.handler, &job);
         let context = self.context.clone();
+        if Lane::of_payload(&job.payload) != Lane::NONE && context.policy.queue.run_limits.per_lane.is_none()
+        {
+            let text = "its jobs have a `concurrency_key`, which has no effect, because these workers were started \
+                        without `concurrency_per_key`";
+            context.warn("unlimited", text);
+        }
+        let parent = Parent::new(context.node(), &context.queue, id);
+        let future = Box::pin(parent.run(handler::prepare(&mut self.handler, &job)));
         self.running.insert(id, Some(job.claim));
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());

@@ -4,9 +4,11 @@ mod claim_expiry;
 mod claim_loop;
 mod clock;
 mod context;
+mod exchange;
 pub(super) mod handler;
 mod pacing;
 pub(super) mod policy;
+mod retention;
 
 use super::limits::CONCURRENCY;
 use super::machine::Queues;
@@ -80,5 +82,7 @@ async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
     // A random id, so that a restarted process does not inherit claims whose loss must be counted.
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
     let claim_loop = ClaimLoop::new(context.clone(), id, concurrency, handler);
-    first(claim_loop.run(), first(claim_expiry::run(&context, id), clock::run(&context))).await;
+    let upkeep =
+        first(retention::run(&context), first(claim_expiry::run(&context, id), clock::run(&context)));
+    first(claim_loop.run(), upkeep).await;
 }

@@ -5,6 +5,7 @@ use crate::hash::hash_words;
 use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
+use crate::queue::settings::QueueSettings;
 use std::time::Duration;
 
 /// A job that no worker can decode is offered for about 11 hours, which outlasts a rolling upgrade.
@@ -32,6 +33,7 @@ pub(crate) struct Policy {
     pub(crate) max_attempts: u32,
     pub(crate) backoff: Backoff,
     pub(crate) limits: TimeLimits,
+    pub(crate) queue: QueueSettings,
 }
 
 impl Default for Policy {
@@ -40,6 +42,7 @@ impl Default for Policy {
             max_attempts: 20,
             backoff: Backoff { first: Duration::from_secs(1), max: Duration::from_secs(3600) },
             limits: TimeLimits::default(),
+            queue: QueueSettings::default(),
         }
     }
 }

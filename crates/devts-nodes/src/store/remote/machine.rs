@@ -63,6 +63,11 @@ impl MachineRequest {
 
 #[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteStore {
+    /// Returns the node from which this client sends its requests.
+    pub fn cluster(&self) -> &devts::Cluster {
+        &self.cluster
+    }
+
     /// Applies a command to the state machine with this [name](crate::store::Machine::NAME), and returns the
     /// result of [`Machine::encode_reply`](crate::store::Machine::encode_reply).
     ///

@@ -1,0 +1,92 @@
+//! Announces queues that are filling up, through the log and the gauge of bounds.
+//!
+//! Capacities are not stored, so a node announces only the queues that it has pushed to or runs workers for.
+
+use super::capacity::{Amount, Capacity, Usage};
+use super::limits::QUEUES;
+use devts::Cluster;
+use devts::toolkit::{extension, format_size, report_usage};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+/// The two things that a queue holds, each within a capacity of its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Content {
+    Unfinished,
+    Dead,
+}
+
+/// The capacities that were last used on a node, by queue.
+#[derive(Default)]
+struct Capacities(Mutex<BTreeMap<(Content, String), Capacity>>);
+
+/// Records a capacity of a queue that exists, for the next calls of [`all`].
+pub(super) fn remember(node: &Cluster, queue: &str, content: Content, capacity: Capacity) {
+    let capacities = extension::<Capacities>(node);
+    capacities.0.lock().unwrap_or_else(PoisonError::into_inner).insert((content, queue.into()), capacity);
+}
+
+/// Reports the fullest queue for each kind of content, and the number of queues.
+pub(super) fn all(node: &Cluster, usages: &BTreeMap<&str, Usage>) {
+    let capacities = extension::<Capacities>(node);
+    let mut capacities = capacities.0.lock().unwrap_or_else(PoisonError::into_inner);
+    capacities.retain(|(_, queue), _| usages.contains_key(queue.as_str()));
+    for content in [Content::Unfinished, Content::Dead] {
+        let fills = capacities.iter().filter(|((held, _), _)| *held == content);
+        let fills =
+            fills.map(|((_, queue), capacity)| Fill::new(queue, content, *capacity, usages[&**queue]));
+        let empty = Fill::new("", content, Capacity::default(), Usage::default());
+        fills.max_by_key(Fill::percent).unwrap_or(empty).report(node);
+    }
+    let in_use = usages.values().filter(|usage| usage.unfinished.jobs + usage.dead.jobs > 0).count();
+    report_usage(node, "job_queues", in_use as u64, QUEUES, || {
+        "At the limit, no further queue can be created. Use few queues, and a `concurrency_key` per tenant"
+            .into()
+    });
+}
+
+/// How full one queue is.
+pub(super) struct Fill<'a> {
+    queue: &'a str,
+    content: Content,
+    capacity: Capacity,
+    amount: Amount,
+}
+
+impl<'a> Fill<'a> {
+    pub(super) fn new(queue: &'a str, content: Content, capacity: Capacity, usage: Usage) -> Fill<'a> {
+        let amount = match content {
+            Content::Unfinished => usage.unfinished,
+            Content::Dead => usage.dead,
+        };
+        Fill { queue, content, capacity: capacity.beside_others(amount), amount }
+    }
+
+    fn percent(&self) -> u64 {
+        self.capacity.percent(self.amount)
+    }
+
+    pub(super) fn report(&self, node: &Cluster) {
+        let Fill { queue, content, capacity, amount } = self;
+        let (bound, noun, advice) = match content {
+            Content::Unfinished => (
+                "job_queue",
+                "unfinished jobs",
+                "At the limit its pushes fail. Add workers, or raise its `capacity`",
+            ),
+            Content::Dead => (
+                "job_queue_dead_letters",
+                "dead letters",
+                "At the limit the oldest are removed. Retry or delete them with `devts queue`",
+            ),
+        };
+        let (used, limit) = match amount.jobs * 100 / capacity.jobs.max(1) == self.percent() {
+            true => (amount.jobs, capacity.jobs),
+            false => (amount.bytes, capacity.bytes),
+        };
+        report_usage(node, bound, used, limit, || {
+            let size = format_size(usize::try_from(amount.bytes).unwrap_or(usize::MAX));
+            format!("Queue {queue:?} holds {} {noun}, which count as {size}. {advice}", amount.jobs)
+        });
+    }
+}

@@ -1,0 +1,97 @@
+//! How much a queue may hold. Its unfinished jobs and its dead letters are bounded separately, by this rule.
+//!
+//! Each queue has a capacity of its own. The first [`QUEUE_BYTES`] of all queues also share [`SHARED_BYTES`],
+//! which bounds the memory of a service with many queues. So that full queues cannot block a healthy one,
+//! each queue can always use [`RESERVED_BYTES`].
+
+use super::limits::{
+    JOB_BYTES_IF_RAISED, MAX_QUEUE_BYTES, QUEUE_BYTES, QUEUE_JOBS, RESERVED_BYTES, SHARED_BYTES,
+};
+use serde::{Deserialize, Serialize};
+
+/// What a queue holds of one kind: either unfinished jobs or dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Amount {
+    pub(crate) jobs: u64,
+    pub(crate) bytes: u64,
+    /// What the other queues use of [`SHARED_BYTES`].
+    pub(crate) shared_by_others: u64,
+}
+
+/// What a queue holds. It travels between releases as CBOR with named fields, so a new field needs a default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Usage {
+    pub(crate) unfinished: Amount,
+    pub(crate) dead: Amount,
+    pub(crate) running: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Capacity {
+    pub(crate) jobs: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Default for Capacity {
+    fn default() -> Capacity {
+        Capacity { jobs: QUEUE_JOBS, bytes: QUEUE_BYTES }
+    }
+}
+
+impl Capacity {
+    /// Returns the capacity for this many jobs. Beyond the default, the size grows with their number.
+    pub(crate) fn for_jobs(jobs: u64) -> Capacity {
+        let bytes = if jobs > QUEUE_JOBS { jobs.saturating_mul(JOB_BYTES_IF_RAISED) } else { QUEUE_BYTES };
+        Capacity { jobs, bytes: bytes.min(MAX_QUEUE_BYTES) }
+    }
+
+    /// Returns what remains of this capacity while the other queues hold what they do.
+    pub(crate) fn beside_others(self, amount: Amount) -> Capacity {
+        let share = SHARED_BYTES.saturating_sub(amount.shared_by_others).max(RESERVED_BYTES);
+        Capacity { bytes: self.bytes.min(self.bytes.saturating_sub(QUEUE_BYTES) + share), ..self }
+    }
+
+    /// Returns the part that a bulk push may fill. The rest stays free for other pushes, and the usage stays
+    /// below the level that is logged as a warning.
+    pub(crate) fn for_bulk(self) -> Capacity {
+        Capacity { jobs: self.jobs - self.jobs / 4, bytes: self.bytes - self.bytes / 4 }
+    }
+
+    /// Returns whether one more job of this weight fits.
+    pub(crate) fn admits(self, amount: Amount, weight: u64) -> bool {
+        amount.jobs < self.jobs && amount.bytes + weight <= self.bytes
+    }
+
+    pub(crate) fn is_exceeded_by(self, amount: Amount) -> bool {
+        amount.jobs > self.jobs || amount.bytes > self.bytes
+    }
+
+    /// Returns the usage of whichever limit is closer, in percent.
+    pub(crate) fn percent(self, amount: Amount) -> u64 {
+        (amount.jobs * 100 / self.jobs.max(1)).max(amount.bytes * 100 / self.bytes.max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn mebibytes_beside(capacity: Capacity, others: u64) -> u64 {
+        capacity.beside_others(Amount { shared_by_others: others * MIB, ..Amount::default() }).bytes / MIB
+    }
+
+    #[test]
+    fn full_queues_leave_each_other_queue_a_reserve() {
+        let default = [0, 64, 100, 128, 500].map(|others| mebibytes_beside(Capacity::default(), others));
+        assert_eq!(default, [64, 64, 28, 4, 4]);
+    }
+
+    #[test]
+    fn raised_capacity_is_not_shared() {
+        let million = Capacity::for_jobs(1_000_000);
+        assert_eq!([0, 128].map(|others| mebibytes_beside(million, others)), [732, 672]);
+        assert_eq!(Capacity::for_jobs(u64::MAX).bytes, MAX_QUEUE_BYTES);
+    }
+}

@@ -1,0 +1,79 @@
+//! The index of a queue's waiting jobs.
+//!
+//! Jobs are grouped by lane, so that a claim can skip a lane that is at its limit in one step, however many
+//! jobs it has.
+
+use crate::queue::header::Lane;
+use crate::queue::report::JobId;
+use std::collections::BTreeSet;
+
+/// The place of a job in the order of claims: its due time, and then its id.
+pub(super) type Place = (u64, JobId);
+
+const LAST: Place = (u64::MAX, JobId(u64::MAX));
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Waiting {
+    by_lane: BTreeSet<(Lane, Place)>,
+    /// The first job of each lane.
+    heads: BTreeSet<(Place, Lane)>,
+}
+
+impl Waiting {
+    pub(super) fn insert(&mut self, lane: Lane, place: Place) {
+        let head = self.lane_from(lane, 0).next();
+        self.by_lane.insert((lane, place));
+        if head.is_none_or(|head| place < head) {
+            self.heads.insert((place, lane));
+            head.inspect(|head| _ = self.heads.remove(&(*head, lane)));
+        }
+    }
+
+    pub(super) fn remove(&mut self, lane: Lane, place: Place) {
+        self.by_lane.remove(&(lane, place));
+        if self.heads.remove(&(place, lane)) {
+            let next = self.lane_from(lane, 0).next();
+            self.heads.extend(next.map(|head| (head, lane)));
+        }
+    }
+
+    pub(super) fn first(&self) -> Option<Place> {
+        self.heads.first().map(|(place, _)| *place)
+    }
+
+    /// Returns the first job that may start, among the lanes that may start one.
+    ///
+    /// Only running jobs close a lane or block a job, so their number bounds what is skipped.
+    pub(super) fn first_allowed(
+        &self,
+        is_open: impl Fn(Lane) -> bool,
+        may_start: impl Fn(JobId) -> bool,
+    ) -> Option<Place> {
+        let mut first: Option<Place> = None;
+        for (head, lane) in &self.heads {
+            if first.is_some_and(|first| first < *head) {
+                break;
+            }
+            if is_open(*lane) {
+                let candidate = self.lane_from(*lane, 0).find(|(_, id)| may_start(*id));
+                first = first.into_iter().chain(candidate).min();
+            }
+        }
+        first
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = JobId> {
+        self.by_lane.iter().map(|(_, (_, id))| *id)
+    }
+
+    /// Returns the number of jobs that are due at `now`, and the number that are not.
+    pub(super) fn count(&self, now: u64) -> (u64, u64) {
+        let delayed_in = |(_, lane): &(Place, Lane)| self.lane_from(*lane, now.saturating_add(1)).count();
+        let delayed: usize = self.heads.iter().map(delayed_in).sum();
+        ((self.by_lane.len() - delayed) as u64, delayed as u64)
+    }
+
+    fn lane_from(&self, lane: Lane, due: u64) -> impl Iterator<Item = Place> {
+        self.by_lane.range((lane, (due, JobId(0)))..=(lane, LAST)).map(|(_, place)| *place)
+    }
+}

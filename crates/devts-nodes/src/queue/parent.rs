@@ -1,0 +1,86 @@
+//! `Parent`: the job whose handler is running, for the pushes that it makes.
+//!
+//! A handler's future is wrapped so that its job is known during each poll. That works on every runtime, and
+//! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
+
+use super::report::JobId;
+use crate::hash::hash_words;
+use devts::Cluster;
+use devts::toolkit::extension;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+thread_local! {
+    static CURRENT: RefCell<Option<Arc<Parent>>> = const { RefCell::new(None) };
+}
+
+/// Identifies a node by its address in memory, because node ids can repeat in different clusters.
+#[derive(Default)]
+struct NodeIdentity;
+
+/// One attempt of a job.
+pub(super) struct Parent {
+    node: Arc<NodeIdentity>,
+    pub(super) queue: String,
+    pub(super) id: JobId,
+    /// How often the attempt has passed each job to a bulk push, by the hash of the job.
+    occurrences: Mutex<BTreeMap<u64, u64>>,
+    single_pushes: AtomicU64,
+}
+
+impl Parent {
+    pub(super) fn new(node: &Cluster, queue: &str, id: JobId) -> Parent {
+        let node = extension(node);
+        Parent {
+            node,
+            queue: queue.into(),
+            id,
+            occurrences: Mutex::default(),
+            single_pushes: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the attempt that this thread is polling, if its job is in the store of `node`.
+    pub(super) fn current(node: &Cluster) -> Option<Arc<Parent>> {
+        CURRENT.with_borrow(Clone::clone).filter(|parent| Arc::ptr_eq(&parent.node, &extension(node)))
+    }
+
+    /// Runs the handler's future as this attempt.
+    pub(super) async fn run<T>(self, future: impl Future<Output = T>) -> T {
+        let parent = Arc::new(self);
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let _restore = Restore(CURRENT.replace(Some(parent.clone())));
+            future.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    /// Returns the mark by which the store recognizes a job that an earlier attempt has pushed.
+    ///
+    /// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total.
+    pub(super) fn next_mark(&self, job_hash: u64) -> u64 {
+        let mut occurrences = self.occurrences.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = occurrences.entry(job_hash).or_default();
+        *count += 1;
+        hash_words(&[job_hash, *count])
+    }
+
+    /// Counts a push that a retry would repeat, and returns their number.
+    pub(super) fn count_single_push(&self) -> u64 {
+        self.single_pushes.fetch_add(1, Relaxed) + 1
+    }
+}
+
+/// Restores the previous value of [`CURRENT`], even during a panic.
+struct Restore(Option<Arc<Parent>>);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        CURRENT.set(self.0.take());
+    }
+}

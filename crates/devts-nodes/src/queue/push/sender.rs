@@ -1,0 +1,225 @@
+//! `Sender`: commits jobs within the capacity of their queue, and waits for capacity if it may.
+//!
+//! The state machine checks only the [`Bounds`] that a command carries, and counts dead letters towards them.
+//! The sender computes those bounds from the queue's usage, which every reply contains. Without a usage it
+//! sends strict bounds, so a push takes a second command only if the queue is large.
+
+use super::target::{Access, Target};
+use crate::queue::announce::{self, Content, Fill};
+use crate::queue::capacity::{Capacity, Usage};
+use crate::queue::error::QueueError;
+use crate::queue::limits::{QUEUES, SHARED_BYTES};
+use crate::queue::machine::command::{
+    Batch, BatchJob, Bounds, NewJob, OnConflict, Operation, PushReply, PushResult, Refusal,
+};
+use crate::queue::machine::jobs::weight;
+use crate::queue::parent::Parent;
+use crate::queue::report::JobId;
+use crate::store::StoreError;
+use devts::toolkit::Backoff;
+use std::time::Duration;
+
+const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+/// How often a push is repeated after its deadline, while it is refused although the queue seems to have space.
+const LATE_RETRIES: u32 = 3;
+
+/// How a sender groups its jobs into commands.
+pub(super) enum Mode {
+    Single,
+    /// With a parent, the store remembers the jobs for it.
+    Bulk {
+        parent: Option<(String, JobId)>,
+    },
+    /// A bulk push in a cluster in which some instance knows only single pushes.
+    BulkAsSingles,
+}
+
+impl Mode {
+    pub(super) fn bulk(parent: Option<&Parent>) -> Mode {
+        Mode::Bulk { parent: parent.map(|parent| (parent.queue.clone(), parent.id)) }
+    }
+}
+
+pub(super) struct Sender<'a> {
+    target: &'a Target,
+    mode: Mode,
+    usage: Option<Usage>,
+}
+
+impl<'a> Sender<'a> {
+    pub(super) async fn new(target: &'a Target, mode: Mode) -> Result<Sender<'a>, QueueError> {
+        // A remote push asks first in any case, because an older node would apply it without a reply.
+        let usage = match (&target.access, &mode) {
+            (Access::Local(_), Mode::Single) => None,
+            _ => Some(target.usage().await?),
+        };
+        Ok(Sender { target, mode, usage })
+    }
+
+    /// Commits at least the first of `jobs`, for which it waits up to `timeout`. Returns a result for each
+    /// job that it has committed.
+    pub(super) async fn send(
+        &mut self,
+        jobs: &[BatchJob],
+        timeout: Duration,
+    ) -> Result<Vec<PushResult>, QueueError> {
+        let node = self.target.node();
+        let deadline = node.now().saturating_add(timeout);
+        let mut late_retries = 0;
+        loop {
+            let PushReply { results, refusal, usage } = self.commit(jobs).await?;
+            self.usage = Some(usage);
+            self.announce(usage);
+            results.iter().for_each(|result| self.report_duplicate(*result));
+            match refusal {
+                _ if !results.is_empty() => return Ok(results),
+                Some(Refusal::TooManyQueues) => return Err(QueueError::AllFull),
+                Some(Refusal::ParentEnded) => return Err(QueueError::ParentEnded),
+                Some(Refusal::Full) | None => late_retries += u32::from(node.now() >= deadline),
+            }
+            let weight = weight(&jobs[0].job.payload, &jobs[0].job.key);
+            if late_retries > LATE_RETRIES || !self.wait_for_capacity(weight, deadline).await? {
+                return Err(self.full_error(weight));
+            }
+        }
+    }
+
+    /// Returns whether the queue has space for a job of this weight by the deadline.
+    async fn wait_for_capacity(&mut self, weight: u64, deadline: Duration) -> Result<bool, QueueError> {
+        let node = self.target.node();
+        let mut polling = POLLING;
+        while !self.usage.is_some_and(|usage| self.capacity(usage).admits(usage.unfinished, weight)) {
+            if node.now() >= deadline {
+                return Ok(false);
+            }
+            node.sleep(polling.next_delay()).await;
+            self.usage = Some(self.target.usage().await?);
+        }
+        Ok(true)
+    }
+
+    /// Returns how far this sender may fill the queue. While no job is running, waiting would free nothing, so
+    /// a bulk push may then use the whole capacity.
+    fn capacity(&self, usage: Usage) -> Capacity {
+        let capacity = self.target.capacity.beside_others(usage.unfinished);
+        if matches!(self.mode, Mode::Single) || usage.running == 0 { capacity } else { capacity.for_bulk() }
+    }
+
+    fn bounds(&self) -> Bounds {
+        let Some(usage) = self.usage else {
+            let Capacity { jobs, bytes } = self.target.capacity;
+            return Bounds { jobs, bytes, total_bytes: SHARED_BYTES, queues: QUEUES };
+        };
+        let capacity = self.capacity(usage);
+        Bounds {
+            jobs: capacity.jobs.saturating_add(usage.dead.jobs),
+            bytes: capacity.bytes + usage.dead.bytes,
+            total_bytes: u64::MAX,
+            queues: QUEUES,
+        }
+    }
+
+    fn full_error(&self, weight: u64) -> QueueError {
+        let Usage { unfinished, dead, .. } = self.usage.unwrap_or_default();
+        let capacity = self.target.capacity;
+        if capacity.admits(unfinished, weight)
+            && !capacity.beside_others(unfinished).admits(unfinished, weight)
+        {
+            return QueueError::AllFull;
+        }
+        QueueError::Full {
+            queue: self.target.queue.clone(),
+            jobs: unfinished.jobs + dead.jobs,
+            dead: dead.jobs,
+        }
+    }
+
+    async fn commit(&mut self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
+        if let Mode::Bulk { parent } = &self.mode {
+            match self.push_all(jobs, parent.clone()).await {
+                // A parent gets the error instead. Without marks, its retry would push every job again.
+                Err(QueueError::Store(StoreError::NotYet { .. })) if parent.is_none() => {
+                    self.mode = Mode::BulkAsSingles;
+                }
+                reply => return reply,
+            }
+        }
+        self.commit_one(&jobs[0]).await
+    }
+
+    /// Uses the command that every release knows, and a newer one only to resolve a conflict of keys.
+    async fn commit_one(&self, job: &BatchJob) -> Result<PushReply, QueueError> {
+        let reply = self.push(job.job.clone()).await?;
+        let Some(PushResult::Duplicate { id, is_running, .. }) = reply.results.first().copied() else {
+            return Ok(reply);
+        };
+        if matches!(
+            (job.on_conflict, is_running),
+            (OnConflict::Discard, _) | (OnConflict::DiscardIfWaiting, false)
+        ) {
+            return Ok(reply);
+        }
+        match self.push_all(std::slice::from_ref(job), None).await {
+            Err(QueueError::Store(StoreError::NotYet { .. })) => {
+                self.resolve_during_upgrade(&job.job, id).await
+            }
+            reply => reply,
+        }
+    }
+
+    /// Queues a job whose key belongs to `existing`, with the commands that every release knows.
+    async fn resolve_during_upgrade(&self, job: &NewJob, existing: JobId) -> Result<PushReply, QueueError> {
+        self.target.delete_waiting(existing).await?;
+        let reply = self.push(job.clone()).await?;
+        if !matches!(reply.results.first(), Some(PushResult::Duplicate { .. })) {
+            return Ok(reply);
+        }
+        let text = "some instance runs an older release, so the successor of a running job is queued without its \
+                    key, and the two can overlap. This ends with the upgrade";
+        self.target.warn("upgrade", text);
+        self.push(NewJob { key: String::new(), ..job.clone() }).await
+    }
+
+    async fn push(&self, job: NewJob) -> Result<PushReply, QueueError> {
+        self.target
+            .push(Operation::Push { queue: self.target.queue.clone(), job, bounds: self.bounds() })
+            .await
+    }
+
+    async fn push_all(
+        &self,
+        jobs: &[BatchJob],
+        parent: Option<(String, JobId)>,
+    ) -> Result<PushReply, QueueError> {
+        let batch = Batch { jobs: jobs.to_vec(), bounds: self.bounds(), parent };
+        self.target.push(Operation::PushAll { queue: self.target.queue.clone(), batch }).await
+    }
+
+    fn announce(&self, usage: Usage) {
+        let Target { access, queue, capacity } = self.target;
+        match access {
+            Access::Local(store) => announce::remember(store.node(), queue, Content::Unfinished, *capacity),
+            // Only a node with a replica reports its queues periodically.
+            Access::Remote(store) => {
+                Fill::new(queue, Content::Unfinished, *capacity, usage).report(store.cluster())
+            }
+        }
+    }
+
+    /// Counts a discarded job, and logs it if the existing job may not do its work.
+    fn report_duplicate(&self, result: PushResult) {
+        let PushResult::Duplicate { id, is_running, is_different } = result else { return };
+        let text = "jobs that were discarded because of their deduplication key";
+        self.target.node().increment_counter("devts_job_duplicates_total", text, 1);
+        let risk = match (is_running, is_different) {
+            (true, _) => "is already running, and may have read its input",
+            (false, true) => "has different content",
+            (false, false) => return,
+        };
+        let text = format_args!(
+            "discarded a push in favour of job {id}, which has the same `dedup_key` but {risk}. If the latest \
+             push must take effect, use `replace_key`"
+        );
+        self.target.warn("duplicate", text);
+    }
+}

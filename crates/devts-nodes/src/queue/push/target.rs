@@ -1,0 +1,120 @@
+//! `Target`: the queue that a push goes to, in a local replica or behind a node of the store.
+
+use crate::queue::capacity::{Capacity, Usage};
+use crate::queue::error::QueueError;
+use crate::queue::machine::Queues;
+use crate::queue::machine::command::{Command, Operation, PushReply, Response};
+use crate::queue::machine::inspect::Query;
+use crate::queue::report::JobId;
+use crate::store::{Machine, RemoteStore, StoreError, StoreHandle};
+use bytes::Bytes;
+use devts::Cluster;
+use devts::codecs::Codec;
+use devts::errors::RequestError;
+use devts::toolkit::{to_cbor_unchecked, warn_throttled};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Display;
+
+/// A failed request carries only text. These phrases show that a node of the store runs an older release.
+const UNKNOWN_COMMAND: &str = "does not know this command";
+const UNKNOWN_QUERY: &str = "does not know this query";
+
+pub(crate) enum Access {
+    Local(StoreHandle<Queues>),
+    Remote(RemoteStore),
+}
+
+pub(crate) struct Target {
+    pub(crate) access: Access,
+    pub(crate) queue: String,
+    pub(crate) capacity: Capacity,
+}
+
+impl Target {
+    pub(super) fn node(&self) -> &Cluster {
+        match &self.access {
+            Access::Local(store) => store.node(),
+            Access::Remote(store) => store.cluster(),
+        }
+    }
+
+    /// Returns what the queue holds. The result can be slightly out of date.
+    pub(super) async fn usage(&self) -> Result<Usage, QueueError> {
+        let queue = self.queue.clone();
+        match &self.access {
+            Access::Local(store) => Ok(store.read_local(move |queues| queues.usage(&queue)).await?),
+            Access::Remote(store) => {
+                let response = store.query(Queues::NAME, encode(&Query::Usage { queue })).await;
+                let response = response.map_err(|error| remote_error(&error, false))?;
+                Codec::Cbor.decode(&response).map_err(|error| unreadable(error, false))
+            }
+        }
+    }
+
+    /// Applies `Operation::Push` or `Operation::PushAll`.
+    pub(super) async fn push(&self, operation: Operation) -> Result<PushReply, QueueError> {
+        match &self.access {
+            Access::Local(store) => match store.apply(Command(operation)).await?.0 {
+                Response::Pushed(reply) => Ok(reply),
+                Response::Claims(_) | Response::Count(_) => unreachable!("not a response to a push"),
+            },
+            Access::Remote(store) => {
+                let reply = apply_remotely(store, &operation).await?;
+                Codec::Cbor.decode(&reply).map_err(|error| unreadable(error, true))
+            }
+        }
+    }
+
+    pub(super) async fn delete_waiting(&self, job: JobId) -> Result<(), QueueError> {
+        let operation = Operation::DeleteWaiting { queue: self.queue.clone(), jobs: job.into() };
+        match &self.access {
+            Access::Local(store) => Ok(store.apply(Command(operation)).await.map(drop)?),
+            Access::Remote(store) => apply_remotely(store, &operation).await.map(drop),
+        }
+    }
+
+    /// Logs a warning about this queue, throttled separately for each `topic`.
+    pub(super) fn warn(&self, topic: &str, text: impl Display) {
+        let key = format!("{topic} {}", self.queue);
+        warn_throttled(self.node(), module_path!(), &key, format_args!("queue {:?}: {text}", self.queue));
+    }
+}
+
+fn encode(message: &(impl Serialize + DeserializeOwned)) -> Bytes {
+    to_cbor_unchecked(message).expect("strings, bytes and numbers always encode").into()
+}
+
+async fn apply_remotely(store: &RemoteStore, operation: &Operation) -> Result<Bytes, QueueError> {
+    let reply = store.apply(Queues::NAME, encode(operation)).await;
+    reply.map_err(|error| remote_error(&error, RemoteStore::may_have_happened(&error)))
+}
+
+fn remote_error(error: &RequestError, may_be_queued: bool) -> QueueError {
+    match error {
+        RequestError::Remote { to, text }
+            if text.contains(UNKNOWN_COMMAND) || text.contains(UNKNOWN_QUERY) =>
+        {
+            QueueError::Store(StoreError::NotYet { node: *to })
+        }
+        error => QueueError::Remote { reason: error.to_string(), may_be_queued },
+    }
+}
+
+fn unreadable(error: impl Display, may_be_queued: bool) -> QueueError {
+    let reason = format!("the instance runs another release, whose response cannot be decoded: {error}");
+    QueueError::Remote { reason, may_be_queued }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use devts::NodeId;
+
+    #[test]
+    fn unknown_command_is_recognized_in_the_text_of_a_remote_error() {
+        let node = NodeId::new(7).unwrap();
+        let error = RequestError::Remote { to: node, text: StoreError::NotYet { node }.to_string() };
+        assert_eq!(remote_error(&error, false), QueueError::Store(StoreError::NotYet { node }));
+    }
+}

@@ -1,0 +1,53 @@
+//! Removes the dead letters that exceed the retention of their queue.
+//!
+//! Workers do this, because only they know the settings. A queue without workers gains no dead letters beyond
+//! the jobs that were running.
+
+use super::context::Context;
+use crate::queue::announce::{self, Content};
+use crate::queue::machine::command::{Command, Operation, Reply, Response, Retention};
+use crate::queue::machine::state::millis;
+use crate::store::StoreError;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs until the future is dropped. It writes nothing while the dead letters are within their retention.
+pub(super) async fn run(context: &Context) {
+    loop {
+        context.node().sleep(INTERVAL).await;
+        // The next round retries after an error. Dead letters block no push meanwhile, not even during an
+        // upgrade, and the claim loop logs the trouble with the store.
+        _ = remove_excess(context).await;
+    }
+}
+
+async fn remove_excess(context: &Context) -> Result<(), StoreError> {
+    let queue = context.queue.clone();
+    let dead = context
+        .store
+        .read_local(move |queues| Some((queues.first_death(&queue)?, queues.usage(&queue).dead)));
+    let Some((first_death, amount)) = dead.await? else { return Ok(()) };
+    let settings = context.policy.queue;
+    announce::remember(context.node(), &context.queue, Content::Dead, settings.dead_capacity());
+    let capacity = settings.dead_capacity().beside_others(amount);
+    let age = millis(settings.dead_retention);
+    if !capacity.is_exceeded_by(amount)
+        && millis(context.store.time().await?).saturating_sub(first_death) < age
+    {
+        return Ok(());
+    }
+    let retention = Retention { jobs: capacity.jobs, bytes: capacity.bytes, age };
+    let command = Command(Operation::RemoveDead { queue: context.queue.clone(), retention });
+    if let Reply(Response::Count(removed @ 1..)) = context.store.apply(command).await? {
+        let text = format!(
+            "removed the {removed} oldest dead letters, to stay within its limit of {} dead letters, {} MiB and {} \
+             hours. See `dead_capacity` and `dead_retention`",
+            capacity.jobs,
+            capacity.bytes >> 20,
+            settings.dead_retention.as_secs() / 3600
+        );
+        context.warn("removed", text);
+    }
+    Ok(())
+}
