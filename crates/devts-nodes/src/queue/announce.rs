@@ -1,6 +1,7 @@
 //! Announces queues that are filling up, through the log and the gauge of bounds.
 //!
-//! Capacities are not stored, so a node announces only the queues that it has pushed to or runs workers for.
+//! Only the callers know their capacities, so a node announces the queues that it has pushed to or runs workers
+//! for.
 
 use super::capacity::{Amount, Capacity, Usage};
 use super::limits::QUEUES;
@@ -18,10 +19,10 @@ pub(super) enum Content {
 
 /// The capacities that were last used on a node, by queue.
 #[derive(Default)]
-struct Capacities(Mutex<BTreeMap<(Content, String), Capacity>>);
+struct Capacities(Mutex<BTreeMap<(Content, String), Option<Capacity>>>);
 
-/// Records a capacity of a queue that exists, for the next calls of [`all`].
-pub(super) fn remember(node: &Cluster, queue: &str, content: Content, capacity: Capacity) {
+/// Records the setting for a queue that exists, for the next calls of [`all`].
+pub(super) fn remember(node: &Cluster, queue: &str, content: Content, capacity: Option<Capacity>) {
     let capacities = extension::<Capacities>(node);
     capacities.0.lock().unwrap_or_else(PoisonError::into_inner).insert((content, queue.into()), capacity);
 }
@@ -35,7 +36,7 @@ pub(super) fn all(node: &Cluster, usages: &BTreeMap<&str, Usage>) {
         let fills = capacities.iter().filter(|((held, _), _)| *held == content);
         let fills =
             fills.map(|((_, queue), capacity)| Fill::new(queue, content, *capacity, usages[&**queue]));
-        let empty = Fill::new("", content, Capacity::default(), Usage::default());
+        let empty = Fill::new("", content, None, Usage::default());
         fills.max_by_key(Fill::percent).unwrap_or(empty).report(node);
     }
     let in_use = usages.values().filter(|usage| usage.unfinished.jobs + usage.dead.jobs > 0).count();
@@ -54,12 +55,12 @@ pub(super) struct Fill<'a> {
 }
 
 impl<'a> Fill<'a> {
-    pub(super) fn new(queue: &'a str, content: Content, capacity: Capacity, usage: Usage) -> Fill<'a> {
+    pub(super) fn new(queue: &'a str, content: Content, setting: Option<Capacity>, usage: Usage) -> Fill<'a> {
         let amount = match content {
             Content::Unfinished => usage.unfinished,
             Content::Dead => usage.dead,
         };
-        Fill { queue, content, capacity: capacity.beside_others(amount), amount }
+        Fill { queue, content, capacity: usage.capacity(setting).beside_others(amount), amount }
     }
 
     fn percent(&self) -> u64 {

@@ -24,9 +24,21 @@ pub(crate) struct Usage {
     pub(crate) unfinished: Amount,
     pub(crate) dead: Amount,
     pub(crate) running: u64,
+    /// The capacity that a pusher has raised the queue to.
+    pub(crate) raised: Option<Capacity>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+impl Usage {
+    /// Returns the capacity for a caller with this setting.
+    ///
+    /// A caller without a setting follows one that has raised the capacity. Otherwise a large backlog would
+    /// make its pushes fail.
+    pub(crate) fn capacity(self, setting: Option<Capacity>) -> Capacity {
+        setting.or(self.raised).unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Capacity {
     pub(crate) jobs: u64,
     pub(crate) bytes: u64,
@@ -43,6 +55,10 @@ impl Capacity {
     pub(crate) fn for_jobs(jobs: u64) -> Capacity {
         let bytes = if jobs > QUEUE_JOBS { jobs.saturating_mul(JOB_BYTES_IF_RAISED) } else { QUEUE_BYTES };
         Capacity { jobs, bytes: bytes.min(MAX_QUEUE_BYTES) }
+    }
+
+    pub(crate) fn at_least(self, other: Capacity) -> Capacity {
+        Capacity { jobs: self.jobs.max(other.jobs), bytes: self.bytes.max(other.bytes) }
     }
 
     /// Returns what remains of this capacity while the other queues hold what they do.

@@ -43,12 +43,12 @@ use serde::de::DeserializeOwned;
 #[derive(Clone, Debug)]
 pub struct RemoteQueues {
     store: RemoteStore,
-    capacity: Capacity,
+    capacity: Option<Capacity>,
 }
 
 impl From<RemoteStore> for RemoteQueues {
     fn from(store: RemoteStore) -> RemoteQueues {
-        RemoteQueues { store, capacity: Capacity::default() }
+        RemoteQueues { store, capacity: None }
     }
 }
 
@@ -57,7 +57,7 @@ impl RemoteQueues {
     /// Sets the [capacity](super::Queue::capacity) that the pushes of this client assume for their queue.
     #[must_use]
     pub fn capacity(mut self, jobs: u64) -> RemoteQueues {
-        self.capacity = Capacity::for_jobs(jobs);
+        self.capacity = Some(Capacity::for_jobs(jobs));
         self
     }
 

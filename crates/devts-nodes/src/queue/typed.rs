@@ -18,7 +18,7 @@ use std::time::Duration;
 /// A queue of jobs of type `T`. Created by [`QueuesHandle::queue`](super::QueuesHandle::queue), and cheap to
 /// clone.
 ///
-/// Its settings are not stored. They apply to the pushes and workers of this value and its clones.
+/// Its settings apply to the pushes and workers of this value and its clones.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -51,9 +51,12 @@ impl<T> Queue<T> {
     ///
     /// A queue is also full at 64 MiB. Beyond 100 000 jobs, this call raises that limit to 768 bytes per job,
     /// which allows for jobs that encode to 240 bytes on average. See [`Queue::capacity_bytes`].
+    ///
+    /// Once a queue makes use of a raised capacity, that capacity also applies to pushes without a setting, on
+    /// all instances, until the queue is empty.
     #[must_use]
     pub fn capacity(mut self, jobs: u64) -> Queue<T> {
-        self.policy.queue.jobs = jobs;
+        self.policy.queue.jobs = Some(jobs);
         self
     }
 

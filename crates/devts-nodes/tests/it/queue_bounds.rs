@@ -54,7 +54,7 @@ fn queue_is_announced_at_80_percent() {
 
 #[test]
 #[ignore = "slow"]
-fn two_full_queues_do_not_block_a_third() {
+fn full_queues_block_neither_another_queue_nor_a_raised_capacity() {
     block_on(1, async |runtime| {
         let store = Store::on(runtime.disk(Path::new("store"))?).machine::<Queues>();
         let queues = QueuesHandle::from(devts::join((), store).expect(1).runtime(runtime.clone()).await?);
@@ -72,6 +72,14 @@ fn two_full_queues_do_not_block_a_third() {
         assert!(matches!(fill("first").await, (261, QueueError::Full { .. })));
         assert!(matches!(fill("second").await, (261, QueueError::Full { .. })));
         assert_eq!(fill("third").await, (16, QueueError::AllFull));
+
+        let raised = queues.queue::<Bytes>("first").capacity(1_000_000);
+        assert_eq!(raised.push_all([large.clone(), large.clone()]).await?.queued, 2);
+        queues
+            .queue::<Bytes>("first")
+            .push(large)
+            .await
+            .expect("the raised capacity applies to every caller");
         devts::Result::Ok(())
     })
     .unwrap();

@@ -34,8 +34,9 @@ impl TryFrom<AnyCommand> for OldCommand {
 
     fn try_from(AnyCommand::Known(command): AnyCommand) -> std::result::Result<OldCommand, &'static str> {
         let text = format!("{command:?}");
-        let is_new =
-            ["PushAll", "LimitedExchange", "RemoveDead", "Postponed"].iter().any(|name| text.contains(name));
+        let is_new = ["PushAll", "LimitedExchange", "RemoveDead", "Raise", "Postponed"]
+            .iter()
+            .any(|name| text.contains(name));
         if is_new { Err("unknown variant") } else { Ok(OldCommand(command)) }
     }
 }

@@ -7,7 +7,7 @@
 //! A release cannot be rolled back once a command that it added has been applied. So callers use the oldest
 //! command that does what they need.
 
-use crate::queue::capacity::Usage;
+use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::report::{JobId, Selection};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,7 @@ pub(crate) enum Operation {
     PushAll { queue: String, batch: Batch },
     LimitedExchange { queue: String, exchange: Exchange, limits: RunLimits },
     RemoveDead { queue: String, retention: Retention },
+    Raise { queue: String, capacity: Capacity },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -75,6 +75,7 @@ impl Queues {
             }),
             dead: amount(|jobs| (jobs.dead().len() as u64, jobs.dead_bytes())),
             running: self.queues.get(name).map_or(0, |queue| queue.jobs.count_running()),
+            raised: self.queues.get(name).and_then(|queue| queue.raised),
         }
     }
 

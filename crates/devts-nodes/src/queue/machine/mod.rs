@@ -64,6 +64,10 @@ impl Machine for Queues {
             Operation::RemoveDead { queue, retention } => {
                 self.count(&queue, |queue| queue.remove_dead(retention, time))
             }
+            Operation::Raise { queue, capacity } => self.count(&queue, |queue| {
+                queue.raised = Some(capacity);
+                1
+            }),
             Operation::Expire { queue, expiry } => self.count(&queue, |queue| queue.expire(expiry, at)),
             Operation::RetryDead { queue, jobs } => self.count(&queue, |queue| queue.retry_dead(jobs, time)),
             Operation::DeleteDead { queue, jobs } => self.count(&queue, |queue| queue.delete_dead(jobs)),

@@ -73,7 +73,10 @@ impl Queues {
         if !self.make_space_for(name, bounds.queues) {
             return Err(Refusal::TooManyQueues);
         }
-        let jobs = &mut self.queues.entry(name.into()).or_default().jobs;
+        let QueueState { jobs, raised, .. } = self.queues.entry(name.into()).or_default();
+        if jobs.len() == 0 {
+            *raised = None;
+        }
         for predecessor in &running {
             jobs.update(*predecessor, |job| {
                 job.is_exclusive = true;

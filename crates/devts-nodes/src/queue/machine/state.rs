@@ -4,6 +4,7 @@ use super::command::{
     ClaimedJob, Clock, Exchange, Expiry, Outcome, Report, Retention, RunLimits, WorkerClaims,
 };
 use super::jobs::{Job, Jobs, State, is_default};
+use crate::queue::capacity::Capacity;
 use crate::queue::report::{JobId, Selection};
 use crate::store::At;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,9 @@ pub(super) struct QueueState {
     /// The dead letters that the retention has removed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) dead_removed: u64,
+    /// The capacity for callers that have no setting. A push into the empty queue resets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) raised: Option<Capacity>,
 }
 
 /// A worker that holds jobs.

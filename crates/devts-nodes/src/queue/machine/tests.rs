@@ -5,6 +5,7 @@ use super::command::{
     Batch, BatchJob, Bounds, ClaimedJob, Clock, Command, Exchange, Expiry, NewJob, OnConflict, Operation,
     Outcome, PushResult, Refusal, Report, Response, Retention, RunLimits,
 };
+use crate::queue::capacity::Capacity;
 use crate::queue::header::{Header, Lane};
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::limits;
@@ -407,6 +408,7 @@ fn later_history() -> Vec<Operation> {
             queue: "mail".into(),
             retention: Retention { jobs: 1, bytes: 10_000, age: 60_000 },
         },
+        Operation::Raise { queue: "mail".into(), capacity: Capacity { jobs: 1_000_000, bytes: 1 << 29 } },
     ]
 }
 

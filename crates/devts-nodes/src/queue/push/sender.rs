@@ -70,6 +70,7 @@ impl<'a> Sender<'a> {
             let PushReply { results, refusal, usage } = self.commit(jobs).await?;
             self.usage = Some(usage);
             self.announce(usage);
+            self.share_raised_capacity(usage).await;
             results.iter().for_each(|result| self.report_duplicate(*result));
             match refusal {
                 _ if !results.is_empty() => return Ok(results),
@@ -101,13 +102,13 @@ impl<'a> Sender<'a> {
     /// Returns how far this sender may fill the queue. While no job is running, waiting would free nothing, so
     /// a bulk push may then use the whole capacity.
     fn capacity(&self, usage: Usage) -> Capacity {
-        let capacity = self.target.capacity.beside_others(usage.unfinished);
+        let capacity = usage.capacity(self.target.capacity).beside_others(usage.unfinished);
         if matches!(self.mode, Mode::Single) || usage.running == 0 { capacity } else { capacity.for_bulk() }
     }
 
     fn bounds(&self) -> Bounds {
         let Some(usage) = self.usage else {
-            let Capacity { jobs, bytes } = self.target.capacity;
+            let Capacity { jobs, bytes } = self.target.capacity.unwrap_or_default();
             return Bounds { jobs, bytes, total_bytes: SHARED_BYTES, queues: QUEUES };
         };
         let capacity = self.capacity(usage);
@@ -120,8 +121,8 @@ impl<'a> Sender<'a> {
     }
 
     fn full_error(&self, weight: u64) -> QueueError {
-        let Usage { unfinished, dead, .. } = self.usage.unwrap_or_default();
-        let capacity = self.target.capacity;
+        let usage @ Usage { unfinished, dead, .. } = self.usage.unwrap_or_default();
+        let capacity = usage.capacity(self.target.capacity);
         if capacity.admits(unfinished, weight)
             && !capacity.beside_others(unfinished).admits(unfinished, weight)
         {
@@ -169,7 +170,9 @@ impl<'a> Sender<'a> {
 
     /// Queues a job whose key belongs to `existing`, with the commands that every release knows.
     async fn resolve_during_upgrade(&self, job: &NewJob, existing: JobId) -> Result<PushReply, QueueError> {
-        self.target.delete_waiting(existing).await?;
+        self.target
+            .apply(Operation::DeleteWaiting { queue: self.target.queue.clone(), jobs: existing.into() })
+            .await?;
         let reply = self.push(job.clone()).await?;
         if !matches!(reply.results.first(), Some(PushResult::Duplicate { .. })) {
             return Ok(reply);
@@ -193,6 +196,16 @@ impl<'a> Sender<'a> {
     ) -> Result<PushReply, QueueError> {
         let batch = Batch { jobs: jobs.to_vec(), bounds: self.bounds(), parent };
         self.target.push(Operation::PushAll { queue: self.target.queue.clone(), batch }).await
+    }
+
+    /// Stores a raised capacity shortly before the queue outgrows the one that other callers assume.
+    async fn share_raised_capacity(&self, usage: Usage) {
+        let assumed = usage.capacity(None);
+        let capacity = assumed.at_least(usage.capacity(self.target.capacity));
+        if capacity != assumed && assumed.for_bulk().is_exceeded_by(usage.unfinished) {
+            // The jobs are queued in any case, and the next push retries this.
+            _ = self.target.apply(Operation::Raise { queue: self.target.queue.clone(), capacity }).await;
+        }
     }
 
     fn announce(&self, usage: Usage) {

@@ -5,7 +5,6 @@ use crate::queue::error::QueueError;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, PushReply, Response};
 use crate::queue::machine::inspect::Query;
-use crate::queue::report::JobId;
 use crate::store::{Machine, RemoteStore, StoreError, StoreHandle};
 use bytes::Bytes;
 use devts::Cluster;
@@ -28,7 +27,8 @@ pub(crate) enum Access {
 pub(crate) struct Target {
     pub(crate) access: Access,
     pub(crate) queue: String,
-    pub(crate) capacity: Capacity,
+    /// The caller's setting.
+    pub(crate) capacity: Option<Capacity>,
 }
 
 impl Target {
@@ -66,8 +66,8 @@ impl Target {
         }
     }
 
-    pub(super) async fn delete_waiting(&self, job: JobId) -> Result<(), QueueError> {
-        let operation = Operation::DeleteWaiting { queue: self.queue.clone(), jobs: job.into() };
+    /// Applies a command whose reply is not needed.
+    pub(super) async fn apply(&self, operation: Operation) -> Result<(), QueueError> {
         match &self.access {
             Access::Local(store) => Ok(store.apply(Command(operation)).await.map(drop)?),
             Access::Remote(store) => apply_remotely(store, &operation).await.map(drop),

@@ -24,15 +24,14 @@ pub(super) async fn run(context: &Context) {
 
 async fn remove_excess(context: &Context) -> Result<(), StoreError> {
     let queue = context.queue.clone();
-    let dead = context
-        .store
-        .read_local(move |queues| Some((queues.first_death(&queue)?, queues.usage(&queue).dead)));
-    let Some((first_death, amount)) = dead.await? else { return Ok(()) };
+    let dead =
+        context.store.read_local(move |queues| Some((queues.first_death(&queue)?, queues.usage(&queue))));
+    let Some((first_death, usage)) = dead.await? else { return Ok(()) };
     let settings = context.policy.queue;
-    announce::remember(context.node(), &context.queue, Content::Dead, settings.dead_capacity());
-    let capacity = settings.dead_capacity().beside_others(amount);
+    announce::remember(context.node(), &context.queue, Content::Dead, Some(settings.dead_capacity(usage)));
+    let capacity = settings.dead_capacity(usage).beside_others(usage.dead);
     let age = millis(settings.dead_retention);
-    if !capacity.is_exceeded_by(amount)
+    if !capacity.is_exceeded_by(usage.dead)
         && millis(context.store.time().await?).saturating_sub(first_death) < age
     {
         return Ok(());
