@@ -21,6 +21,9 @@ struct Jobs;
 #[doc = include_str!("../../docs/operating-queues.md")]
 struct OperatingQueues;
 
+#[doc = include_str!("../../docs/workers.md")]
+struct Workers;
+
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;
 

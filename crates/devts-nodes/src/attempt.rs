@@ -5,11 +5,15 @@
 //!
 //! This module uses only the public API of `devts`.
 
+pub(crate) mod retry;
+pub(crate) mod watch;
+
 use crate::panic::panic_message;
 use devts::Cluster;
 use devts::operations::StopGuard;
 use futures_util::FutureExt;
 use futures_util::future::select;
+use retry::{Decision, When};
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -51,6 +55,10 @@ pub(crate) enum AttemptResult {
     Completed,
     /// The job returned an error, panicked or timed out. Contains the cause.
     Failed(String),
+    /// The job returned `Retry::never`. Contains the cause.
+    FailedPermanently(String),
+    /// The job asked to run again later. Contains its error, for callers that cannot grant that.
+    Postponed(When, String),
     GraceExpired,
 }
 
@@ -67,7 +75,7 @@ pub(crate) async fn run<E>(
     let job = async {
         match catch_panic(job).await {
             Ok(Ok(Ok(()))) => Ok(AttemptResult::Completed),
-            Ok(Ok(Err(error))) => Ok(AttemptResult::Failed(describe(&error))),
+            Ok(Ok(Err(error))) => Ok(classify(&error)),
             Ok(Err(not_started)) => Err(not_started),
             Err(cause) => Ok(AttemptResult::Failed(cause)),
         }
@@ -91,10 +99,14 @@ pub(crate) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T,
     result.map_err(|panic| format!("it panicked: {}", panic_message(&*panic)))
 }
 
-/// Formats an error with all of its sources.
-fn describe(error: &devts::Error) -> String {
-    let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
-    causes.join(": ")
+/// Formats an error with all of its sources, and follows the outermost `Retry` among them.
+fn classify(error: &devts::Error) -> AttemptResult {
+    let cause = error.chain().map(ToString::to_string).collect::<Vec<_>>().join(": ");
+    match error.chain().find_map(|source| source.downcast_ref::<Decision>()) {
+        None => AttemptResult::Failed(cause),
+        Some(Decision::Never(_)) => AttemptResult::FailedPermanently(cause),
+        Some(Decision::Later(when)) => AttemptResult::Postponed(*when, cause),
+    }
 }
 
 /// Returns the output of whichever future completes first. `preferred` wins a tie.

@@ -4,10 +4,14 @@ use super::machine::Queues;
 use super::machine::command::{Command, Operation, Response};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
 use super::typed::Queue;
+use super::upkeep;
 use crate::store::{Store, StoreError, StoreHandle};
 use devts::NodeHandle;
 
 /// A handle to the job queues of a [`Store`], for use from any task. Cheap to clone.
+///
+/// From its first handle on, a node returns the jobs of dead workers to their queues and logs jobs that no
+/// worker takes, even if it runs no workers itself.
 ///
 /// See the [module documentation](super) for how to start the store. This example retries the dead letters of
 /// all queues:
@@ -31,12 +35,13 @@ pub struct QueuesHandle {
 
 impl From<NodeHandle<Store<Queues>>> for QueuesHandle {
     fn from(node: NodeHandle<Store<Queues>>) -> QueuesHandle {
-        QueuesHandle { store: node.into() }
+        StoreHandle::from(node).into()
     }
 }
 
 impl From<StoreHandle<Queues>> for QueuesHandle {
     fn from(store: StoreHandle<Queues>) -> QueuesHandle {
+        upkeep::start(&store);
         QueuesHandle { store }
     }
 }

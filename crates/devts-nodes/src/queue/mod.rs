@@ -75,8 +75,10 @@ mod report;
 mod settings;
 mod typed;
 mod typed_workers;
+mod upkeep;
 mod worker;
 
+pub use crate::attempt::retry::Retry;
 pub use error::QueueError;
 pub use handle::QueuesHandle;
 pub use idempotency::IdempotencyKey;

@@ -1,30 +1,39 @@
 //! The methods of `Queue` that configure attempts and start workers.
 
+use super::limits::CONCURRENCY;
 use super::typed::Queue;
 use super::worker::Workers;
 use super::worker::handler::{Attempt, Handler};
 use super::worker::policy::Backoff;
+use super::worker::threads::Threads;
 use crate::attempt::MAX_DURATION;
 use devts::codecs::Codec;
 use devts::process::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl<T> Queue<T> {
-    /// Sets the number of failed attempts after which a job becomes a dead letter. Default: 20, which takes
-    /// about six hours with the default backoff.
+    /// Sets the number of failed attempts after which a job becomes a dead letter.
+    ///
+    /// By default, a job is retried until its [delays](Queue::backoff) add up to three weeks, and gets at least
+    /// 20 attempts. With the default backoff, 5 attempts take about 10 s, 12 take half an hour, and each
+    /// further one adds 45 minutes.
     ///
     /// A job always gets one attempt. A value of 1 does not mean at most once, because a job whose worker
     /// crashes still runs again.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Queue<T> {
-        self.policy.max_attempts = attempts;
+        self.policy.max_attempts = Some(attempts);
         self
     }
 
     /// Sets the delay before the first retry, which doubles for each further retry up to `max`. Jitter
     /// shortens each delay by up to half. Default: 1 s and 1 hour.
+    ///
+    /// `max` is therefore how long a job can still wait after an outage has ended. Without
+    /// [`max_attempts`](Queue::max_attempts), a `max` below 1 s applies only to the first 20 attempts.
     #[must_use]
     pub fn backoff(mut self, first: Duration, max: Duration) -> Queue<T> {
         self.policy.backoff = Backoff { first, max };
@@ -34,7 +43,8 @@ impl<T> Queue<T> {
     /// Limits the duration of each attempt. Default: no limit.
     ///
     /// An attempt that exceeds the limit is dropped at its next `.await`, and has failed. Without a limit, a
-    /// handler that hangs keeps its job, which shows in [`running_age`](super::QueueStats::running_age).
+    /// handler that hangs keeps its job. That is logged, and shows in
+    /// [`running_age`](super::QueueStats::running_age).
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Queue<T> {
         self.policy.limits.timeout = Some(limit.min(MAX_DURATION));
@@ -58,7 +68,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     ///
     /// `concurrency` is limited to 1024. The handler is cloned for each job, so it can capture state with
     /// `async move`. It returns `()`, or a `Result` whose error converts to `Box<dyn Error + Send + Sync>`. A
-    /// job that returns an error or panics is retried.
+    /// job that returns an error or panics is retried, unless the error is a [`Retry`](super::Retry) that says
+    /// otherwise.
     ///
     /// ```no_run
     /// # #[derive(Clone)] struct Mailer;
@@ -71,8 +82,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// # }
     /// ```
     ///
-    /// A handler must not block its thread. If all threads of the runtime are blocked for 10 s, the worker
-    /// loses its claims, and its jobs also run elsewhere.
+    /// Use [`Queue::blocking_workers`] for synchronous code. An async handler that blocks its thread stalls
+    /// the instance, which can then lose its claims. It is logged after one second.
     ///
     /// # Cancel safety
     ///
@@ -101,6 +112,61 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
         F: FnOnce(T, Attempt) -> W + Clone + Send + 'static,
         W: Future<Output: Outcome> + Send + 'static,
     {
+        self.spawn_workers(concurrency, Arc::default(), handler)
+    }
+
+    /// Like [`Queue::workers`], for synchronous code that computes for a long time or does blocking I/O.
+    ///
+    /// Each call runs on the runtime's pool for blocking work, so the instance keeps serving requests and
+    /// renewing its claims. At most `concurrency` calls run at a time.
+    ///
+    /// ```no_run
+    /// # fn example(exports: devts_nodes::queue::Queue<String>) {
+    /// exports.blocking_workers(2, |path| std::fs::copy(&path, format!("{path}.bak")));
+    /// # }
+    /// ```
+    ///
+    /// # Timeouts, stops and panics
+    ///
+    /// A call cannot be interrupted. When the [timeout](Queue::timeout) or the
+    /// [grace period](Queue::grace_period) expires, the attempt ends as it does for an async handler, but the
+    /// call continues and its result is discarded. It counts towards `concurrency` until it returns, and can
+    /// overlap with the next attempt of its job. A panic fails the attempt.
+    pub fn blocking_workers<F, O>(&self, concurrency: usize, handler: F) -> Workers
+    where
+        F: FnOnce(T) -> O + Clone + Send + 'static,
+        O: Outcome,
+    {
+        self.blocking_workers_with(concurrency, move |job, _| handler(job))
+    }
+
+    /// Like [`Queue::blocking_workers`], for a handler that also needs its [`Attempt`].
+    ///
+    /// ```no_run
+    /// # fn example(reports: devts_nodes::queue::Queue<String>) {
+    /// reports.blocking_workers_with(2, |text, attempt| {
+    ///     std::fs::write(format!("reports/{}.txt", attempt.idempotency_key), text)
+    /// });
+    /// # }
+    /// ```
+    pub fn blocking_workers_with<F, O>(&self, concurrency: usize, handler: F) -> Workers
+    where
+        F: FnOnce(T, Attempt) -> O + Clone + Send + 'static,
+        O: Outcome,
+    {
+        let threads = Arc::<Threads>::default();
+        let store = self.store.clone();
+        self.spawn_workers(concurrency, threads.clone(), move |job, attempt: Attempt| {
+            let call = Box::new(move || handler(job, attempt).into_result());
+            threads.call(store, concurrency.min(CONCURRENCY), attempt.id, call)
+        })
+    }
+
+    fn spawn_workers<F, W>(&self, concurrency: usize, threads: Arc<Threads>, handler: F) -> Workers
+    where
+        F: FnOnce(T, Attempt) -> W + Clone + Send + 'static,
+        W: Future<Output: Outcome> + Send + 'static,
+    {
         let handler: Handler = Box::new(move |payload, attempt| {
             let handler = handler.clone();
             Box::pin(async move {
@@ -108,6 +174,6 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
                 Ok(handler(job, attempt).await.into_result())
             })
         });
-        Workers::spawn(&self.store, &self.name, self.policy, concurrency, handler)
+        Workers::spawn(&self.store, &self.name, self.policy, concurrency, handler, threads)
     }
 }

@@ -71,6 +71,7 @@ const LAYERS: &[&str] = &[
     "queue::machine",
     "queue::settings",
     "queue::push",
+    "queue::upkeep",
     "queue::worker",
     "queue::typed",
     "queue::typed_workers",

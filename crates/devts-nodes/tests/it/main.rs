@@ -75,5 +75,6 @@ mod store_timers;
 mod store_traffic;
 mod store_upgrades;
 mod updates;
+mod workers;
 
 use sessions_public_api::kv;

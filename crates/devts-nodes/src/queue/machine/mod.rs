@@ -12,6 +12,7 @@ mod push;
 pub(super) mod state;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod waiting;
 
 use crate::queue::announce;

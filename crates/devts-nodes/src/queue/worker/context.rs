@@ -1,6 +1,8 @@
-//! What the tasks of one worker share: its queue, its settings and the request to stop.
+//! What the tasks of one worker share: its queue, its settings, its attempts and the request to stop.
 
 use super::policy::Policy;
+use super::running::Running;
+use super::threads::Threads;
 use crate::attempt::first;
 use crate::queue::machine::Queues;
 use crate::store::StoreHandle;
@@ -11,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::Shared;
 use std::fmt::Display;
 use std::future::pending;
+use std::sync::Arc;
 
 pub(super) struct Context {
     pub(super) store: StoreHandle<Queues>,
@@ -18,6 +21,8 @@ pub(super) struct Context {
     pub(super) policy: Policy,
     /// Receives the request of `Workers::stop`. It is closed without one if the handle is dropped.
     pub(super) stop: Shared<oneshot::Receiver<()>>,
+    pub(super) running: Running,
+    pub(super) threads: Arc<Threads>,
 }
 
 impl Context {

@@ -1,15 +1,22 @@
 //! Calls the user's handler on a claimed job, and turns the result into an outcome for the queue.
 
 use super::context::Context;
-use super::policy::undecodable;
+use super::policy::{failed_permanently, is_postponed_for_long, postponement, undecodable};
+use super::running::Watched;
+use crate::attempt::retry::When;
 use crate::attempt::{self, AttemptResult, catch_panic};
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
+use crate::queue::machine::state::millis;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::errors::DecodeError;
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+/// How long a job that got no thread keeps its slot, so that the worker does not race through the backlog.
+const NO_THREAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// Describes the current attempt to a handler of [`Queue::workers_with`](crate::queue::Queue::workers_with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +27,7 @@ pub struct Attempt {
     /// A globally unique key that is the same in every attempt of the job.
     pub idempotency_key: IdempotencyKey,
     /// One more than the number of attempts in which the handler has failed. A run that was interrupted by a
-    /// crash or a stop is repeated with the same number.
+    /// crash or a stop, or that was [postponed](crate::queue::Retry::after), is repeated with the same number.
     pub number: u32,
 }
 
@@ -49,16 +56,63 @@ pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) 
     let outcome = catch_panic(outcome_of(context, job, future)).await;
     let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
+    if outcome != Outcome::Completed
+        && log_abandoned_calls(context)
+        && matches!(outcome, Outcome::Postponed { .. })
+    {
+        context.node().sleep(NO_THREAD_PAUSE).await;
+    }
     outcome
 }
 
 async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> Outcome {
-    match attempt::run(context.node(), context.policy.limits, context.draining(), future).await {
-        Ok(AttemptResult::Completed) => Outcome::Completed,
+    let watched = Watched::start(context, job.id);
+    let limits = context.policy.limits;
+    let result = attempt::run(context.node(), limits, context.draining(), watched.measure(future)).await;
+    match result {
+        Ok(AttemptResult::Completed) => {
+            watched.completed();
+            Outcome::Completed
+        }
+        Ok(AttemptResult::FailedPermanently(cause)) => failed_permanently(cause),
+        Ok(AttemptResult::Postponed(when, cause)) => postpone(context, job, when, &cause).await,
         Ok(AttemptResult::Failed(cause)) => context.policy.failed(job, cause),
         Ok(AttemptResult::GraceExpired) => Outcome::Released,
         Err(error) => undecodable(job, &error.to_string()),
     }
+}
+
+async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) -> Outcome {
+    // The call fails only on a node that is stopping, and can no longer record an outcome.
+    let Ok(time) = context.store.time().await else { return Outcome::Released };
+    let Some(delay) = postponement(when, time) else {
+        return context.policy.failed(job, format!("it cannot be postponed by more than 365 days: {cause}"));
+    };
+    let age = time.saturating_sub(Duration::from_millis(job.pushed));
+    if is_postponed_for_long(age, delay) {
+        let text = format!(
+            "job {} was pushed {} h ago, and is still being postponed: {cause}. That uses no attempt, so it \
+             can go on for ever. To end it, run `devts queue delete` with `--waiting`",
+            job.id,
+            age.as_secs() / 3600
+        );
+        context.warn("postponed", text);
+    }
+    Outcome::Postponed { delay: millis(delay) }
+}
+
+/// Returns whether there are any.
+fn log_abandoned_calls(context: &Context) -> bool {
+    let jobs = context.threads.abandoned();
+    let Some(oldest) = jobs.first() else { return false };
+    let text = format!(
+        "{} calls of the handler have not returned although their attempts have ended, the oldest for job \
+         {oldest}. A thread cannot be interrupted, so they count towards the concurrency until they return. If \
+         they hang, restart this instance, and give the calls that they wait for a timeout",
+        jobs.len()
+    );
+    context.warn("abandoned", text);
+    true
 }
 
 fn log(context: &Context, id: JobId, outcome: &Outcome) {

@@ -1,17 +1,18 @@
 //! Workers: the tasks that claim and run the jobs of a queue.
 
-mod claim_expiry;
 mod claim_loop;
-mod clock;
 mod context;
 mod exchange;
 pub(super) mod handler;
 mod pacing;
 pub(super) mod policy;
 mod retention;
+mod running;
+pub(super) mod threads;
 
 use super::limits::CONCURRENCY;
 use super::machine::Queues;
+use super::upkeep::LocalWorker;
 use crate::attempt::first;
 use crate::store::StoreHandle;
 use claim_loop::ClaimLoop;
@@ -20,7 +21,9 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use handler::Handler;
 use policy::Policy;
+use running::Running;
 use std::sync::Arc;
+use threads::Threads;
 
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
 ///
@@ -59,11 +62,18 @@ impl Workers {
         policy: Policy,
         concurrency: usize,
         handler: Handler,
+        threads: Arc<Threads>,
     ) -> Workers {
         let (stop, stop_request) = oneshot::channel();
         let (alive, stopped) = oneshot::channel();
-        let context =
-            Context { store: store.clone(), queue: queue.into(), policy, stop: stop_request.shared() };
+        let context = Context {
+            store: store.clone(),
+            queue: queue.into(),
+            policy,
+            stop: stop_request.shared(),
+            running: Running::default(),
+            threads,
+        };
         if concurrency > CONCURRENCY {
             let text = format!(
                 "runs {CONCURRENCY} jobs at a time instead of {concurrency}, which exceeds the limit"
@@ -81,8 +91,7 @@ impl Workers {
 async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
     // A random id, so that a restarted process does not inherit claims whose loss must be counted.
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
+    let _local = LocalWorker::register(context.node(), id);
     let claim_loop = ClaimLoop::new(context.clone(), id, concurrency, handler);
-    let upkeep =
-        first(retention::run(&context), first(claim_expiry::run(&context, id), clock::run(&context)));
-    first(claim_loop.run(), upkeep).await;
+    first(claim_loop.run(), first(retention::run(&context), running::watch(&context))).await;
 }

@@ -1,6 +1,7 @@
 //! The settings of a worker, and how it turns a failure into a retry or a dead letter.
 
-use crate::attempt::TimeLimits;
+use crate::attempt::retry::When;
+use crate::attempt::{MAX_DURATION, TimeLimits};
 use crate::hash::hash_words;
 use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
@@ -8,8 +9,15 @@ use crate::queue::machine::state::millis;
 use crate::queue::settings::QueueSettings;
 use std::time::Duration;
 
-/// A job that no worker can decode is offered for about 11 hours, which outlasts a rolling upgrade.
-const MAX_REJECTIONS: u32 = 100;
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// Without `max_attempts`, a job is retried until its delays add up to this. That outlasts an outage, and a bug
+/// that is deployed before a holiday.
+const RETRY_PERIOD: Duration = Duration::from_secs(21 * 24 * 3600);
+/// Without `max_attempts`, a job gets this many attempts however long its delays are.
+const MIN_ATTEMPTS: u32 = 20;
+/// Keeps a job that can run again indefinitely, or for weeks, from doing so in a tight loop.
+const MIN_DELAY: Duration = Duration::from_secs(1);
 const REJECTION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(600) };
 
 #[derive(Clone, Copy, Debug)]
@@ -19,18 +27,44 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
+    /// Returns the longest delay after a failure that had `earlier` failures before it, in milliseconds.
+    fn longest(self, earlier: u32) -> u64 {
+        // A first delay of zero would otherwise never grow.
+        let first = millis(self.first).max(u64::from(earlier > 0));
+        first.saturating_mul(2_u64.saturating_pow(earlier)).min(millis(self.max.min(MAX_DURATION)))
+    }
+
     /// Returns the milliseconds to wait after a failure that had `earlier` failures before it.
     ///
     /// The jitter takes off up to half, so that jobs that failed together do not retry together.
     fn delay(self, earlier: u32, job: &ClaimedJob) -> u64 {
-        let longest = millis(self.first).saturating_mul(2_u64.saturating_pow(earlier)).min(millis(self.max));
+        let longest = self.longest(earlier);
         longest - hash_words(&[job.id.get(), job.claim]) % (longest / 2 + 1)
+    }
+
+    /// Like [`Backoff::delay`], or `None` once the job has been retried for [`RETRY_PERIOD`].
+    ///
+    /// The period is derived from the number of failures. The age of the job would include its initial delay,
+    /// its wait for a worker and its time as a dead letter, and would depend on the wall clocks.
+    fn delay_within_period(self, earlier: u32, job: &ClaimedJob) -> Option<u64> {
+        if earlier.saturating_add(1) < MIN_ATTEMPTS {
+            return Some(self.delay(earlier, job));
+        }
+        let backoff = Backoff { first: self.first, max: self.max.max(MIN_DELAY) };
+        // Every backoff has reached its maximum after 64 doublings.
+        let doublings = earlier.min(u64::BITS);
+        let while_doubling: u64 = (0..doublings).map(|earlier| backoff.longest(earlier)).sum();
+        let at_maximum = backoff.longest(doublings).saturating_mul((earlier - doublings).into());
+        // The jitter takes off a quarter on average.
+        let waited = while_doubling.saturating_add(at_maximum) / 4 * 3;
+        (waited < millis(RETRY_PERIOD)).then(|| backoff.delay(earlier, job))
     }
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    pub(crate) max_attempts: u32,
+    /// `None` retries for [`RETRY_PERIOD`].
+    pub(crate) max_attempts: Option<u32>,
     pub(crate) backoff: Backoff,
     pub(crate) limits: TimeLimits,
     pub(crate) queue: QueueSettings,
@@ -39,8 +73,8 @@ pub(crate) struct Policy {
 impl Default for Policy {
     fn default() -> Policy {
         Policy {
-            max_attempts: 20,
-            backoff: Backoff { first: Duration::from_secs(1), max: Duration::from_secs(3600) },
+            max_attempts: None,
+            backoff: Backoff { first: Duration::from_secs(1), max: HOUR },
             limits: TimeLimits::default(),
             queue: QueueSettings::default(),
         }
@@ -49,19 +83,41 @@ impl Default for Policy {
 
 impl Policy {
     pub(super) fn failed(&self, job: &ClaimedJob, error: String) -> Outcome {
-        let may_retry = job.failures.saturating_add(1) < self.max_attempts;
-        Outcome::Failed {
-            error: truncate(error),
-            retry: may_retry.then(|| self.backoff.delay(job.failures, job)),
-        }
+        let retry = match self.max_attempts {
+            Some(max) => {
+                (job.failures.saturating_add(1) < max).then(|| self.backoff.delay(job.failures, job))
+            }
+            None => self.backoff.delay_within_period(job.failures, job),
+        };
+        Outcome::Failed { error: truncate(error), retry }
     }
 }
 
+pub(super) fn failed_permanently(error: String) -> Outcome {
+    Outcome::Failed { error: truncate(error), retry: None }
+}
+
+/// Returns the delay of a job that is postponed at this time of the store, or `None` if it is too long. Such a
+/// delay is probably a timestamp, or in the wrong unit, and shortening it would still lose the job for a year.
+pub(super) fn postponement(when: When, time: Duration) -> Option<Duration> {
+    let delay = match when {
+        When::After(delay) => delay,
+        When::At(due) => due.saturating_sub(time),
+    };
+    // The state counts whole milliseconds, and the job must not start early.
+    (delay <= MAX_DURATION).then(|| (delay + Duration::from_millis(1)).max(MIN_DELAY))
+}
+
+/// Returns whether a job of this age may be stuck in postponements, which the store does not count. The
+/// shorter the delay, the sooner that is suspected.
+pub(super) fn is_postponed_for_long(age: Duration, delay: Duration) -> bool {
+    age >= (delay * 100).clamp(HOUR, DAY)
+}
+
 pub(super) fn undecodable(job: &ClaimedJob, error: &str) -> Outcome {
-    let may_retry = job.rejections.saturating_add(1) < MAX_REJECTIONS;
     Outcome::Undecodable {
         error: truncate(format!("it cannot be decoded: {error}")),
-        retry: may_retry.then(|| REJECTION_BACKOFF.delay(job.rejections, job)),
+        retry: REJECTION_BACKOFF.delay_within_period(job.rejections, job),
     }
 }
 
@@ -100,13 +156,61 @@ mod tests {
         }
     }
 
+    /// Returns the delays of a job that fails until it is a dead letter.
+    fn delays(policy: Policy) -> Vec<u64> {
+        let retry = |earlier: u32| match policy.failed(&job(earlier.into(), earlier), String::new()) {
+            Outcome::Failed { retry, .. } => retry,
+            _ => None,
+        };
+        (0..).map_while(retry).collect()
+    }
+
+    fn with_backoff(first: Duration, max: Duration) -> Policy {
+        Policy { backoff: Backoff { first, max }, ..Policy::default() }
+    }
+
     #[test]
-    fn undecodable_job_is_offered_for_about_eleven_hours() {
+    fn job_is_retried_for_three_weeks_with_any_usual_backoff() {
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        let policies =
+            [Policy::default(), with_backoff(Duration::ZERO, minutes(10)), with_backoff(HOUR, HOUR)];
+        for policy in policies {
+            let delays = delays(policy);
+            assert!((20..=21).contains(&(delays.iter().sum::<u64>() / millis(DAY))), "{policy:?}");
+            assert!(delays.iter().all(|delay| *delay <= millis(policy.backoff.max)));
+        }
+    }
+
+    #[test]
+    fn extreme_backoff_neither_loops_nor_loses_the_job() {
+        let immediate = with_backoff(Duration::ZERO, Duration::ZERO);
+        assert!(matches!(
+            immediate.failed(&job(1, 18), String::new()),
+            Outcome::Failed { retry: Some(0), .. }
+        ));
+        let late = immediate.failed(&job(1, 19), String::new());
+        assert!(matches!(late, Outcome::Failed { retry: Some(500..=1000), .. }));
+
+        let delays = delays(with_backoff(Duration::MAX, Duration::MAX));
+        assert_eq!(delays.len(), 19);
+        assert!(delays.iter().all(|delay| *delay <= millis(MAX_DURATION)));
+    }
+
+    #[test]
+    fn max_attempts_replaces_the_period() {
+        for attempts in [1, 5, 1000] {
+            let policy = Policy { max_attempts: Some(attempts), ..Policy::default() };
+            assert_eq!(delays(policy).len() as u32, attempts - 1);
+        }
+    }
+
+    #[test]
+    fn undecodable_job_is_offered_for_three_weeks() {
         let delays = (0..).map_while(|earlier| match undecodable(&job(earlier.into(), earlier), "") {
             Outcome::Undecodable { retry, .. } => retry,
             _ => None,
         });
-        assert!((10..=12).contains(&(delays.sum::<u64>() / 3_600_000)));
+        assert!((20..=21).contains(&(delays.sum::<u64>() / millis(DAY))));
     }
 
     #[test]

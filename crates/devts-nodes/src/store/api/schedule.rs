@@ -89,7 +89,8 @@ impl<M: Machine> Schedule<M> {
     /// Retries a failed or interrupted run up to `retries` times, with the same [`Due`]. Default: 0.
     ///
     /// The job must be idempotent: an interrupted attempt may have done part or all of its work. A retry runs
-    /// on whichever node holds the lease by then. Later due times wait for it, subject to [`Missed`].
+    /// on whichever node holds the lease by then. Later due times wait for it, subject to [`Missed`]. A run
+    /// that returns [`Retry::never`](crate::queue::Retry::never) is not retried.
     pub fn retries(mut self, retries: u32) -> Schedule<M> {
         self.options.retries = retries;
         self

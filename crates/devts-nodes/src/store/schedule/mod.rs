@@ -8,6 +8,7 @@ mod conflict;
 mod ledger;
 mod recorded_attempt;
 mod scheduler;
+mod watch;
 
 use crate::attempt::first;
 use crate::store::cron::schedule::CronSchedule;

@@ -1,5 +1,7 @@
 //! Records the start and the outcome of a scheduled job's attempt in the ledger.
 
+use super::watch::Watched;
+use crate::attempt::watch::Expected;
 use crate::attempt::{self, AttemptResult, first};
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
@@ -24,6 +26,20 @@ enum NotStarted {
     /// The due time had already been committed as a number of `once`.
     NumberTaken,
     Store(StoreError),
+}
+
+/// How an attempt ended.
+struct Ending {
+    outcome: RunOutcome,
+    cause: String,
+    /// Whether the job has ruled out a retry.
+    is_final: bool,
+}
+
+impl Ending {
+    fn new(outcome: RunOutcome, cause: impl Into<String>) -> Ending {
+        Ending { outcome, cause: cause.into(), is_final: false }
+    }
 }
 
 /// An attempt that is committed to the ledger. Dropping it records an interruption.
@@ -58,16 +74,25 @@ impl RecordedAttempt {
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
-    pub(crate) async fn run(mut self, job: &ScheduledJob) -> Result<(RunOutcome, Ledger), StoreError> {
-        let (outcome, cause) = self.run_job(job).await?;
+    pub(crate) async fn run(
+        mut self,
+        job: &ScheduledJob,
+        expected: Expected,
+    ) -> Result<(RunOutcome, Ledger), StoreError> {
+        let Ending { outcome, cause, is_final } = self.run_job(job, expected).await?;
+        if is_final && let Some((ledger, _)) = &mut self.open {
+            self.run.retries = 0;
+            ledger.runs.current = Some(self.run.clone());
+        }
         let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
         Ok((outcome, ledger))
     }
 
-    /// Runs the job within its time limits, unless its task is cancelled. Returns the outcome and its cause.
-    async fn run_job(&self, job: &ScheduledJob) -> Result<(RunOutcome, String), StoreError> {
+    /// Runs the job within its time limits, unless its task is cancelled.
+    async fn run_job(&self, job: &ScheduledJob, expected: Expected) -> Result<Ending, StoreError> {
         let node = self.lease.node();
         let due = job.cron.due(secs(self.run.due)).expect("the time was derived from a valid date");
+        let watched = Watched::start(self.lease.client(), due.clone(), expected);
         let work = async {
             // The number of `once` is the high-water mark that keeps a due time from starting twice, even if
             // a clock is set back.
@@ -75,22 +100,30 @@ impl RecordedAttempt {
             if !is_first && self.run.attempt == 1 {
                 return Err(NotStarted::NumberTaken);
             }
-            Ok(job.start(self.lease.ownership(), due).await)
+            Ok(watched.measure(job.start(self.lease.ownership(), due)).await)
         };
         let limits = job.options.limits;
         let outcome = attempt::run(node, limits, node.draining(), work).map(|result| match result {
-            Ok(AttemptResult::Completed) => Ok((RunOutcome::Completed, String::new())),
-            Ok(AttemptResult::Failed(cause)) => Ok((RunOutcome::Failed, cause)),
+            Ok(AttemptResult::Completed) => Ok(Ending::new(RunOutcome::Completed, "")),
+            Ok(AttemptResult::Failed(cause)) => Ok(Ending::new(RunOutcome::Failed, cause)),
+            Ok(AttemptResult::FailedPermanently(cause)) => {
+                Ok(Ending { outcome: RunOutcome::Failed, cause, is_final: true })
+            }
+            Ok(AttemptResult::Postponed(_, cause)) => {
+                let cause = format!("a scheduled run cannot be postponed, unlike a job in a queue: {cause}");
+                Ok(Ending::new(RunOutcome::Failed, cause))
+            }
             Ok(AttemptResult::GraceExpired) => {
                 let cause = format!("its node stopped, and the grace period of {:?} expired", limits.grace);
-                Ok((RunOutcome::Interrupted, cause))
+                Ok(Ending::new(RunOutcome::Interrupted, cause))
             }
             Err(NotStarted::NumberTaken) => {
-                Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()))
+                Ok(Ending::new(RunOutcome::Skipped, "another caller of `Lease::once` took its number"))
             }
             Err(NotStarted::Store(error)) => Err(error),
         });
-        let cancelled = job.cancelled().map(|()| (RunOutcome::Interrupted, "its task was cancelled".into()));
+        let cancelled =
+            job.cancelled().map(|()| Ending::new(RunOutcome::Interrupted, "its task was cancelled"));
         first(outcome, cancelled.map(Ok)).await
     }
 

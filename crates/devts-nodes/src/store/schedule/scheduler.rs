@@ -1,6 +1,8 @@
 //! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
 use super::recorded_attempt::RecordedAttempt;
+use super::watch;
+use crate::attempt::watch::History;
 use crate::compat::store::unrecorded_run::UnrecordedRun;
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
@@ -56,6 +58,7 @@ impl Scheduler {
     async fn run(&mut self) -> Result<(), StoreError> {
         let client = self.lease.client().clone();
         client.unless_draining(self.take_over()).await.ok_or(StoreError::Stopped)??;
+        let mut history = History::default();
         loop {
             let next = async {
                 match self.next_retry().await? {
@@ -73,10 +76,12 @@ impl Scheduler {
             };
             let ledger = self.ledger.clone();
             let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
-            let (outcome, ledger) = attempt.run(&job).await?;
+            let started = self.lease.node().now();
+            let (outcome, ledger) = attempt.run(&job, watch::expected(&job, due, &history)).await?;
             if outcome != RunOutcome::Completed {
                 return Ok(());
             }
+            history.record(self.lease.node().now().saturating_sub(started));
             self.ledger = ledger;
             self.idle_since = self.now();
         }

@@ -1,0 +1,45 @@
+//! The task that looks after all queues on every instance, whether or not the instance runs workers.
+//!
+//! It polls the local replica, and contacts the leader only when that replica suggests a problem. Its
+//! commands are conditional, so it does not matter how many instances send the same one.
+
+mod claim_expiry;
+mod clock;
+mod unattended;
+
+pub(super) use claim_expiry::LocalWorker;
+
+use super::machine::Queues;
+use crate::attempt::first;
+use crate::store::StoreHandle;
+use devts::Cluster;
+use devts::toolkit::{extension, warn_throttled};
+use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+#[derive(Default)]
+struct IsStarted(AtomicBool);
+
+/// Starts the task, unless this node already runs it. The task is aborted when the node stops.
+pub(super) fn start(store: &StoreHandle<Queues>) {
+    let node = store.node();
+    if extension::<IsStarted>(node).0.swap(true, Relaxed) {
+        return;
+    }
+    let store = store.clone();
+    let task = async move {
+        first(claim_expiry::run(&store), first(clock::run(&store), unattended::run(&store))).await;
+    };
+    // The task outlives the request that happened to create the first handle.
+    devts::traces::untraced(|| node.spawn(task));
+}
+
+/// Logs a warning about a queue, throttled separately for each `topic`.
+fn warn(node: &Cluster, queue: &str, topic: &str, text: impl Display) {
+    warn_throttled(
+        node,
+        module_path!(),
+        &format!("{topic} {queue}"),
+        format_args!("queue {queue:?}: {text}"),
+    );
+}
