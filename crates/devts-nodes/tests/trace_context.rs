@@ -12,6 +12,7 @@ mod harness;
 use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::Result;
 use devts::rt::Runtime;
+use devts_nodes::queue::{Queues, QueuesHandle};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Hub, HubHandle, Kv, KvHandle, RemoteKv};
 use futures_util::future::try_join_all;
@@ -148,6 +149,112 @@ fn work_of_a_lease_runs_in_a_root_span_without_the_renewals() {
         assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["http", "handle", "lease"]);
         assert!(is_root(&spans[2]) && spans[1].parent_span_id == spans[2].span_context.span_id());
         assert_eq!(field(&spans[2], "lease"), "outbox");
+        Ok(())
+    });
+}
+
+/// Starts a store with queues on one machine.
+async fn queues(machine: Arc<dyn Runtime>) -> Result<QueuesHandle> {
+    let store = Store::on(machine.disk(Path::new("store"))?).machine::<Queues>();
+    Ok(StoreHandle::from(devts::join((), store).expect(1).runtime(machine).await?).into())
+}
+
+#[test]
+fn each_attempt_of_a_job_continues_the_trace_of_its_push() {
+    for filter in FILTERS {
+        simulate(filter, async |[machine, ..], exported| {
+            let queues = queues(machine).await?;
+            let mails = queues.queue::<u32>("mail");
+            let id = mails.push(1).into_future().instrument(http_request(1, "vendor=a")).await?.id;
+            mails.push_all([0, 0]).into_future().instrument(http_request(2, "")).await?;
+            mails.workers_with(1, async |failures, attempt| {
+                handle().await;
+                if attempt.number > failures { Ok(()) } else { Err(devts::Error::msg("refused")) }
+            });
+            queues.store().node().sleep(5 * SECOND).await;
+
+            let spans = exported.take();
+            let handled = named(&spans, "handle");
+            let count = |trace| handled.iter().filter(|span| is_in(span, trace)).count();
+            assert_eq!([count(1), count(2)], [2, 2], "{filter:?}");
+            let request = named(&spans, "http")[0].span_context.span_id();
+            let attempts = named(&spans, "job").into_iter().filter(|span| span.parent_span_id == request);
+            let describe = |span: &SpanData| {
+                assert_eq!(span.span_context.trace_state().header(), "vendor=a");
+                ["queue", "id", "attempt"].map(|name| field(span, name)).join(" ")
+            };
+            let expected = [1, 2].map(|attempt| format!("mail {id} {attempt}"));
+            assert_eq!(attempts.map(describe).collect::<Vec<_>>(), expected);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn workers_and_their_jobs_stay_out_of_the_span_that_started_them() {
+    simulate(INFO, async |[machine, ..], exported| {
+        let queues = queues(machine).await?;
+        let mails = queues.queue::<()>("mail");
+        http_request(1, "").in_scope(|| mails.workers(1, async |()| handle().await));
+        assert_eq!(exported.take().len(), 1, "a task keeps the span open");
+        mails.push(()).await?;
+        queues.store().node().sleep(30 * SECOND).await;
+        let spans = exported.take();
+        assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["handle", "job"]);
+        assert!(is_root(&spans[1]) && spans[0].parent_span_id == spans[1].span_context.span_id());
+        Ok(())
+    });
+}
+
+#[test]
+fn blocking_handler_continues_the_trace_of_the_push() {
+    simulate(INFO, async |[machine, ..], exported| {
+        let queues = queues(machine).await?;
+        let images = queues.queue::<()>("images");
+        images.blocking_workers(1, |()| drop(tracing::info_span!(target: "myapp", "handle")));
+        images.push(()).into_future().instrument(http_request(1, "")).await?;
+        queues.store().node().sleep(SECOND).await;
+        assert!(is_in(named(&exported.take(), "handle")[0], 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn large_tracestate_does_not_take_the_capacity_of_a_queue() {
+    simulate(INFO, async |[machine, ..], exported| {
+        let queues = queues(machine).await?;
+        let mails = queues.queue::<()>("mail");
+        let entries: Vec<String> = (0..9).map(|vendor| format!("v{vendor}={}", "x".repeat(200))).collect();
+        mails.push(()).into_future().instrument(http_request(1, &entries.join(","))).await?;
+        assert!(mails.stats().await?.bytes < 1200);
+        mails.workers(1, async |()| ());
+        queues.store().node().sleep(SECOND).await;
+        let spans = exported.take();
+        assert!(is_in(named(&spans, "job")[0], 1));
+        assert_eq!(named(&spans, "job")[0].span_context.trace_state().header(), entries[..2].join(","));
+        Ok(())
+    });
+}
+
+#[test]
+fn each_attempt_of_a_scheduled_run_has_a_root_span() {
+    simulate(INFO, async |machines, exported| {
+        let stores = stores(machines).await?;
+        let schedule = stores[0].lease("report").schedule("* * * * *", "UTC")?.retries(1);
+        let work = async |_lease, _due| {
+            handle().await;
+            Err(devts::Error::msg("refused"))
+        };
+        http_request(1, "").in_scope(|| schedule.spawn(work));
+        stores[0].node().sleep(70 * SECOND).await;
+        let spans = exported.take();
+        let names: Vec<&str> = spans.iter().map(|span| &*span.name).take(5).collect();
+        assert_eq!(names, ["http", "handle", "run", "handle", "run"]);
+        for (at, attempt) in [(2, "1"), (4, "2")] {
+            assert!(is_root(&spans[at]) && spans[at - 1].parent_span_id == spans[at].span_context.span_id());
+            assert_eq!([field(&spans[at], "lease"), field(&spans[at], "attempt")], ["report", attempt]);
+            assert_eq!(field(&spans[at], "due"), field(&spans[2], "due"));
+        }
         Ok(())
     });
 }

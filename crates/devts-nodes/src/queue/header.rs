@@ -70,6 +70,12 @@ pub(super) fn content(payload: &Bytes) -> Bytes {
     payload.slice(words(payload).count() * TAG_BYTES..)
 }
 
+/// Returns the trace context of a payload, or an empty text.
+pub(super) fn trace(payload: &[u8]) -> String {
+    let text = words(payload).skip(2).flatten().take_while(|byte| *byte != 0);
+    String::from_utf8(text.collect()).unwrap_or_default()
+}
+
 fn words(payload: &[u8]) -> impl Iterator<Item = [u8; 8]> {
     payload
         .as_chunks::<TAG_BYTES>()
@@ -94,6 +100,7 @@ mod tests {
         let payload = header.prepend_to(b"\x01");
         assert_eq!(payload, &b"\xdb\0\0\0\0\0\0\0\x07\xdb\0\0\0\0\0\0\0\x02\xdb00-ab\0\0\0\x01"[..]);
         assert_eq!(Lane::of_payload(&payload), Lane(2));
+        assert_eq!(trace(&payload), "00-ab");
         assert_eq!(Header { nonce: 7, ..Header::default() }.prepend_to(b"\x01").len(), TAG_BYTES + 1);
     }
 

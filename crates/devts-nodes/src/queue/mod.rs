@@ -73,6 +73,7 @@ mod push;
 mod remote;
 mod report;
 mod settings;
+mod trace;
 mod typed;
 mod typed_workers;
 mod upkeep;

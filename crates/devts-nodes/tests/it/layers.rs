@@ -65,6 +65,7 @@ const LAYERS: &[&str] = &[
     "queue::report",
     "queue::idempotency",
     "queue::header",
+    "queue::trace",
     "queue::capacity",
     "queue::announce",
     "queue::parent",

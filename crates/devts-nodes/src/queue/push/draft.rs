@@ -8,6 +8,7 @@ use crate::queue::limits;
 use crate::queue::machine::command::{BatchJob, NewJob, OnConflict};
 use crate::queue::machine::state::millis;
 use crate::queue::parent::Parent;
+use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
 use std::time::Duration;
@@ -36,7 +37,7 @@ impl Draft {
         let header = Header {
             nonce: nonce(target.node()),
             lane: self.concurrency_key.as_deref().map_or(Lane::NONE, Lane::of_key),
-            trace: String::new(),
+            trace: trace::of_push(),
         };
         let payload = header.prepend_to(content);
         let on_conflict = match (self.replaces, self.delay.is_zero()) {

@@ -15,6 +15,7 @@ use crate::queue::machine::inspect::WorkerView;
 use crate::queue::machine::state::millis;
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
+use crate::queue::trace::attempt_span;
 use crate::store::StoreError;
 use devts::Feed;
 use devts::operations::StopGuard;
@@ -311,7 +312,8 @@ impl ClaimLoop {
             context.warn("unlimited", text);
         }
         let parent = Parent::new(context.node(), &context.queue, id);
-        let future = Box::pin(parent.run(handler::prepare(&mut self.handler, &job)));
+        let span = attempt_span(&context.queue, id, job.failures.saturating_add(1), &job.payload);
+        let future = Box::pin(span.instrument(parent.run(handler::prepare(&mut self.handler, &job))));
         self.running.insert(id, Some(job.claim));
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());

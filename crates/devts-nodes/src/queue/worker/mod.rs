@@ -80,10 +80,12 @@ impl Workers {
             );
             context.warn("concurrency", text);
         }
-        store.node().spawn(async move {
+        let task = async move {
             work(Arc::new(context), concurrency.min(CONCURRENCY), handler).await;
             drop(alive);
-        });
+        };
+        // The task serves many jobs for as long as the node runs, so it must not join the caller's trace.
+        devts::traces::untraced(|| store.node().spawn(task));
         Workers { stop, stopped }
     }
 }

@@ -10,9 +10,12 @@ use crate::store::lease_state::ledger::{Ledger, log_attempt};
 use crate::store::lease_state::ownership::LeaseGuard;
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
 use devts::operations::StopGuard;
+use devts::traces::SpanKind;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use std::sync::Arc;
+
+static RUN: SpanKind<3> = SpanKind::new("devts_nodes::store", "run", ["lease", "due", "attempt"]);
 
 /// What an attempt holds until its outcome is recorded.
 struct Permit {
@@ -100,7 +103,8 @@ impl RecordedAttempt {
             if !is_first && self.run.attempt == 1 {
                 return Err(NotStarted::NumberTaken);
             }
-            Ok(watched.measure(job.start(self.lease.ownership(), due)).await)
+            let span = RUN.root([&self.lease.client().name(), &due, &self.run.attempt]);
+            Ok(span.instrument(watched.measure(job.start(self.lease.ownership(), due))).await)
         };
         let limits = job.options.limits;
         let outcome = attempt::run(node, limits, node.draining(), work).map(|result| match result {
