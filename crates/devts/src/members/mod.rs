@@ -6,6 +6,6 @@ pub(crate) mod legacy_digest;
 pub(crate) mod member;
 pub(crate) mod origins;
 pub(crate) mod picks;
-mod placement;
+pub(crate) mod placement;
 pub(crate) mod status;
 pub(crate) mod views;

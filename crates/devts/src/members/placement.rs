@@ -2,6 +2,7 @@
 
 use crate::members::member::Member;
 use crate::members::views::View;
+use devts_proto::NodeId;
 use std::cmp::Reverse;
 
 impl View {
@@ -28,13 +29,39 @@ impl View {
     /// # Ok(node.stop().await?) }) }
     /// ```
     pub fn owners<K: AsRef<[u8]>>(&self, kind: &str, key: K) -> impl Iterator<Item = &Member> + use<'_, K> {
-        let key = fnv1a(key.as_ref());
+        let key = key_hash(key);
         let mut members: Vec<&Member> =
             self.iter().filter(|member| member.ready && member.kind == kind).collect();
-        // `mix` is a bijection, so distinct ids never tie.
-        members.sort_unstable_by_key(|member| Reverse(mix(key ^ mix(member.id.get()))));
+        members.sort_unstable_by_key(|member| Reverse(owner_rank(key, member.id)));
         members.into_iter()
     }
+}
+
+/// Returns the hash by which [`View::owners`] places a key. It is the same in every release, and is not
+/// collision-resistant. See [`owner_rank`] for an example.
+pub fn key_hash(key: impl AsRef<[u8]>) -> u64 {
+    fnv1a(key.as_ref())
+}
+
+/// Returns the rank of a node for the key with this [`key_hash`]. [`View::owners`] lists the highest rank
+/// first, and distinct nodes never tie.
+///
+/// With it, a node that hands state over can find the new owners without storing the keys.
+///
+/// # Examples
+///
+/// ```
+/// use devts::NodeId;
+/// use devts::toolkit::{key_hash, owner_rank};
+///
+/// fn owner(candidates: &[NodeId], room: &str) -> Option<NodeId> {
+///     let hash = key_hash(room);
+///     candidates.iter().copied().max_by_key(|node| owner_rank(hash, *node))
+/// }
+/// ```
+pub fn owner_rank(key_hash: u64, node: NodeId) -> u64 {
+    // `mix` is a bijection, which rules out ties.
+    mix(key_hash ^ mix(node.get()))
 }
 
 // Nodes of different releases must agree on the owners, so neither hash may ever change.

@@ -8,6 +8,7 @@
 //! | stream changes to subscribers | [`FeedSender`] |
 //! | let other tasks read state without a turn | [`SharedState`], [`SharedReader`] |
 //! | send a request to the owner of a key, or to all members of a kind | [`Cluster::request_owner`], [`Cluster::request_all`] |
+//! | find a key's owner from its hash | [`key_hash`], [`owner_rank`] |
 //! | limit a wait, and retry | [`Cluster::with_timeout`], [`Backoff`] |
 //! | publish metrics | [`Cluster::increment_counter`], [`Cluster::set_gauge`] |
 //! | warn before a bound is reached | [`report_usage`] |
@@ -39,6 +40,7 @@ mod usage;
 #[cfg(doc)]
 use crate::api::cluster::Cluster;
 
+pub use crate::members::placement::{key_hash, owner_rank};
 pub use crate::sync::backoff::Backoff;
 #[cfg(feature = "cbor")]
 pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
