@@ -9,7 +9,6 @@
 //!   excess connections. See [`Settings::from_env`].
 
 mod chat;
-mod client;
 mod http;
 mod jobs;
 mod live;

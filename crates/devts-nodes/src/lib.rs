@@ -96,9 +96,12 @@
 //!
 //! # Feature flags
 //!
+//! - `axum`: enables `tower`, reads client addresses from axum's `ConnectInfo`, and makes
+//!   `rate_limit::ClientAddress` an extractor. It needs tokio.
 //! - `page`: adds the `page` module, a live web page about the cluster that can be mounted in an axum
 //!   application.
 //! - `sessions`: adds the `sessions` module, a session store for `tower-sessions`, and `Services::sessions`.
+//! - `tower`: adds `rate_limit::RateLimitLayer`, which limits HTTP requests on any runtime.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

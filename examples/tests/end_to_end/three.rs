@@ -218,9 +218,9 @@ fn logins_under_many_names_are_limited_by_the_address_that_the_proxy_reports() {
     };
 
     // The proxy appends the last address. The client chooses the earlier ones, and the end of its own.
-    let forwarded = |number| format!("192.0.2.{number}, 2001:db8::{number}");
+    let forwarded = |number| format!("192.0.2.{number}, [2001:db8::{number}]:50312");
     assert!((0..100).any(|number| log_in(&format!("user {number}"), &forwarded(number)) == 429));
-    assert_eq!(log_in("Ada", "2001:db8:0:1::1"), 200);
+    assert_eq!(log_in("Ada", "[2001:db8:0:1::1]:50312"), 200);
 }
 
 #[test]

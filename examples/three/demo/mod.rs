@@ -15,6 +15,7 @@ use axum::{Json, Router};
 use devts::{Error, Process, Result};
 use devts_examples::say;
 use devts_nodes::page::{same_site, this_machine};
+use devts_nodes::rate_limit::TrustedProxies;
 use instance::Instance;
 use ports::{INSTANCES, Ports};
 use serde_json::Value;
@@ -70,7 +71,7 @@ pub(crate) async fn run_instance(ports: Ports, index: u16, directory: &str) -> R
         instance: (index + 1).to_string(),
         address: ports.http(index),
         origins: Settings::local_origins(ports.http(index).port()),
-        proxies: 0,
+        proxies: TrustedProxies::default(),
         frame_ancestors: Settings::local_origins(ports.page().port()),
         page_token: None,
     };

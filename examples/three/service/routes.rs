@@ -1,7 +1,6 @@
 //! The HTTP routes. Every action is a `POST` that checks the session, so a logout takes effect at once.
 
 use super::chat::Line;
-use super::client::ClientAddress;
 use super::http::{HttpError, check_origin, content_security_policy};
 use super::jobs::{self, Mail};
 use super::{App, live};
@@ -14,7 +13,7 @@ use axum::response::{Html, IntoResponse};
 use axum::routing::{get, post};
 use devts::process::NotReady;
 use devts_nodes::page::Page;
-use devts_nodes::rate_limit::Decision;
+use devts_nodes::rate_limit::{ClientAddress, Decision, RateLimitLayer};
 use futures_util::future::try_join_all;
 use std::time::Duration;
 use tower_sessions::cookie::time;
@@ -35,11 +34,14 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
     if let Some(token) = &app.settings.page_token {
         page = page.token(token);
     }
+    // A client chooses its name, and could otherwise fill the limiter for names with keys.
+    let by_address = RateLimitLayer::new(app.services.rate_limiter("login by address", 30, MINUTE))
+        .trusted_proxies(app.settings.proxies.clone());
 
     // A layer applies only to the routes above it.
     Ok(Router::new()
         .route("/me", get(me))
-        .route("/login", post(log_in))
+        .route("/login", post(log_in).route_layer(by_address))
         .route("/logout", post(log_out))
         .route("/say", post(say))
         .route("/mails", post(queue_mails))
@@ -68,16 +70,15 @@ async fn me(session: Session) -> Result<impl IntoResponse, HttpError> {
 
 async fn log_in(
     State(app): State<App>,
-    ClientAddress(address): ClientAddress,
+    client: ClientAddress,
     session: Session,
     name: String,
 ) -> Result<(), HttpError> {
     let name = validate("name", &name, 24)?;
-    // The address comes first. A client chooses the name, and could otherwise fill the second limiter with
-    // keys and the `Kv` with sessions.
-    limit_rate(&app, "login by address", 30, &address.to_string()).await?;
     limit_rate(&app, "login", 5, name).await?;
-    // A real service checks the user's credentials here. A new id then prevents session fixation.
+    // A real service checks the user's credentials here, and refunds the permit if they are correct.
+    log::info!("{name:?} logs in from {client}");
+    // A new id prevents session fixation.
     session.cycle_id().await?;
     Ok(session.insert("user", name).await?)
 }
@@ -112,7 +113,7 @@ async fn current_user(session: &Session) -> Result<String, HttpError> {
     session.get("user").await?.ok_or(HttpError::LoggedOut)
 }
 
-/// Counts the requests of a user or an address, on all instances together.
+/// Counts the requests of a user, on all instances together.
 async fn limit_rate(app: &App, action: &str, per_minute: u32, key: &str) -> Result<(), HttpError> {
     match app.services.rate_limiter(action, per_minute, MINUTE).check(key).await? {
         Decision::Allowed { .. } => Ok(()),

@@ -2,6 +2,7 @@
 
 use devts::process::variable;
 use devts::{Error, Result};
+use devts_nodes::rate_limit::TrustedProxies;
 use std::net::SocketAddr;
 
 pub(crate) struct Settings {
@@ -10,8 +11,8 @@ pub(crate) struct Settings {
     pub(crate) address: SocketAddr,
     /// The origins at which users open the service. Requests from the pages of other origins are refused.
     pub(crate) origins: Vec<String>,
-    /// The number of reverse proxies in front of the service, each of which appends to `X-Forwarded-For`.
-    pub(crate) proxies: usize,
+    /// The reverse proxies in front of the service, each of which appends to `X-Forwarded-For`.
+    pub(crate) proxies: TrustedProxies,
     /// The origins that may show the service in a frame.
     pub(crate) frame_ancestors: Vec<String>,
     /// The token of the live page. `None` admits all local requests, which is unsafe behind a proxy.
@@ -25,7 +26,7 @@ impl Settings {
     /// |---|---|---|
     /// | `HTTP_ADDRESS` | the address to listen on | `127.0.0.1:8080` |
     /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
-    /// | `PROXIES` | the number of reverse proxies before the service | 1 if `ORIGIN` is `https`, or 0 |
+    /// | `PROXIES` | the addresses of the reverse proxies, such as `10.0.0.0/8` | `private` if `ORIGIN` is `https`, or none |
     /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
     /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
     pub(crate) fn from_env() -> Result<Settings> {
@@ -37,13 +38,12 @@ impl Settings {
             None if address.ip().is_loopback() => Settings::local_origins(address.port()),
             None => return Err(Error::msg("ORIGIN is not set: set it to the address that users open")),
         };
-        let invalid = |_| Error::msg("PROXIES is not a number: set it to the number of reverse proxies");
-        let proxies =
-            variable("PROXIES")?.map(|count| count.parse::<usize>().map_err(invalid)).transpose()?;
+        let default_proxies = if has_https(&origins) { "private" } else { "" };
+        let proxies = variable("PROXIES")?.unwrap_or(default_proxies.into());
         Ok(Settings {
             instance: variable("INSTANCE")?.or(variable("HOSTNAME")?).unwrap_or("1".into()),
             address,
-            proxies: proxies.unwrap_or(usize::from(has_https(&origins))),
+            proxies: proxies.parse().map_err(|error| Error::msg(format!("PROXIES is invalid: {error}")))?,
             origins,
             frame_ancestors: Vec::new(),
             page_token: Some(variable("PAGE_TOKEN")?.unwrap_or_default()),

@@ -9,8 +9,8 @@ pub(crate) const NAME_MAX: usize = 1 << 10;
 
 /// An error from a [`Hub`](crate::Hub) operation.
 ///
-/// The operation had no effect, except that a check which failed with [`HubError::Unavailable`] may have used
-/// a permit.
+/// The operation had no effect, except that an operation of a rate limiter may have been applied if it failed
+/// with [`HubError::Unavailable`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HubError {
@@ -36,6 +36,13 @@ pub enum HubError {
     Unavailable(RequestError),
     /// The local hub is stopping, or the call was awaited in one of its own turns.
     Turn(TurnError),
+    /// A check costs more permits than a full bucket holds, so it can never be allowed.
+    CostExceedsLimit {
+        /// The cost of the check.
+        cost: u32,
+        /// The limit of the rate limiter.
+        limit: u32,
+    },
 }
 
 impl HubError {
@@ -75,6 +82,11 @@ impl fmt::Display for HubError {
             ),
             HubError::Unavailable(error) => write!(f, "cannot check the rate limit: {error}"),
             HubError::Turn(error) => error.fmt(f),
+            HubError::CostExceedsLimit { cost, limit } => write!(
+                f,
+                "a cost of {cost} can never be allowed, because the rate limit is {limit}: reject the request, \
+                 split it, or raise the limit"
+            ),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The `Hub` node. None of its handlers awaits, and it handles only the encoding of the user's values, so
 //! user code never runs in its turns.
 
-use super::rate_limit::buckets::Buckets;
-use super::rate_limit::events::{Check, Verdict};
-use devts::handlers::Gap;
+use super::rate_limit::events::{Apply, Check, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
+use super::rate_limit::state::{Host, RateLimits};
+use devts::handlers::{Deferred, Gap};
 use devts::parts::{Combined, Encoded, Subscription, Subscriptions};
 use devts::toolkit::extension;
-use devts::{Cluster, Context, Node};
+use devts::{Cluster, Context, Node, PeerEvent};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const DEFAULT_RATE_LIMIT_CAPACITY: usize = 2_000_000;
 /// ```
 #[derive(Debug)]
 pub struct Hub {
-    buckets: Buckets,
+    rate_limits: RateLimits,
     /// The presence entries, and the messages of topics.
     pub(crate) topics: Combined<Encoded, Encoded>,
 }
@@ -47,7 +47,7 @@ impl Node for Hub {
     const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
 
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
-        self.buckets.salt = cx.random();
+        self.rate_limits.joined(cx);
         let subscriptions = self.topics.broadcast.subscriptions()?;
         extension::<SharedSubscriptions>(cx).0.get_or_init(|| subscriptions);
         self.tick(cx);
@@ -55,9 +55,32 @@ impl Node for Hub {
         Ok(())
     }
 
+    async fn peer(&mut self, _: PeerEvent, cx: &mut Context<Self>) {
+        self.rate_limits.advance(cx);
+    }
+
     #[on]
-    fn check(&mut self, check: Check, cx: &mut Context<Self>) -> Verdict {
-        self.buckets.check(&check, cx.now())
+    fn apply(&mut self, apply: Apply, cx: &mut Context<Self>) -> Deferred<Outcome> {
+        let (reply, deferred) = cx.defer();
+        self.rate_limits.serve(apply, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn check(&mut self, check: Check, cx: &mut Context<Self>) -> Deferred<Verdict> {
+        let (reply, deferred) = cx.defer();
+        self.rate_limits.serve_check(check, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn fetch(&mut self, fetch: Fetch, cx: &mut Context<Self>) -> Fetched {
+        self.rate_limits.serve_fetch(fetch, cx)
+    }
+
+    #[on]
+    fn hand_over(&mut self, hand_over: HandOver, cx: &mut Context<Self>) -> Progress {
+        self.rate_limits.receive(hand_over, cx)
     }
 
     /// Gaps concern emitted events. Hubs emit none and handle none, so there is nothing to warn about.
@@ -66,7 +89,14 @@ impl Node for Hub {
 
 impl Default for Hub {
     fn default() -> Hub {
-        Hub { buckets: Buckets::new(DEFAULT_RATE_LIMIT_CAPACITY), topics: Combined::default() }
+        let hub = Hub { rate_limits: RateLimits::default(), topics: Combined::default() };
+        hub.rate_limit_capacity(DEFAULT_RATE_LIMIT_CAPACITY)
+    }
+}
+
+impl Host for Hub {
+    fn rate_limits(&mut self) -> &mut RateLimits {
+        &mut self.rate_limits
     }
 }
 
@@ -82,7 +112,7 @@ impl Hub {
     /// ```
     #[must_use]
     pub fn rate_limit_capacity(mut self, keys: usize) -> Hub {
-        self.buckets.capacity = keys;
+        self.rate_limits.set_capacity(keys);
         self
     }
 
@@ -92,7 +122,7 @@ impl Hub {
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
-        self.buckets.tick(cx);
+        self.rate_limits.tick(cx);
         let presence = self.topics.owned.stats();
         let messages = self.topics.broadcast.stats();
         let undecodable = presence.undecodable + messages.undecodable;

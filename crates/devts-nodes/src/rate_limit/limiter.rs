@@ -2,29 +2,31 @@
 
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
-use crate::hub::rate_limit::events::{Check, Verdict};
+use crate::hub::rate_limit::events::{Check, Operation, Verdict};
+use crate::hub::rate_limit::route::{DEFAULT_TIMEOUT, Route};
 use crate::network::scale_timeout;
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
-use devts::toolkit::{RequestOwner, warn_throttled};
+use devts::toolkit::warn_throttled;
 use devts::{Bytes, Cluster, Node};
+use std::future::poll_fn;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PERIOD: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The outcome of [`RateLimiter::check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "a check succeeds even if the limit is exceeded: reject the request if this is `Denied`"]
 pub enum Decision {
-    /// The request may proceed. It has used one permit.
+    /// The request may proceed. It has used its permits.
     Allowed {
-        /// How many more checks would be allowed right now.
+        /// How many permits the key has left.
         remaining: u32,
     },
     /// The limit is exceeded. A denied check uses no permit.
     Denied {
-        /// The time until the key has its next permit. Round it up for a `Retry-After` header.
+        /// The time until the key has enough permits. Round it up for a `Retry-After` header.
         retry_after: Duration,
     },
 }
@@ -53,10 +55,9 @@ impl Decision {
 ///
 /// # Failures
 ///
-/// The limit is exact while all instances have the same view, and wall clocks do not affect it. Buckets are
-/// not replicated, so a key starts with a full bucket whenever it moves to a new owner: when an instance
-/// joins, stops or fails, and on each side of a partition. In total, a key is allowed at most its limit once
-/// for each process that owned it.
+/// The limit is exact while instances join and stop gracefully, because they hand their buckets over. Wall
+/// clocks do not affect it. Buckets are neither replicated nor persisted, so what a key has used at an
+/// instance is lost if that instance fails or is the last to stop. Each side of a partition allows the limit.
 ///
 /// # Examples
 ///
@@ -116,25 +117,107 @@ impl RateLimiter {
     ///
     /// If the future is dropped, the check may still use a permit.
     pub async fn check(&self, key: impl AsRef<[u8]>) -> Result<Decision, HubError> {
-        let check = self.prepare(key.as_ref())?;
-        let error = match self.request(check).await {
-            Ok(Verdict::Allowed { remaining }) => return Ok(Decision::Allowed { remaining }),
-            Ok(Verdict::Denied { retry_after }) => return Ok(Decision::Denied { retry_after }),
-            Err(RequestError::Stopped) => return Err(HubError::Turn(TurnError::Stopped)),
-            Ok(Verdict::TooManyKeys) => HubError::TooManyKeys,
-            Err(error) => HubError::Unavailable(error),
-        };
-        // A caller that lets requests pass after an error would otherwise run without a limit, unnoticed.
-        warn_throttled(&self.cluster, "devts::hub", "rate limit", format_args!("{:?}: {error}", self.name));
-        Err(error)
+        self.check_n(key, 1).await
     }
 
-    fn prepare(&self, key: &[u8]) -> Result<Check, HubError> {
+    /// Takes `cost` permits for `key`, or none if it has fewer.
+    ///
+    /// A cost of 0 takes nothing, and reports how many permits remain.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// # let hub = devts_nodes::HubHandle::from(devts::join((), devts_nodes::Hub::default()).await?);
+    /// let pages = hub.rate_limiter("pages", 1000, std::time::Duration::from_secs(86_400));
+    /// assert!(pages.check_n("ada", 600).await?.is_allowed());
+    /// assert!(!pages.check_n("ada", 600).await?.is_allowed());
+    /// assert!(pages.check_n("ada", 400).await?.is_allowed());
+    /// # Ok(hub.node().stop().await?) }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`HubError::CostExceedsLimit`] if `cost` is above the limit, and the errors of
+    /// [`check`](RateLimiter::check).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the check may still use its permits.
+    pub async fn check_n(&self, key: impl AsRef<[u8]>, cost: u32) -> Result<Decision, HubError> {
+        let bucket = self.bucket(key.as_ref())?;
+        if cost > self.limit {
+            return Err(HubError::CostExceedsLimit { cost, limit: self.limit });
+        }
+        self.apply(bucket, Operation::Take(cost)).await
+    }
+
+    /// Returns `permits` that an allowed check has taken. A bucket never holds more than its limit.
+    ///
+    /// To count only failures, check before the attempt and refund after a success. Attempts that run in
+    /// parallel then cannot exceed the limit, as they could if a failure were counted afterwards.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use devts_nodes::{HubError, rate_limit::RateLimiter};
+    /// # async fn verify(_: &str, _: &str) -> bool { true }
+    /// async fn log_in(failures: &RateLimiter, user: &str, password: &str) -> Result<bool, HubError> {
+    ///     if !failures.check(user).await?.is_allowed() || !verify(user, password).await {
+    ///         return Ok(false);
+    ///     }
+    ///     failures.refund(user, 1).await?;
+    ///     Ok(true)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`check`](RateLimiter::check). After [`HubError::Unavailable`] the permits may have been
+    /// returned, so a retry could return them twice.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the permits may still be returned.
+    pub async fn refund(&self, key: impl AsRef<[u8]>, permits: u32) -> Result<(), HubError> {
+        let bucket = self.bucket(key.as_ref())?;
+        self.apply(bucket, Operation::Refund(permits)).await.map(drop)
+    }
+
+    /// Refills the bucket of `key`, for example when an administrator unlocks an account.
+    ///
+    /// After a login, reset only a key that belongs to that user. For an address, use
+    /// [`refund`](RateLimiter::refund), or an attacker could clear it by logging in to an account of their own.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// # let hub = devts_nodes::HubHandle::from(devts::join((), devts_nodes::Hub::default()).await?);
+    /// let logins = hub.rate_limiter("login", 1, std::time::Duration::from_secs(3600));
+    /// assert!(logins.check("ada").await?.is_allowed());
+    /// logins.reset("ada").await?;
+    /// assert!(logins.check("ada").await?.is_allowed());
+    /// # Ok(hub.node().stop().await?) }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`check`](RateLimiter::check).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the key may still be reset.
+    pub async fn reset(&self, key: impl AsRef<[u8]>) -> Result<(), HubError> {
+        self.refund(key, u32::MAX).await
+    }
+
+    fn bucket(&self, key: &[u8]) -> Result<Check, HubError> {
         check_len("name of the rate limiter", &self.name, NAME_MAX)?;
-        check_len("key", key, NAME_MAX)?;
         if self.limit == 0 || self.period.is_zero() || self.period > MAX_PERIOD {
             return Err(HubError::InvalidRate);
         }
+        check_len("key", key, NAME_MAX)?;
         Ok(Check {
             limiter: self.name.clone(),
             limit: self.limit,
@@ -143,13 +226,34 @@ impl RateLimiter {
         })
     }
 
-    /// Sends the check to the key's owner. If that owner fails, its buckets are lost, so a retry on the next
-    /// owner cannot use a second permit of the same bucket.
-    fn request(&self, check: Check) -> RequestOwner<Check> {
+    async fn apply(&self, bucket: Check, operation: Operation) -> Result<Decision, HubError> {
+        let error = match self.send(bucket, operation).await {
+            Ok(Verdict::Allowed { remaining }) => return Ok(Decision::Allowed { remaining }),
+            Ok(Verdict::Denied { retry_after }) => return Ok(Decision::Denied { retry_after }),
+            Err(RequestError::Stopped) => return Err(HubError::Turn(TurnError::Stopped)),
+            Ok(Verdict::TooManyKeys) => HubError::TooManyKeys,
+            Err(error) => HubError::Unavailable(error),
+        };
+        self.warn(&error);
+        Err(error)
+    }
+
+    /// A caller that lets requests pass after an error would otherwise run without a limit, unnoticed.
+    pub(super) fn warn(&self, error: &HubError) {
+        warn_throttled(&self.cluster, "devts::hub", "rate limit", format_args!("{:?}: {error}", self.name));
+    }
+
+    fn send(
+        &self,
+        bucket: Check,
+        operation: Operation,
+    ) -> impl Future<Output = Result<Verdict, RequestError>> + Sync {
         // A guest has no name, and owns no keys.
         let kind = Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind());
-        // All releases must choose the same owner, so these bytes are part of the protocol.
-        let placement = [check.limiter.as_bytes(), b"/", &check.key].concat();
-        self.cluster.request_owner(kind, placement, check).timeout(self.timeout).idempotent()
+        let cluster = self.cluster.clone();
+        let route = Route { cluster, kind: kind.into(), bucket, operation, timeout: self.timeout };
+        // The mutex is never locked. It only makes the future `Sync`.
+        let mut sending = Mutex::new(Box::pin(route.send()));
+        poll_fn(move |cx| sending.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx))
     }
 }

@@ -1,13 +1,15 @@
-//! The token buckets of the keys that this hub owns.
+//! The buckets that this hub stores, within its capacity.
 //!
-//! A bucket is a single number, the time at which it will be full again (the generic cell rate algorithm,
-//! GCRA). Taking a permit moves that time forward by `period / limit`. A full bucket is the same as no
-//! bucket, so it can be removed. No other bucket is ever removed, because that would reset its key's limit.
+//! A full bucket is the same as no bucket, so it can be removed. No other bucket of the hub's own keys is
+//! ever removed, because that would reset a limit. A bucket that has been handed over stays as a *copy*, in
+//! case its new owner fails. Copies are evicted when their space is needed.
 
-use super::events::{Check, Verdict};
+use super::bucket::{Bucket, Nanos, Rate, nanos};
+use super::events::{BucketId, Check, LimiterId, Operation, Record, Verdict};
 use devts::Cluster;
+use devts::toolkit::report_usage;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Bound;
 use std::time::Duration;
 
 /// How many full buckets each check removes. It exceeds the one bucket that a check can add, so removal keeps
@@ -15,136 +17,211 @@ use std::time::Duration;
 const EXPIRED_PER_CHECK: usize = 2;
 /// How many full buckets each tick removes. It bounds the duration of that turn.
 const EXPIRED_PER_TICK: usize = 20_000;
+/// How many times the free space a limiter may use through hand-overs, which is three quarters of the
+/// capacity. It exceeds the share for new keys, so that a full hub can still take over from another.
+const HAND_OVER_SHARE: usize = 3;
 
-/// Names and keys are stored as hashes, so that a bucket has a fixed size. A collision makes two keys share
-/// a bucket, which can only make their limits stricter.
-type Fingerprint = u64;
-/// A duration, or a time on this process's monotonic clock.
-type Nanos = u64;
-
-#[derive(Debug)]
-struct Bucket {
-    full_at: Nanos,
-    limiter: Fingerprint,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Own,
+    Copy,
 }
 
-#[derive(Debug)]
-pub(crate) struct Buckets {
-    pub(crate) capacity: usize,
-    /// Mixed into every fingerprint, so that a client cannot precompute keys that collide.
-    pub(crate) salt: u64,
-    buckets: BTreeMap<Fingerprint, Bucket>,
-    /// Invariant: contains exactly the `full_at` and the key of each bucket.
-    expiry: BTreeSet<(Nanos, Fingerprint)>,
-    /// The number of buckets of each limiter that has any.
-    counts: BTreeMap<Fingerprint, usize>,
+type Expiry = BTreeSet<(Nanos, BucketId)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Buckets {
+    pub(super) capacity: usize,
+    buckets: BTreeMap<BucketId, (Bucket, Role)>,
+    /// Invariant: `own` and `copies` contain exactly the `expires_at` and the id of each bucket in that role.
+    own: Expiry,
+    copies: Expiry,
+    /// The number of own buckets of each limiter that has any.
+    counts: BTreeMap<LimiterId, usize>,
+    /// The id and the name of the limiter with the most buckets, among those that are being checked.
+    largest: (LimiterId, String),
     denied: u64,
     overflows: u64,
 }
 
 impl Buckets {
-    pub(crate) fn new(capacity: usize) -> Buckets {
-        Buckets {
-            capacity,
-            salt: 0,
-            buckets: BTreeMap::new(),
-            expiry: BTreeSet::new(),
-            counts: BTreeMap::new(),
-            denied: 0,
-            overflows: 0,
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.own.is_empty()
     }
 
-    /// Takes a permit from the key's bucket, if it has one.
-    pub(crate) fn check(&mut self, check: &Check, now: Duration) -> Verdict {
-        let now = nanos(now);
-        self.expire(now, EXPIRED_PER_CHECK);
+    pub(super) fn get(&self, id: BucketId, now: Duration) -> Option<Bucket> {
+        self.buckets.get(&id).map(|(bucket, _)| *bucket).filter(|bucket| bucket.expires_at > nanos(now))
+    }
 
-        // The rate is part of the fingerprint, so two rates under one name never share a bucket.
-        let key = self.fingerprint(check);
-        let limiter = self.fingerprint(&check.limiter);
-        let previous = self.buckets.get(&key).map(|bucket| bucket.full_at);
-        if previous.is_none() && !self.can_grow(limiter) {
-            self.overflows += 1;
-            return Verdict::TooManyKeys;
-        }
+    pub(super) fn apply(
+        &mut self,
+        check: &Check,
+        id: BucketId,
+        operation: Operation,
+        now: Duration,
+    ) -> Verdict {
+        self.expire(nanos(now), EXPIRED_PER_CHECK);
+        let verdict = self.update(check, id, now, |bucket, rate, now| match operation {
+            Operation::Take(permits) => bucket.take(permits, rate, now),
+            Operation::Refund(permits) => bucket.refund(permits, rate, now),
+        });
+        self.overflows += u64::from(verdict.is_none());
+        self.denied += u64::from(matches!(verdict, Some(Verdict::Denied { .. })));
+        verdict.unwrap_or(Verdict::TooManyKeys)
+    }
 
-        // Rounding the interval up errs on the strict side.
-        let interval = nanos(check.period).div_ceil(check.limit.max(1).into()).max(1);
-        let empty_at = now.saturating_add(interval.saturating_mul(check.limit.into()));
-        let full_at = previous.unwrap_or(now).max(now).saturating_add(interval);
-        if full_at > empty_at {
-            self.denied += 1;
-            return Verdict::Denied { retry_after: Duration::from_nanos(full_at - empty_at) };
+    /// Changes a bucket. Returns `None` if the result needs to be stored, and there is no capacity for it.
+    pub(super) fn update<T>(
+        &mut self,
+        check: &Check,
+        id: BucketId,
+        now: Duration,
+        change: impl FnOnce(&mut Bucket, Rate, Nanos) -> T,
+    ) -> Option<T> {
+        let mut bucket = self.get(id, now).unwrap_or_else(|| Bucket::full(check.limiter_id(), nanos(now)));
+        let result = change(&mut bucket, Rate::of(check), nanos(now));
+        if bucket.expires_at <= nanos(now) {
+            return Some(result);
         }
-        self.store(key, Bucket { full_at, limiter });
-        Verdict::Allowed { remaining: u32::try_from((empty_at - full_at) / interval).unwrap_or(u32::MAX) }
+        if !self.has_space_for(id, bucket.limiter, 1) {
+            return None;
+        }
+        self.store(id, bucket, Role::Own);
+        if bucket.limiter != self.largest.0 && self.count(bucket.limiter) > self.count(self.largest.0) {
+            self.largest = (bucket.limiter, check.limiter.clone());
+        }
+        Some(result)
+    }
+
+    pub(super) fn export(&self, id: BucketId, now: Duration) -> Option<Record> {
+        self.get(id, now).map(|bucket| bucket.to_record(id, nanos(now)))
+    }
+
+    /// Merges a bucket from another hub. Returns `false` if there is no capacity for it.
+    pub(super) fn import(&mut self, record: &Record, now: Duration) -> bool {
+        let received = Bucket::from_record(record, nanos(now));
+        let bucket = self.get(record.id, now).map_or(received, |bucket| bucket.merge(received, nanos(now)));
+        let has_space = self.has_space_for(record.id, bucket.limiter, HAND_OVER_SHARE);
+        if has_space {
+            self.store(record.id, bucket, Role::Own);
+        }
+        has_space
+    }
+
+    /// Lists the buckets after `cursor`, in the order of their ids.
+    pub(super) fn after(&self, cursor: Option<BucketId>) -> impl Iterator<Item = (BucketId, Role)> {
+        let start = cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        self.buckets.range((start, Bound::Unbounded)).map(|(id, (_, role))| (*id, *role))
+    }
+
+    pub(super) fn set_role(&mut self, id: BucketId, role: Role) {
+        if let Some(&(bucket, _)) = self.buckets.get(&id) {
+            self.store(id, bucket, role);
+        }
     }
 
     /// Frees the buckets of idle keys, and updates the gauges.
-    pub(crate) fn tick(&mut self, cluster: &Cluster) {
+    pub(super) fn tick(&mut self, cluster: &Cluster) {
         self.expire(nanos(cluster.now()), EXPIRED_PER_TICK);
-        let keys = self.buckets.len() as u64;
+        let keys = self.own.len() as u64;
         cluster.set_gauge("devts_hub_rate_limit_keys", "rate limit keys that this node stores", keys);
         cluster.set_gauge("devts_hub_rate_limit_denied", "checks that this node denied", self.denied);
         let text = "checks that failed because this node had no capacity for a new key";
         cluster.set_gauge("devts_hub_rate_limit_overflows", text, self.overflows);
+
+        // The largest limiter reaches its share long before the hub reaches its capacity.
+        let used = self.count(self.largest.0);
+        let share = used.saturating_add(self.free()).div_ceil(2);
+        report_usage(cluster, "rate_limit_keys", used as u64, share as u64, || {
+            format!(
+                "At the limit, checks of new keys of the rate limiter {:?} fail. Look for a flood of keys, or \
+                 raise `Hub::rate_limit_capacity`",
+                self.largest.1
+            )
+        });
     }
 
-    /// A limiter may grow while it uses less than the remaining free space. A flood of keys therefore takes
-    /// at most half of the capacity, and leaves the rest to the other limiters.
-    fn can_grow(&self, limiter: Fingerprint) -> bool {
-        let free = self.capacity.saturating_sub(self.buckets.len());
-        self.counts.get(&limiter).copied().unwrap_or(0) < free
+    fn count(&self, limiter: LimiterId) -> usize {
+        self.counts.get(&limiter).copied().unwrap_or(0)
     }
 
-    fn store(&mut self, key: Fingerprint, bucket: Bucket) {
-        self.remove(key);
-        self.expiry.insert((bucket.full_at, key));
-        *self.counts.entry(bucket.limiter).or_default() += 1;
-        self.buckets.insert(key, bucket);
+    fn free(&self) -> usize {
+        self.capacity.saturating_sub(self.own.len())
     }
 
-    fn remove(&mut self, key: Fingerprint) {
-        let Some(bucket) = self.buckets.remove(&key) else { return };
-        self.expiry.remove(&(bucket.full_at, key));
-        match self.counts.get_mut(&bucket.limiter) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.counts.remove(&bucket.limiter),
+    /// A limiter may grow while it uses less than `share` times the remaining free space. With a share of 1, a
+    /// flood of keys takes at most half of the capacity, and leaves the rest to the other limiters.
+    fn has_space_for(&self, id: BucketId, limiter: LimiterId, share: usize) -> bool {
+        self.count(limiter) < self.free().saturating_mul(share) || self.buckets.contains_key(&id)
+    }
+
+    fn store(&mut self, id: BucketId, bucket: Bucket, role: Role) {
+        if self.buckets.get(&id) == Some(&(bucket, role)) {
+            return;
         }
+        self.remove(id);
+        if self.buckets.len() >= self.capacity
+            && let Some(&(_, copy)) = self.copies.first()
+        {
+            self.remove(copy);
+        }
+        self.expiry(role).insert((bucket.expires_at, id));
+        if role == Role::Own {
+            *self.counts.entry(bucket.limiter).or_default() += 1;
+        }
+        self.buckets.insert(id, (bucket, role));
     }
 
-    /// Removes up to `max` buckets that are full again.
-    fn expire(&mut self, now: Nanos, max: usize) {
-        for _ in 0..max {
-            match self.expiry.first() {
-                Some(&(full_at, key)) if full_at <= now => self.remove(key),
-                _ => return,
+    fn remove(&mut self, id: BucketId) {
+        let Some((bucket, role)) = self.buckets.remove(&id) else { return };
+        self.expiry(role).remove(&(bucket.expires_at, id));
+        if role == Role::Own {
+            match self.counts.get_mut(&bucket.limiter) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.counts.remove(&bucket.limiter),
             }
         }
     }
 
-    /// Fingerprints never leave the process, so they need not be stable across builds.
-    fn fingerprint(&self, value: &impl Hash) -> Fingerprint {
-        let mut hasher = DefaultHasher::new();
-        (self.salt, value).hash(&mut hasher);
-        hasher.finish()
+    fn expiry(&mut self, role: Role) -> &mut Expiry {
+        match role {
+            Role::Own => &mut self.own,
+            Role::Copy => &mut self.copies,
+        }
     }
-}
 
-fn nanos(time: Duration) -> Nanos {
-    time.as_nanos().try_into().unwrap_or(Nanos::MAX)
+    /// Removes up to `max` buckets of each role that are full again.
+    fn expire(&mut self, now: Nanos, max: usize) {
+        for role in [Role::Own, Role::Copy] {
+            for _ in 0..max {
+                match self.expiry(role).first() {
+                    Some(&(expires_at, id)) if expires_at <= now => self.remove(id),
+                    _ => break,
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Buckets, Check, Verdict, nanos};
+    use super::{Buckets, Check, Operation, Role, Verdict, nanos};
     use std::time::Duration;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     fn five_per_minute(limiter: &str, key: u32) -> Check {
         Check { limiter: limiter.into(), limit: 5, period: 60 * SECOND, key: key.to_string().into() }
+    }
+
+    impl Buckets {
+        fn new(capacity: usize) -> Buckets {
+            Buckets { capacity, ..Buckets::default() }
+        }
+
+        fn check(&mut self, check: &Check, now: Duration) -> Verdict {
+            self.apply(check, check.bucket_id(), Operation::Take(1), now)
+        }
     }
 
     #[test]
@@ -175,7 +252,7 @@ mod tests {
         let newcomer = five_per_minute("login", 10_000);
         assert_eq!(buckets.check(&newcomer, 13 * SECOND), Verdict::Allowed { remaining: 4 });
         buckets.expire(nanos(61 * SECOND), usize::MAX);
-        assert!(buckets.buckets.is_empty() && buckets.expiry.is_empty() && buckets.counts.is_empty());
+        assert!(buckets.buckets.is_empty() && buckets.own.is_empty() && buckets.counts.is_empty());
     }
 
     #[test]
@@ -183,5 +260,16 @@ mod tests {
         let mut buckets = Buckets::new(100);
         (0..1000).for_each(|name| _ = buckets.check(&five_per_minute(&name.to_string(), 0), SECOND));
         assert_eq!(buckets.buckets.len(), 100);
+    }
+
+    #[test]
+    fn copies_make_way_for_new_keys() {
+        let mut buckets = Buckets::new(10);
+        for key in 0..100 {
+            let check = five_per_minute("login", key);
+            assert_eq!(buckets.check(&check, SECOND), Verdict::Allowed { remaining: 4 });
+            buckets.set_role(check.bucket_id(), Role::Copy);
+        }
+        assert_eq!(buckets.buckets.len(), 10);
     }
 }

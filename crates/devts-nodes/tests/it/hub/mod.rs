@@ -1,8 +1,13 @@
 //! Tests of `Hub`, with one module for each of its parts, and the helpers that they share.
 
+mod fleet;
+mod hand_over;
 mod isolation;
+mod last_release;
+mod layer;
 mod node;
 mod peers;
+mod permits;
 mod presence;
 mod rate_limits;
 mod topics;

@@ -143,5 +143,7 @@ fn types_and_futures_are_send_and_sync(hub: &HubHandle, tracked: &devts_nodes::p
     let room = hub.presence("room");
     shared((Hub::default(), tracked, hub.subscribe::<u32>("room")));
     shared((hub.publish("room", 1), room.track("ada", &()), room.list::<()>(), tracked.update(&())));
+    let limiter = hub.rate_limiter("login", 1, MINUTE);
+    shared((limiter.check("ada"), limiter.check_n("ada", 2), limiter.refund("ada", 1), limiter.reset("ada")));
     sendable(room.follow::<()>());
 }

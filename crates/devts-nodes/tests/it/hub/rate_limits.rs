@@ -128,7 +128,7 @@ fn no_check_fails_while_the_owner_restarts() {
             s.restart(owner).await
         };
         let (total, _) = futures_util::future::try_join(checks, restart).await?;
-        assert_eq!(total, 15, "one burst each at the owner, its substitute and its successor");
+        assert_eq!(total, 5);
         Ok(())
     });
 }

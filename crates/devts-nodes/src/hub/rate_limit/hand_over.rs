@@ -1,0 +1,174 @@
+//! Hands buckets to their new owners after a change of the roster, and delays a stop until that is done.
+
+use super::buckets::Role;
+use super::events::{BucketId, HandOver, Progress, RECORDS_PER_MESSAGE, Record};
+use super::state::{Host, RateLimits, then};
+use devts::errors::RequestError;
+use devts::membership::{GUEST, Life};
+use devts::operations::StopGuard;
+use devts::toolkit::log_line;
+use devts::{Cluster, Context};
+use futures_util::future::join_all;
+use log::Level;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How many buckets one step of a sweep examines. It bounds the duration of a turn and the data in flight.
+const BUCKETS_PER_STEP: usize = 8 * RECORDS_PER_MESSAGE;
+/// The pause after a failed request. Requests are retried until the peer leaves the view.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a stop waits for the hand-over.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    /// The epoch of the roster that is being swept for.
+    epoch: u64,
+    /// The last bucket that is known to be at its owner.
+    cursor: Option<BucketId>,
+    is_sending: bool,
+    stop_guard: Option<StopGuard>,
+}
+
+/// The buckets of one step, by their owner.
+type Outgoing = BTreeMap<Life, Vec<Record>>;
+
+impl RateLimits {
+    pub(crate) fn joined(&mut self, cx: &Context<impl Host>) {
+        if cx.kind() == GUEST {
+            return;
+        }
+        // The guard outlasts the timeout, so that the warning in `leave` explains the delay.
+        self.sweep.stop_guard = cx.stand_by(STOP_TIMEOUT + Duration::from_secs(1));
+        let cluster = Cluster::clone(cx);
+        then(cx, async move { cluster.stop_requested().await }, |limits, cx, ()| limits.leave(cx));
+    }
+
+    fn leave(&mut self, cx: &Context<impl Host>) {
+        self.roster.leave(cx);
+        then(cx, cx.sleep(STOP_TIMEOUT), |limits, cx, ()| {
+            if limits.sweep.stop_guard.take().is_some() {
+                let text = format!(
+                    "cannot hand over all rate limit keys within {STOP_TIMEOUT:?}, so the rest start with a \
+                     full bucket. Check whether the other instances are overloaded or unreachable"
+                );
+                log_line(cx, Level::Warn, "devts::hub", text);
+            }
+        });
+    }
+
+    /// Does whatever the hand-over needs next. It is idempotent, and is called after anything has changed.
+    pub(crate) fn advance(&mut self, cx: &Context<impl Host>) {
+        self.roster.refresh(cx);
+        if !self.roster.progress.has_swept && !self.sweep.is_sending {
+            self.sweep_step(cx);
+        }
+        self.notify_peers(cx);
+        if self.roster.progress.is_leaving && self.may_stop(cx) {
+            self.sweep.stop_guard = None;
+        }
+    }
+
+    fn may_stop(&self, cluster: &Cluster) -> bool {
+        // A leaving hub is in the roster only if no hub stays. One that is still joining may yet take over.
+        if self.roster.contains(cluster.id()) {
+            !self.roster.has_joiner || self.buckets.is_empty()
+        } else {
+            self.roster.progress.has_swept
+        }
+    }
+
+    pub(crate) fn receive(&mut self, hand_over: HandOver, cx: &Context<impl Host>) -> Progress {
+        self.roster.refresh(cx);
+        if self.roster.learn(cx.origin(), Ok(hand_over.progress), cx) {
+            self.import(&hand_over.records, cx);
+        }
+        // `advance` may see a newer view, and the response must name the roster that decided the acceptance.
+        let progress = self.roster.progress;
+        self.advance(cx);
+        progress
+    }
+
+    fn notify_peers(&mut self, cx: &Context<impl Host>) {
+        let progress = self.roster.progress;
+        for (&life, peer) in self.roster.uninformed().filter(|(_, peer)| !peer.is_being_notified) {
+            peer.is_being_notified = true;
+            let request = send(Cluster::clone(cx), life, HandOver { progress, records: Vec::new() });
+            then(cx, request, move |limits, cx, report| {
+                if let Some(peer) = limits.roster.peers.get_mut(&life) {
+                    peer.is_being_notified = false;
+                    if report.is_ok() {
+                        peer.acknowledged = progress.version;
+                    }
+                }
+                limits.roster.learn(life, report, cx);
+            });
+        }
+    }
+
+    fn sweep_step(&mut self, cx: &Context<impl Host>) {
+        let epoch = self.roster.epoch;
+        if std::mem::replace(&mut self.sweep.epoch, epoch) != epoch {
+            self.sweep.cursor = None;
+        }
+        // A peer with another roster would refuse the buckets. Its next report resumes the sweep.
+        if !self.buckets.is_empty() && !self.roster.owners_agree(cx.id()) {
+            return;
+        }
+        let step: Vec<_> = self.buckets.after(self.sweep.cursor).take(BUCKETS_PER_STEP).collect();
+        let outgoing = self.sort_out(&step, cx);
+        if outgoing.is_empty() && step.len() < BUCKETS_PER_STEP {
+            return self.roster.finish_sweep();
+        }
+        let cursor = step.last().map(|(id, _)| *id);
+        let progress = self.roster.progress;
+        let mut requests = Vec::new();
+        for (&owner, records) in &outgoing {
+            for records in records.chunks(RECORDS_PER_MESSAGE) {
+                let request =
+                    send(Cluster::clone(cx), owner, HandOver { progress, records: records.to_vec() });
+                requests.push(async move { (owner, request.await) });
+            }
+        }
+        self.sweep.is_sending = true;
+        then(cx, join_all(requests), move |limits, cx, reports| {
+            limits.sweep.is_sending = false;
+            let mut is_accepted = true;
+            for (owner, report) in reports {
+                is_accepted &= limits.roster.learn(owner, report, cx);
+            }
+            // Otherwise the step is repeated, which is harmless because merging is idempotent.
+            if is_accepted && limits.roster.epoch == epoch {
+                outgoing.values().flatten().for_each(|record| limits.buckets.set_role(record.id, Role::Copy));
+                limits.sweep.cursor = cursor;
+            }
+        });
+    }
+
+    /// Returns the buckets that belong to other hubs, and takes back the copies whose keys have returned.
+    fn sort_out(&mut self, step: &[(BucketId, Role)], cluster: &Cluster) -> Outgoing {
+        let now = cluster.now();
+        let mut outgoing = Outgoing::new();
+        for &(id, role) in step {
+            let owner = self.roster.owner(id.placement);
+            match (role, owner.node == cluster.id()) {
+                (Role::Copy, true) => self.buckets.set_role(id, Role::Own),
+                (Role::Own, false) => {
+                    if let Some(record) = self.buckets.export(id, now) {
+                        outgoing.entry(owner).or_default().push(record);
+                    }
+                }
+                (Role::Own, true) | (Role::Copy, false) => {}
+            }
+        }
+        outgoing
+    }
+}
+
+async fn send(cluster: Cluster, to: Life, hand_over: HandOver) -> Result<Progress, RequestError> {
+    let report = cluster.request(to.node, hand_over).await;
+    if report.as_ref().is_err_and(|error| !matches!(error, RequestError::NoHandler { .. })) {
+        cluster.sleep(RETRY_DELAY).await;
+    }
+    report
+}

@@ -1,0 +1,156 @@
+//! Tracks which hubs may own keys, and how far each peer has got with handing over its buckets.
+
+use super::events::Progress;
+use super::route::Bypassed;
+use crate::hash::hash_words;
+use devts::errors::RequestError;
+use devts::membership::Life;
+use devts::toolkit::{extension, owner_rank};
+use devts::{Cluster, NodeId};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    progress: Option<Progress>,
+    /// Whether the peer runs the last release, which takes no part in hand-overs.
+    is_last_release: bool,
+    /// The version of this hub's progress that the peer has received.
+    pub(super) acknowledged: u64,
+    pub(super) is_being_notified: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    /// This hub's own progress.
+    pub(super) progress: Progress,
+    /// Counts the changes of the roster. Unlike the digest, it never returns to an earlier value.
+    pub(super) epoch: u64,
+    /// Whether the view has another hub that is not ready yet.
+    pub(super) has_joiner: bool,
+    /// The other ready hubs of the view.
+    pub(super) peers: BTreeMap<Life, Peer>,
+    owners: Vec<Life>,
+    /// The version of the view that `peers` reflects.
+    view: Option<u64>,
+}
+
+impl Roster {
+    /// Applies the changes of the view. The `peer` hook is not enough, because it can report a departure
+    /// several seconds after the view does.
+    pub(super) fn refresh(&mut self, cluster: &Cluster) {
+        let view = cluster.view();
+        if self.view.replace(view.version()) == Some(view.version()) {
+            return;
+        }
+        let mut previous = std::mem::take(&mut self.peers);
+        self.has_joiner = false;
+        let hubs = view.iter().filter(|member| member.kind == cluster.kind() && !member.is_guest());
+        for hub in hubs.filter(|hub| hub.id != cluster.id()) {
+            if hub.ready {
+                self.peers.insert(hub.life(), previous.remove(&hub.life()).unwrap_or_default());
+            } else {
+                self.has_joiner = true;
+            }
+        }
+        self.select_owners(cluster);
+    }
+
+    pub(super) fn leave(&mut self, cluster: &Cluster) {
+        self.set_progress(Progress { is_leaving: true, ..self.progress });
+        self.select_owners(cluster);
+    }
+
+    pub(super) fn finish_sweep(&mut self) {
+        self.set_progress(Progress { has_swept: true, ..self.progress });
+    }
+
+    /// Records what a peer has reported, or why it has not. Returns whether it has reported this hub's roster.
+    pub(super) fn learn(
+        &mut self,
+        from: Life,
+        report: Result<Progress, RequestError>,
+        cluster: &Cluster,
+    ) -> bool {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            let before = (peer.is_last_release, peer.is_leaving());
+            match report {
+                Ok(progress) if peer.progress.is_none_or(|known| known.version < progress.version) => {
+                    peer.progress = Some(progress);
+                }
+                Err(RequestError::NoHandler { .. }) => peer.is_last_release = true,
+                _ => {}
+            }
+            if before != (peer.is_last_release, peer.is_leaving()) {
+                self.select_owners(cluster);
+            }
+        }
+        report.is_ok_and(|progress| progress.roster == self.progress.roster)
+    }
+
+    pub(super) fn owner(&self, placement: u64) -> Life {
+        let owner = self.owners.iter().max_by_key(|hub| owner_rank(placement, hub.node));
+        *owner.expect("the roster contains this hub if it contains no other")
+    }
+
+    pub(super) fn contains(&self, hub: NodeId) -> bool {
+        self.owners.iter().any(|owner| owner.node == hub)
+    }
+
+    /// Returns the hub of the last release that ranks highest for a key.
+    pub(super) fn last_release_owner(&self, placement: u64) -> Option<NodeId> {
+        let hubs = self.peers.iter().filter(|(_, peer)| peer.is_last_release).map(|(life, _)| life.node);
+        hubs.max_by_key(|hub| owner_rank(placement, *hub))
+    }
+
+    /// Returns whether all other hubs of the roster have last reported the same roster.
+    pub(super) fn owners_agree(&self, this_hub: NodeId) -> bool {
+        self.owners.iter().filter(|owner| owner.node != this_hub).all(|owner| {
+            let progress = self.peers.get(owner).and_then(|peer| peer.progress);
+            progress.is_some_and(|progress| progress.roster == self.progress.roster)
+        })
+    }
+
+    /// Returns the peers that may still have buckets of this hub's keys.
+    pub(super) fn unswept(&self) -> impl Iterator<Item = Life> {
+        let has_swept = |progress: Progress| progress.has_swept && progress.roster == self.progress.roster;
+        let peers = self.peers.iter().filter(|(_, peer)| !peer.is_last_release);
+        peers.filter(move |(_, peer)| !peer.progress.is_some_and(has_swept)).map(|(life, _)| *life)
+    }
+
+    /// Returns the peers that have yet to receive this hub's progress.
+    pub(super) fn uninformed(&mut self) -> impl Iterator<Item = (&Life, &mut Peer)> {
+        let version = self.progress.version;
+        self.peers.iter_mut().filter(move |(_, peer)| !peer.is_last_release && peer.acknowledged < version)
+    }
+
+    fn select_owners(&mut self, cluster: &Cluster) {
+        let boot = cluster.view().member(cluster.id()).map_or(0, |member| member.boot);
+        let peers = self.peers.iter().filter(|(_, peer)| !peer.is_last_release);
+        let mut hubs: Vec<_> = peers.map(|(life, peer)| (*life, peer.is_leaving())).collect();
+        hubs.push((Life { node: cluster.id(), boot }, self.progress.is_leaving));
+        // If all hubs are leaving, they keep their keys for the checks of their last work.
+        if hubs.iter().any(|(_, is_leaving)| !is_leaving) {
+            hubs.retain(|(_, is_leaving)| !is_leaving);
+        }
+        hubs.sort_unstable();
+        let owners: Vec<Life> = hubs.into_iter().map(|(life, _)| life).collect();
+        if owners != self.owners {
+            let words: Vec<u64> = owners.iter().flat_map(|life| [life.node.get(), life.boot]).collect();
+            self.set_progress(Progress { roster: hash_words(&words), has_swept: false, ..self.progress });
+            self.owners = owners;
+            self.epoch += 1;
+        }
+        let hubs = self.peers.keys().map(|life| life.node).chain([cluster.id()]);
+        extension::<Bypassed>(cluster).set(hubs.filter(|hub| !self.contains(*hub)).collect());
+    }
+
+    fn set_progress(&mut self, progress: Progress) {
+        self.progress = Progress { version: self.progress.version + 1, ..progress };
+    }
+}
+
+impl Peer {
+    fn is_leaving(&self) -> bool {
+        self.progress.is_some_and(|progress| progress.is_leaving)
+    }
+}

@@ -1,0 +1,111 @@
+//! Takes an operation to the owner of its bucket. This runs in the caller's task.
+
+use super::events::{Apply, Check, Operation, Outcome, Verdict};
+use devts::errors::RequestError;
+use devts::membership::GUEST;
+use devts::toolkit::{Backoff, extension};
+use devts::{Cluster, NodeId};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::ZERO, Duration::from_millis(50));
+
+/// The hubs that are in the view but not in the local hub's roster. Callers skip them to save a redirect.
+#[derive(Default)]
+pub(super) struct Bypassed(Mutex<Vec<NodeId>>);
+
+impl Bypassed {
+    pub(super) fn set(&self, hubs: Vec<NodeId>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = hubs;
+    }
+
+    fn get(&self) -> Vec<NodeId> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+pub(crate) struct Route {
+    pub(crate) cluster: Cluster,
+    /// The kind of the hubs that own the keys.
+    pub(crate) kind: String,
+    pub(crate) bucket: Check,
+    pub(crate) operation: Operation,
+    pub(crate) timeout: Duration,
+}
+
+impl Route {
+    /// Sends the operation until a hub decides, or until the timeout.
+    ///
+    /// A retry after the owner's departure does not apply the operation twice. A stopping hub responds to all
+    /// that it has applied before it leaves, and what a failed hub has applied is lost with it.
+    pub(crate) async fn send(self) -> Result<Verdict, RequestError> {
+        use RequestError::{Busy, NoHandler, NoMemberOfKind, NotMember, PeerDown, PeerRestarted};
+        let started = self.cluster.now();
+        let elapsed = || self.cluster.now().saturating_sub(started);
+        let mut backoff = BACKOFF;
+        let mut redirect = None;
+        let mut last_release = Vec::new();
+        loop {
+            let error = match redirect.take().or_else(|| self.owner(&last_release)) {
+                Some(hub) => match self.request(hub, elapsed()).await {
+                    Ok(Outcome::Decided(verdict)) => return Ok(verdict),
+                    Ok(Outcome::Redirected(owner)) => {
+                        redirect = Some(owner);
+                        Busy { to: hub }
+                    }
+                    Err(NoHandler { .. }) if !last_release.contains(&hub) => {
+                        last_release.push(hub);
+                        continue;
+                    }
+                    // The hub that has redirected here will soon find out too.
+                    Err(NoHandler { .. }) => Busy { to: hub },
+                    Err(error) => error,
+                },
+                None => match last_release.first() {
+                    Some(hub) => return self.send_to_last_release(*hub, elapsed()).await,
+                    None if self.cluster.is_stopping() => RequestError::Stopped,
+                    None => NoMemberOfKind { kind: self.kind.clone() },
+                },
+            };
+            let is_transient = matches!(
+                error,
+                Busy { .. }
+                    | NotMember { .. }
+                    | NoMemberOfKind { .. }
+                    | PeerDown { .. }
+                    | PeerRestarted { .. }
+            );
+            let delay = backoff.next_delay();
+            if !is_transient || elapsed() + delay >= self.timeout {
+                return Err(error);
+            }
+            self.cluster.sleep(delay).await;
+        }
+    }
+
+    /// Returns the likely owner. Only a guest can find none, because a hub is a candidate itself.
+    fn owner(&self, last_release: &[NodeId]) -> Option<NodeId> {
+        let bypassed = extension::<Bypassed>(&self.cluster).get();
+        let view = self.cluster.view();
+        let mut hubs = view.owners(&self.kind, self.bucket.placement()).map(|hub| hub.id);
+        let owner = hubs.find(|hub| !bypassed.contains(hub) && !last_release.contains(hub));
+        // A hub that has just joined may not be ready in its own view yet.
+        owner.or_else(|| (self.cluster.kind() != GUEST).then(|| self.cluster.id()))
+    }
+
+    async fn request(&self, hub: NodeId, elapsed: Duration) -> Result<Outcome, RequestError> {
+        let max_wait = (self.timeout / 2).saturating_sub(elapsed);
+        let apply = Apply { bucket: self.bucket.clone(), operation: self.operation, max_wait };
+        self.cluster.request(hub, apply).timeout(self.timeout.saturating_sub(elapsed)).await
+    }
+
+    /// Serves a guest of a cluster in which every hub runs the last release.
+    async fn send_to_last_release(&self, hub: NodeId, elapsed: Duration) -> Result<Verdict, RequestError> {
+        if self.operation != Operation::Take(1) {
+            return Err(RequestError::NoHandler { to: hub, name: <Apply as devts::Event>::NAME });
+        }
+        let request = self.cluster.request_owner(&self.kind, self.bucket.placement(), self.bucket.clone());
+        request.timeout(self.timeout.saturating_sub(elapsed)).idempotent().await
+    }
+}
