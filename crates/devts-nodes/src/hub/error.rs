@@ -84,8 +84,8 @@ impl fmt::Display for HubError {
             HubError::Turn(error) => error.fmt(f),
             HubError::CostExceedsLimit { cost, limit } => write!(
                 f,
-                "a cost of {cost} can never be allowed, because the rate limit is {limit}: reject the request, \
-                 split it, or raise the limit"
+                "a cost of {cost} can never be allowed, because the rate limit is {limit}: reject the \
+                 request, split it, or raise the limit"
             ),
         }
     }

@@ -187,7 +187,8 @@ impl RateLimiter {
     /// Refills the bucket of `key`, for example when an administrator unlocks an account.
     ///
     /// After a login, reset only a key that belongs to that user. For an address, use
-    /// [`refund`](RateLimiter::refund), or an attacker could clear it by logging in to an account of their own.
+    /// [`refund`](RateLimiter::refund), or an attacker could clear it by logging in to an account of their
+    /// own.
     ///
     /// # Examples
     ///

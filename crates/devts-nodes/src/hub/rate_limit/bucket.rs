@@ -34,8 +34,8 @@ impl Rate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bucket {
     full_at: Nanos,
-    /// The highest `full_at` so far. A refunded bucket is kept until then, like a tombstone, because an earlier
-    /// owner may have a copy from before the refund.
+    /// The highest `full_at` so far. A refunded bucket is kept until then, like a tombstone, because an
+    /// earlier owner may have a copy from before the refund.
     pub(super) expires_at: Nanos,
     /// Orders two versions of the bucket. Between refunds, `full_at` only grows.
     pub(super) refunds: u64,

@@ -134,8 +134,8 @@ impl Buckets {
         let share = used.saturating_add(self.free()).div_ceil(2);
         report_usage(cluster, "rate_limit_keys", used as u64, share as u64, || {
             format!(
-                "At the limit, checks of new keys of the rate limiter {:?} fail. Look for a flood of keys, or \
-                 raise `Hub::rate_limit_capacity`",
+                "At the limit, checks of new keys of the rate limiter {:?} fail. Look for a flood of keys, \
+                 or raise `Hub::rate_limit_capacity`",
                 self.largest.1
             )
         });
@@ -149,8 +149,8 @@ impl Buckets {
         self.capacity.saturating_sub(self.own.len())
     }
 
-    /// A limiter may grow while it uses less than `share` times the remaining free space. With a share of 1, a
-    /// flood of keys takes at most half of the capacity, and leaves the rest to the other limiters.
+    /// A limiter may grow while it uses less than `share` times the remaining free space. With a share of 1,
+    /// a flood of keys takes at most half of the capacity, and leaves the rest to the other limiters.
     fn has_space_for(&self, id: BucketId, limiter: LimiterId, share: usize) -> bool {
         self.count(limiter) < self.free().saturating_mul(share) || self.buckets.contains_key(&id)
     }

@@ -70,7 +70,8 @@ pub(crate) enum Operation {
 pub(crate) struct Apply {
     pub(crate) bucket: Check,
     pub(crate) operation: Operation,
-    /// How long the receiver may wait for other hubs. At zero it decides at once, even if it is not the owner.
+    /// How long the receiver may wait for other hubs. At zero it decides at once, even if it is not the
+    /// owner.
     pub(crate) max_wait: Duration,
 }
 
@@ -83,8 +84,8 @@ pub(crate) enum Outcome {
 
 pub(super) type LimiterId = u64;
 
-/// Two hashes of a [`Check`], so that a bucket has a fixed size. A collision of both would make two keys share
-/// a bucket.
+/// Two hashes of a [`Check`], so that a bucket has a fixed size. A collision of both would make two keys
+/// share a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct BucketId {
     /// Selects the owner.

@@ -13,7 +13,7 @@
 //!    for the key, by the first rule.
 //!
 //! A stopping hub removes itself from the roster, and stays until it has swept. If the hubs do not agree
-//! within half of a request's timeout, the hub that has the request decides with the bucket that it has.
+//! before a request is about to time out, the hub that has the request decides with the bucket that it has.
 
 mod bucket;
 mod buckets;

@@ -60,8 +60,8 @@ impl RateLimits {
             self.decide(pending, cx);
         } else if pending.deadline <= cx.now() {
             self.waiting.unconfirmed += 1;
-            let text = "decided a rate limit check without the key's previous owner, so the key may exceed its \
-                        limit. An instance is unreachable or overloaded, or the views of the instances differ";
+            let text = "decided a rate limit check without the key's previous owner, so the key may exceed \
+                        its limit. An instance is unreachable or overloaded, or the views differ";
             warn_throttled(cx, "devts::hub", "rate limit unconfirmed", text);
             self.decide(pending, cx);
         } else if owner == cx.id() && self.waiting.queue.len() < MAX_WAITING {
@@ -122,7 +122,8 @@ impl RateLimits {
         });
     }
 
-    /// Dispatches all waiting operations again after a fetch, starting with those that it has left `undecided`.
+    /// Dispatches all waiting operations again after a fetch, starting with those that it has left
+    /// `undecided`.
     fn resume(&mut self, undecided: Vec<Pending>, cx: &Context<impl Host>) {
         self.waiting.is_fetching = false;
         for pending in undecided.into_iter().chain(std::mem::take(&mut self.waiting.queue)) {

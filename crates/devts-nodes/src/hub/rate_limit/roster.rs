@@ -64,7 +64,8 @@ impl Roster {
         self.set_progress(Progress { has_swept: true, ..self.progress });
     }
 
-    /// Records what a peer has reported, or why it has not. Returns whether it has reported this hub's roster.
+    /// Records what a peer has reported, or why it has not. Returns whether it has reported this hub's
+    /// roster.
     pub(super) fn learn(
         &mut self,
         from: Life,

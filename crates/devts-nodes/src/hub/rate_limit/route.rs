@@ -95,7 +95,9 @@ impl Route {
     }
 
     async fn request(&self, hub: NodeId, elapsed: Duration) -> Result<Outcome, RequestError> {
-        let max_wait = (self.timeout / 2).saturating_sub(elapsed);
+        // By default this outlasts the 500 ms in which two hubs that join at once may have no link. The last
+        // quarter is for the round trip.
+        let max_wait = (self.timeout / 4 * 3).saturating_sub(elapsed);
         let apply = Apply { bucket: self.bucket.clone(), operation: self.operation, max_wait };
         self.cluster.request(hub, apply).timeout(self.timeout.saturating_sub(elapsed)).await
     }

@@ -19,8 +19,9 @@ const NO_PEER: &str = "cannot find the client's address, because the request doe
 
 /// The IP address of a request's client, also behind [trusted proxies](TrustedProxies).
 ///
-/// Pass it to a [`RateLimiter`](crate::rate_limit::RateLimiter) as the key. All IPv6 addresses of a /64 network
-/// are one key, because a client can choose the rest of its address. The key differs from every string.
+/// Pass it to a [`RateLimiter`](crate::rate_limit::RateLimiter) as the key. All IPv6 addresses of a /64
+/// network are one key, because a client can choose the rest of its address. The key differs from every
+/// string.
 ///
 /// [`RateLimitLayer`](crate::rate_limit::RateLimitLayer) inserts it into the extensions of the request. With
 /// the feature `axum` it is an extractor, which also works without that layer. It then takes the

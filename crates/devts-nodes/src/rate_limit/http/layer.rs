@@ -106,7 +106,7 @@ impl RateLimitLayer {
     /// struct User(String);
     ///
     /// fn per_user(limiter: RateLimiter) -> RateLimitLayer {
-    ///     RateLimitLayer::new(limiter).key(|request| request.extensions.get().map(|User(name)| name.clone()))
+    ///     RateLimitLayer::new(limiter).key(|request| Some(request.extensions.get::<User>()?.0.clone()))
     /// }
     /// ```
     pub fn key<K: AsRef<[u8]>>(

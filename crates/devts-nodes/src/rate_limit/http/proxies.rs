@@ -12,7 +12,8 @@ use std::sync::Arc;
 ///
 /// It is parsed from addresses and CIDR ranges that are separated by commas or spaces. The word `private`
 /// stands for the loopback, private, shared (`100.64.0.0/10`) and link-local IPv4 ranges, `::1` and
-/// `fc00::/7`. List only ranges from which no client connects, because a trusted sender can claim any address.
+/// `fc00::/7`. List only ranges from which no client connects, because a trusted sender can claim any
+/// address.
 ///
 /// # Examples
 ///
@@ -110,8 +111,8 @@ impl fmt::Display for InvalidProxy {
         };
         write!(
             f,
-            "cannot trust {:?} as a proxy, because {cause}: list your proxies like `10.0.0.0/8, 2001:db8::1`, \
-             or write `private`",
+            "cannot trust {:?} as a proxy, because {cause}: list your proxies like `10.0.0.0/8, \
+             2001:db8::1`, or write `private`",
             self.entry
         )
     }

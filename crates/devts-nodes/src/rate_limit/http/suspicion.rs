@@ -36,7 +36,7 @@ impl Suspicions {
         }
         let cause = match suspicion {
             Suspicion::Untrusted => {
-                "forwards requests, but is not a trusted proxy. If it is your proxy, add it to `TrustedProxies`"
+                "forwards requests, but is not trusted. If it is your proxy, add it to `TrustedProxies`"
             }
             Suspicion::NoClient => {
                 "is a trusted proxy, but names no client. Configure it to append to `X-Forwarded-For`"

@@ -76,7 +76,7 @@ impl Fleet {
     /// Stops a hub once its own checks have completed, as a server does.
     pub(super) async fn stop(&self, index: usize) -> Result {
         let instance = self.serving.with(|serving| serving.remove(index));
-        self.world.sleep(Duration::from_millis(600)).await;
+        self.world.sleep(Duration::from_secs(1)).await;
         Ok(instance.hub.node().stop().await?)
     }
 

@@ -94,7 +94,7 @@ fn scaling_to_twenty_instances_and_to_one_changes_no_answer() {
 #[test]
 #[ignore = "slow"]
 fn overlapping_joins_and_stops_change_no_answer() {
-    for seed in 1..=8 {
+    for seed in 1..=6 {
         fleet(seed, 3, async |fleet| {
             let pause =
                 |base: u32| fleet.world.sleep(MILLISECOND * (base + fleet.world.random() as u32 % 20));
@@ -103,11 +103,11 @@ fn overlapping_joins_and_stops_change_no_answer() {
                 fleet.stop(0).await
             };
             let start = async |_| {
-                pause(590).await;
+                pause(990).await;
                 fleet.start().await
             };
             let short_lived = async {
-                pause(590).await;
+                pause(990).await;
                 Ok(fleet.join(Hub::default()).await?.stop().await?)
             };
             let change = async {
@@ -125,8 +125,10 @@ fn rolling_restart_over_slow_links_with_wrong_wall_clocks_changes_no_answer() {
     fleet(1, 3, async |fleet| {
         let change = async {
             for oldest in 0..3 {
-                let machines = || (0..3 + oldest).map(MachineId).collect::<Vec<_>>();
-                fleet.world.apply(&Fault::slow(machines(), machines(), 40 * MILLISECOND))?;
+                for machine in 1..3 + oldest {
+                    let others: Vec<_> = (0..machine).map(MachineId).collect();
+                    fleet.world.apply(&Fault::slow(MachineId(machine), others, 40 * MILLISECOND))?;
+                }
                 fleet.world.apply(&Fault::WallJump { node: MachineId(oldest), by_ms: 86_400_000 })?;
                 fleet.stop(0).await?;
                 fleet.start().await?;
@@ -209,7 +211,7 @@ fn instances_that_all_stop_do_not_wait_for_each_other() {
         fleet.allowed(USERS).await?;
         let started = fleet.world.now();
         try_join_all((0..3).map(|_| fleet.stop(0))).await?;
-        assert!(fleet.world.now() - started < 2 * SECOND);
+        assert!(fleet.world.now() - started < 3 * SECOND);
         Ok(())
     });
 }

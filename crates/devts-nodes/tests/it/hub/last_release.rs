@@ -93,7 +93,7 @@ fn rollback_fails_no_check_and_resets_no_limit_that_an_old_hub_has_seen() {
         let old = begin_upgrade(fleet).await?;
         assert_eq!(fleet.exhaust(USERS).await?, 3 * USERS);
         let checks = async {
-            for _ in 0..100 {
+            for _ in 0..150 {
                 assert_eq!(allowed_through(&old).await?, 0);
                 fleet.world.sleep(12 * MILLISECOND).await;
             }
