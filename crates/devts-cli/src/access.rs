@@ -39,7 +39,7 @@ pub(crate) struct Access {
     /// Address of a member: `host:port`, or only the port if it runs on this machine. Separate several
     /// addresses with commas
     #[arg(value_name = "ADDR", value_parser = address)]
-    address: String,
+    pub(crate) address: String,
     /// File containing the cluster key. Defaults to the key in DEVTS_KEYS, or else the file named by
     /// DEVTS_KEY_FILE
     #[arg(long = "key", value_name = "FILE")]

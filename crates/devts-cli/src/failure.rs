@@ -16,10 +16,11 @@ Exit codes:
   5  lost the connection to all members
   6  the key's version does not match --if-version";
 
-/// The exit codes for failures. Code 2 is used by clap for invalid arguments.
+/// The exit codes for failures. Clap uses the same code for invalid arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Code {
     Other = 1,
+    Usage = 2,
     NoCluster = 3,
     NotFound = 4,
     Lost = 5,
@@ -42,6 +43,10 @@ impl Failure {
 
     pub(crate) fn other(text: impl Display) -> Failure {
         Failure::new(Code::Other, text)
+    }
+
+    pub(crate) fn usage(text: impl Display) -> Failure {
+        Failure::new(Code::Usage, text)
     }
 
     pub(crate) fn no_cluster(text: impl Display) -> Failure {

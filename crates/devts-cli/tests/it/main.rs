@@ -14,6 +14,7 @@ mod leases;
 mod measure;
 mod named_maps;
 mod queue;
+mod queue_push;
 mod restore;
 #[cfg(unix)]
 mod terminal;

@@ -31,7 +31,7 @@ fn dead_letters_can_be_listed_retried_and_deleted() {
     assert_eq!(failure(&["queue", "delete", port, "male", "--all"]).0, 4);
     assert_eq!(json(&["queue", "delete", port, "mail", "--all"])["count"], 2);
     let queue = &json(&["queue", "list", port])[0];
-    assert_eq!([&queue["ready"], &queue["dead"], &queue["failures"]], [1, 0, 3]);
+    assert_eq!([&queue["ready"], &queue["dead"], &queue["failures"], &queue["dead_removed"]], [1, 0, 3, 0]);
     assert_eq!(json(&["queue", "retry", port, "mail", "--waiting", "--all"])["count"], 1);
     assert_eq!(
         text(&["queue", "delete", port, "mail", "--waiting", "--all"]).trim(),

@@ -42,7 +42,7 @@ impl RemoteQueues {
     ///
     /// # async fn example() -> devts::Result {
     /// let queues = RemoteQueues::connect(&devts::Process::from_env()?).await?;
-    /// println!("{:?}", queues.stats().await?);
+    /// queues.push("index", &7_u64).await?;
     /// # Ok(()) }
     /// ```
     ///

@@ -1,6 +1,6 @@
 //! The requests that other nodes send to a store, and their handlers.
 
-use super::stopping::admit_write;
+use super::refusals::admit_write;
 use crate::compat::store::error_code;
 use crate::kv::remote::{self, PAGE_BYTES, WatchMessage};
 use crate::store::client::{Client, TIMEOUT};

@@ -1,8 +1,8 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
 use super::RemoteStore;
+use super::refusals::{UNKNOWN_QUERY, admit_write};
 use super::route::Effect;
-use super::stopping::admit_write;
 use crate::compat::store::error_code;
 use crate::store::client::Client;
 use crate::store::error::StoreError;
@@ -51,8 +51,7 @@ impl MachineRequest {
         if !self.is_command {
             let time = store.time().await?;
             let response = store.read(move |state| state.query(&self.payload, time)).await?;
-            return response
-                .ok_or(StoreError::Invalid { text: "the state machine does not know this query" });
+            return response.ok_or(UNKNOWN_QUERY);
         }
         let makes_room = (machine_type.makes_room)(&self.payload);
         let makes_room = makes_room.ok_or(StoreError::NotYet { node: store.node().id() })?;

@@ -4,8 +4,8 @@
 pub(crate) mod backup;
 pub(crate) mod handlers;
 pub(crate) mod machine;
+mod refusals;
 mod route;
-mod stopping;
 
 use crate::compat::store::error_code;
 use crate::kv::remote::{RETRY_DELAY, RemoteChanges};

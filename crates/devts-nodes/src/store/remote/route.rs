@@ -1,6 +1,6 @@
 //! Chooses the node of the store to which a [`RemoteStore`] sends a request, and fails over to another.
 
-use super::stopping::STOPPING;
+use super::refusals::{STOPPING, UNKNOWN_QUERY};
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
 use crate::store::error::StoreError;
 use crate::store::status::StatusRequest;
@@ -98,6 +98,11 @@ fn is_fault_of_node(error: &RequestError) -> bool {
     }
 }
 
+/// Returns whether the node does not know the query. During a rolling upgrade, another node may.
+fn is_outdated(error: &RequestError) -> bool {
+    matches!(error, RequestError::Remote { text, .. } if text.starts_with(&UNKNOWN_QUERY.to_string()))
+}
+
 impl RemoteStore {
     /// Sends the request that `event` makes from a timeout in milliseconds.
     pub(super) async fn request<E: Event>(
@@ -116,7 +121,7 @@ impl RemoteStore {
             if let Some(node) = replicas.choose(&self.cluster, &failed).await {
                 let timeout = self.time_for_attempt(effect, deadline);
                 let error = match self.attempt(node, timeout, &event).await {
-                    Err(error) if is_fault_of_node(&error) => error,
+                    Err(error) if is_fault_of_node(&error) || is_outdated(&error) => error,
                     result => return result,
                 };
                 replicas.current().take_if(|current| *current == node);
@@ -127,6 +132,8 @@ impl RemoteStore {
                 last_error = Some(error);
             } else if self.cluster.is_stopping() {
                 return Err(RequestError::Stopped);
+            } else if let Some(error) = last_error.take_if(|error| is_outdated(error)) {
+                return Err(error); // no node knows the query, and waiting will not change that
             } else {
                 failed.clear();
                 self.cluster.sleep(RETRY_DELAY).await;

@@ -4,7 +4,7 @@ use super::fleet::{Fleet, NAME, SECOND, Settings, with_fleet};
 use crate::logs;
 use devts::sim::{Fault, Machine, Shared};
 use devts::{FeedItem, Node, Process};
-use devts_nodes::queue::{Queues, RemoteQueues, Selection};
+use devts_nodes::queue::{Queues, RemoteQueues};
 use devts_nodes::store::{RemoteStore, Store, status};
 use devts_nodes::{Kv, Services};
 use futures_util::FutureExt;
@@ -49,7 +49,7 @@ fn instances_do_not_notice_a_script_that_stops_or_just_exits() {
             let machine = fleet.new_machine();
             let process = script_on(&machine, &format!("{NAME}:4000"));
             let queues = RemoteQueues::connect(&process).await?;
-            instances[0].services.queue::<u8>("index").push(7).await?;
+            queues.push("index", &7).await?;
             assert_eq!(queues.stats().await?[0].ready, pushed);
             instances[1].services.kv().put("drink", "tea").await?;
             fleet.world.sleep(5 * SECOND).await;
@@ -74,10 +74,10 @@ fn instances_do_not_notice_a_script_that_stops_or_just_exits() {
 fn script_runs_next_to_an_instance_with_its_environment() {
     with_fleet(1, async |fleet| {
         let instance = &fleet.deploy(1, Settings { expect: 1, ..Settings::THREE }).await[0];
-        instance.services.queue::<u8>("index").push(7).await?;
         let process = script_on(&instance.machine, "n1:4000");
         let queues = RemoteQueues::connect(&process).await?;
-        assert_eq!(queues.delete_waiting("index", Selection::All).await?, 1);
+        queues.push("index", &7).await?;
+        assert_eq!(instance.services.queue::<u8>("index").stats().await?.ready, 1);
 
         process.stop().await?;
         let error = queues.stats().now_or_never().unwrap().unwrap_err().to_string();
@@ -144,18 +144,21 @@ fn writes_outlast_a_deployment(seed: u64, count: usize, drains: bool) {
         };
         let write = async {
             let mut version = 0;
+            let mut pushed = 0;
             while !is_over.get() {
                 let written = store.write("counter", Some("".into()), Some(version)).await.unwrap();
                 version = written.expect("no write is applied twice");
-                queues.retry_dead("mail", Selection::All).await.unwrap();
+                queues.push("mail", &version).await.unwrap();
+                pushed += 1;
                 // Draining takes seconds, which would be expensive to fill with writes.
                 if drains {
                     guest.sleep(SECOND / 20).await;
                 }
             }
+            pushed
         };
-        join(deployment, write).await;
-        assert!(store.get("counter").await?.is_some());
+        let ((), pushed) = join(deployment, write).await;
+        assert_eq!(queues.stats().await?[0].ready, pushed);
         Ok(())
     });
 }
@@ -192,7 +195,8 @@ fn script_moves_on_when_its_instance_crashes_or_is_cut_off_from_the_quorum() {
                 }
             }
             assert!(queues.stats().await?.is_empty());
-            assert_eq!(queues.retry_dead("mail", Selection::All).await?, 0);
+            queues.push("mail", &7).await?;
+            assert_eq!(others[0].services.queue::<u8>("mail").stats().await?.ready, 1);
             Ok(())
         });
     }

@@ -1,4 +1,5 @@
-//! Keeps a graceful stop from cutting off a remote write, whose outcome its sender could then never learn.
+//! The refusals after which a remote client turns to another node. It recognizes them by their texts, which
+//! must therefore never change.
 
 use crate::store::error::StoreError;
 use crate::store::server::context::Cx;
@@ -6,13 +7,15 @@ use devts::Member;
 use devts::operations::StopGuard;
 use std::time::Duration;
 
-/// The refusal of a stopping node. Clients recognize it by its text, which must therefore never change.
+pub(super) const UNKNOWN_QUERY: StoreError =
+    StoreError::Invalid { text: "the state machine does not know this query" };
 pub(super) const STOPPING: StoreError = StoreError::Invalid { text: "the store's node is stopping" };
 
 /// How long a stop waits for the remote writes that are in flight.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Returns a guard to hold until the write has completed.
+/// Returns a guard to hold until the write has completed. A stop would otherwise cut the write off, and its
+/// sender could never learn the outcome.
 ///
 /// Once a stop has been requested, a guest is refused, and turns to another node. A member is still served,
 /// without a guard, because it may be stopping too and need this node for its last work.

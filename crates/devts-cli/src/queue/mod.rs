@@ -1,4 +1,8 @@
-//! `devts queue`: lists the job queues, shows their dead letters, and retries and deletes jobs.
+//! `devts queue`: lists the job queues, shows their dead letters, and pushes, retries and deletes jobs.
+
+mod bulk;
+mod input;
+mod push;
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
@@ -19,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The width at which the table cuts off a job. `--json` has all of it.
 const JOB_WIDTH: usize = 60;
 
-/// List the job queues, and show, retry or delete their dead letters
+/// Push jobs, list the job queues, and show, retry or delete their dead letters
 #[derive(clap::Args, Debug)]
 pub(crate) struct Queue {
     #[command(subcommand)]
@@ -28,6 +32,16 @@ pub(crate) struct Queue {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
+    /// Add a job to a queue, or one job for each line of standard input
+    ///
+    /// A job is the JSON that serde would write for the type of the queue's workers.
+    Push(push::Push),
+    #[command(flatten)]
+    Operate(Operation),
+}
+
+#[derive(Subcommand, Debug)]
+enum Operation {
     /// Print the depth, age and failures of each queue
     List {
         #[command(flatten)]
@@ -71,6 +85,8 @@ struct QueueJson<'a> {
     delayed: u64,
     running: u64,
     dead: u64,
+    /// The dead letters that were removed because of their age or number.
+    dead_removed: u64,
     /// How long the oldest ready job has been due.
     age_seconds: f64,
     /// How long the oldest running job has been running.
@@ -101,18 +117,27 @@ struct CountJson {
 
 impl Queue {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let (Verb::List { access }
-        | Verb::Dead { access, .. }
-        | Verb::Retry(Target { access, .. })
-        | Verb::Delete(Target { access, .. })) = &self.verb;
+        match self.verb {
+            Verb::Push(push) => push.run().await,
+            Verb::Operate(operation) => operation.run().await,
+        }
+    }
+}
+
+impl Operation {
+    async fn run(self) -> Result<(), Failure> {
+        let (Operation::List { access }
+        | Operation::Dead { access, .. }
+        | Operation::Retry(Target { access, .. })
+        | Operation::Delete(Target { access, .. })) = &self;
         let command = async |guest: &Guest| {
             let queues = connect(guest, access.timeout()).await?;
-            match &self.verb {
-                Verb::List { .. } => list(&queues.stats().await?, access.json),
-                Verb::Dead { queue, limit, .. } => {
+            match &self {
+                Operation::List { .. } => list(&queues.stats().await?, access.json),
+                Operation::Dead { queue, limit, .. } => {
                     show_dead(&dead(&queues, queue, *limit).await?, access.json)
                 }
-                Verb::Retry(target) => {
+                Operation::Retry(target) => {
                     find(&queues, &target.queue).await?;
                     let count = match target.waiting {
                         true => queues.retry_waiting(&target.queue, target.selection()).await?,
@@ -120,7 +145,7 @@ impl Queue {
                     };
                     target.report("retried", count)
                 }
-                Verb::Delete(target) => {
+                Operation::Delete(target) => {
                     find(&queues, &target.queue).await?;
                     let count = match target.waiting {
                         true => queues.delete_waiting(&target.queue, target.selection()).await?,
@@ -169,15 +194,13 @@ async fn store_kind(guest: &Guest) -> Result<&str, Failure> {
     }))
 }
 
-/// Returns a client for a ready node of the queues' store, and waits up to `time` for one.
+/// Returns a client for the queues' store, and waits up to `time` for one of its nodes to be ready.
 async fn connect(guest: &Guest, time: Duration) -> Result<RemoteQueues, Failure> {
     let kind = store_kind(guest).await?;
     let until = guest.now() + time;
     loop {
-        let view = guest.view();
-        let mut members = guest.members().into_iter().filter_map(|id| view.member(id));
-        if let Some(node) = members.find(|member| member.kind == kind && member.ready) {
-            return Ok(RemoteStore::new(guest, node.id).within(time).into());
+        if guest.find_node(|member| member.kind == kind && member.ready).is_some() {
+            return Ok(RemoteStore::of_kind(guest, kind).within(time).into());
         }
         if guest.now() > until {
             return Err(Failure::other(format!(
@@ -204,10 +227,21 @@ fn list(queues: &[QueueStats], as_json: bool) -> Result<(), Failure> {
         let dead = if queue.dead == 0 { Cell::from(0) } else { Cell::styled(queue.dead, BAD) };
         let [ready, delayed, running, completed, failures] =
             [queue.ready, queue.delayed, queue.running, queue.completed, queue.failures].map(Cell::from);
-        [(&queue.name).into(), ready, delayed, running, age, running_age, completed, failures, dead]
+        let removed = queue.dead_removed.into();
+        [(&queue.name).into(), ready, delayed, running, age, running_age, completed, failures, dead, removed]
     };
-    let head =
-        ["queue", "ready", "delayed", "running", "age", "running age", "completed", "failures", "dead"];
+    let head = [
+        "queue",
+        "ready",
+        "delayed",
+        "running",
+        "age",
+        "running age",
+        "completed",
+        "failures",
+        "dead",
+        "dead removed",
+    ];
     line(table(head, queues.iter().map(row)))
 }
 
@@ -257,6 +291,7 @@ impl<'a> From<&'a QueueStats> for QueueJson<'a> {
             delayed,
             running,
             dead,
+            dead_removed: queue.dead_removed,
             age_seconds,
             running_age_seconds: queue.running_age.as_secs_f64(),
             completed,
