@@ -1,27 +1,9 @@
-//! [`RemoteQueues::connect`]: joins a script to the cluster as a guest.
+//! [`RemoteQueues::connect`]: reaches the queues of a running service from a script.
 
 use super::machine::Queues;
 use super::remote::RemoteQueues;
 use crate::store::{RemoteStore, Store};
-use devts::errors::JoinError;
-use devts::handlers::Gap;
-use devts::{Cluster, Context, Error, Node, Process, Result};
-use std::time::Duration;
-
-/// How long the instances get to respond, and then to start a node with queues.
-const TIMEOUT: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(50);
-
-/// The guest's node, which only sends requests.
-struct Script;
-
-#[devts::node("script")]
-impl Node for Script {
-    const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
-
-    /// The node handles no events, so missing some is no reason for a warning.
-    async fn gap(&mut self, _: Gap, _: &mut Context<Self>) {}
-}
+use devts::{Node, Process, Result};
 
 impl RemoteQueues {
     /// Connects to the queues of a running service, from a script or another program that is not one of its
@@ -33,7 +15,7 @@ impl RemoteQueues {
     /// exit when it is done.
     ///
     /// The client sends its requests to one instance, and [moves to another](RemoteStore::of_kind) when that
-    /// one stops or fails. Connect once, and clone the client.
+    /// one stops or fails. Its clones share the connection, which closes when the last one is dropped.
     ///
     /// # Examples
     ///
@@ -53,49 +35,8 @@ impl RemoteQueues {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future can leave the guest connected. [`Process::stop`] disconnects it.
+    /// Dropping the future disconnects the guest.
     pub async fn connect(process: &Process) -> Result<RemoteQueues> {
-        let guest = process.join_as_guest(Script).timeout(TIMEOUT).await.map_err(explain)?;
-        let kind = <Store<Queues> as Node>::kind();
-        if let Err(error) = wait_for_queues(&guest, kind).await {
-            // The caller needs the reason why there are no queues.
-            _ = guest.stop().await;
-            return Err(error);
-        }
-        Ok(RemoteStore::of_kind(&guest, kind).into())
+        Ok(RemoteStore::connect(process, <Store<Queues> as Node>::kind()).await?.into())
     }
-}
-
-/// Replaces the advice for a member, which is to found a cluster.
-fn explain(error: JoinError) -> Error {
-    match error {
-        JoinError::NobodyAnswered { seeds, after } => Error::msg(format!(
-            "cannot connect to the job queues: no instance responded at {} within {after:?}. Check that the \
-             service is running, and that DEVTS_SEEDS lists the addresses of its cluster ports",
-            seeds.join(", ")
-        )),
-        error => error.into(),
-    }
-}
-
-/// An instance that has just started joins its store after its other nodes.
-async fn wait_for_queues(guest: &Cluster, kind: &str) -> Result {
-    let deadline = guest.now() + TIMEOUT;
-    while guest.find_node(|member| member.kind == kind).is_none() {
-        if guest.now() >= deadline {
-            return Err(Error::msg(match guest.find_node(|member| member.base_kind() == kind) {
-                Some(named) => format!(
-                    "cannot connect to the job queues, because their store has a name: pass {:?} to \
-                     `RemoteStore::of_kind` instead",
-                    named.kind
-                ),
-                None => format!(
-                    "cannot connect to the job queues: no member of the cluster has the kind `{kind}`. Check \
-                     that DEVTS_SEEDS leads to a service that starts `Services`"
-                ),
-            }));
-        }
-        guest.sleep(POLL).await;
-    }
-    Ok(())
 }

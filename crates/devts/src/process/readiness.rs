@@ -3,6 +3,7 @@
 use super::Process;
 use crate::node_core::NotReadyReason;
 use crate::sync::lock;
+use devts_proto::claim::GUEST;
 use std::fmt;
 
 /// Why a process cannot serve requests. Returned by [`Process::can_serve`] and [`Process::ready`].
@@ -106,6 +107,7 @@ impl Process {
         }
         let not_ready: Vec<_> = nodes
             .iter()
+            .filter(|node| node.kind != GUEST) // a guest is a client, and serves nothing
             .filter_map(|node| Some((node.kind.clone(), node.not_ready().filter(counts)?.reason)))
             .collect();
         if not_ready.is_empty() { Ok(()) } else { Err(NotReady(Reason::Nodes(not_ready))) }

@@ -9,6 +9,7 @@ use crate::node_core::Core;
 use crate::node_core::grace::Phase;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
+use devts_proto::claim::GUEST;
 use futures_util::future::{Either, select, select_all};
 use log::Level;
 use std::error::Error as StdError;
@@ -176,20 +177,26 @@ impl Process {
         }
     }
 
-    /// Completes when a node has stopped, including one that joins after this call.
+    /// Completes when a node has stopped, including one that joins after this call. Guests do not count,
+    /// because they come and go with the clients that use them.
     pub(crate) async fn any_node_stops(&self) {
         let mut watched = Vec::new();
         loop {
             // Subscribe before reading the list, so that no join is missed in between.
             let (sender, joined) = oneshot();
             lock(&self.0.state).on_join.push(sender);
-            for node in self.nodes() {
+            let nodes = self.nodes();
+            if nodes.is_empty() && watched.is_empty() {
+                return;
+            }
+            for node in nodes.into_iter().filter(|node| node.kind != GUEST) {
                 if !watched.iter().any(|known| Arc::ptr_eq(known, &node)) {
                     watched.push(node);
                 }
             }
             if watched.is_empty() {
-                return;
+                joined.await;
+                continue;
             }
             let stops = select_all(watched.iter().map(|node| Box::pin(node.wait_for_end())));
             if let Either::Left(_) = select(stops, joined).await {

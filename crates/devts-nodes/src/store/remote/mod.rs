@@ -2,6 +2,7 @@
 //! requests to the leader.
 
 pub(crate) mod backup;
+mod connect;
 pub(crate) mod handlers;
 pub(crate) mod machine;
 mod refusals;
@@ -90,7 +91,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub fn of_kind(cluster: &Cluster, kind: impl Into<String>) -> RemoteStore {
-        let route = Route::Kind(Arc::new(Replicas::new(kind.into())));
+        let route = Route::Kind(Arc::new(Replicas::new(kind.into(), None)));
         RemoteStore { cluster: cluster.clone(), route, timeout: DEFAULT_TIMEOUT }
     }
 

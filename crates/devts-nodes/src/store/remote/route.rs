@@ -6,6 +6,7 @@ use crate::store::error::StoreError;
 use crate::store::status::StatusRequest;
 use devts::errors::RequestError;
 use devts::{Cluster, Event, NodeId};
+use futures_channel::oneshot;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
@@ -38,11 +39,13 @@ pub(super) struct Replicas {
     kind: String,
     /// The node that is used until a request to it fails.
     current: Mutex<Option<NodeId>>,
+    /// Dropping this stops the guest that was joined for this client.
+    _guest: Option<oneshot::Sender<()>>,
 }
 
 impl Replicas {
-    pub(super) fn new(kind: String) -> Replicas {
-        Replicas { kind, current: Mutex::default() }
+    pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
+        Replicas { kind, current: Mutex::default(), _guest: guest }
     }
 
     fn current(&self) -> MutexGuard<'_, Option<NodeId>> {

@@ -87,6 +87,32 @@ fn script_runs_next_to_an_instance_with_its_environment() {
 }
 
 #[test]
+fn guest_leaves_with_its_last_client_and_its_process_keeps_running() {
+    with_fleet(1, async |fleet| {
+        let instance = &fleet.deploy(1, Settings { expect: 1, ..Settings::THREE }).await[0];
+        for job in 0..3 {
+            let push = RemoteQueues::connect(&instance.process).await?.push("index", &job);
+            fleet.world.sleep(SECOND).await;
+            push.await?;
+        }
+        fleet.world.sleep(10 * SECOND).await;
+        assert_eq!((instance.services.kv().node().view().len(), instance.process.ready()), (3, Ok(())));
+
+        let process = script(fleet);
+        let queues = RemoteQueues::connect(&process).await?;
+        let has_finished = Shared::<bool>::default();
+        let work = async {
+            drop(queues);
+            fleet.world.sleep(10 * SECOND).await;
+            has_finished.set(true);
+        };
+        process.run_until(work).await?;
+        assert!(has_finished.get());
+        Ok(())
+    });
+}
+
+#[test]
 fn script_that_cannot_reach_the_queues_fails_and_says_why() {
     with_fleet(1, async |fleet| {
         let machine = fleet.new_machine();
