@@ -21,9 +21,14 @@ const MAX_LISTED: usize = 10;
 #[derive(clap::Args, Debug)]
 #[command(
     override_usage = "devts queue push [OPTIONS] [ADDR] <QUEUE> [JSON]",
-    mut_arg("address", |address| address.index(1).value_parser(clap::value_parser!(String)).help(
-        "Address of a member: `host:port`, or only the port if it runs on this machine. Defaults to DEVTS_SEEDS"
-    ))
+    mut_arg("address", |address| address
+        .index(1)
+        .required(false)
+        .default_value("")
+        .hide_default_value(true)
+        .value_parser(clap::value_parser!(String))
+        .help("Address of a member: `host:port`, or only the port if it runs on this machine. Defaults to \
+               DEVTS_SEEDS"))
 )]
 pub(super) struct Push {
     #[command(flatten)]
@@ -98,7 +103,9 @@ impl Push {
     fn resolve(&mut self) -> Result<String, Failure> {
         let first = self.access.address.clone();
         let why = match validate_seeds(&first) {
-            Ok(()) if first.trim().is_empty() => return Err(Failure::usage("the first argument is empty")),
+            Ok(()) if first.trim().is_empty() => {
+                return Err(Failure::usage("the name of the queue is missing, or the address is empty"));
+            }
             Ok(()) => {
                 let missing =
                     || Failure::usage(format!("the name of the queue is missing after the address {first}"));
