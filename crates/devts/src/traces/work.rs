@@ -41,7 +41,7 @@ pub fn current_context() -> String {
 ///     let span = SHIPMENT.resume(&order.trace, [&order.id]);
 ///     span.instrument(async { println!("shipping {}", order.id) }).await;
 /// }
-/// # devts::block_on(ship(place(7)));
+/// # devts::block_on(async { Ok(ship(place(7)).await) }).unwrap();
 /// ```
 pub struct SpanKind<const N: usize> {
     target: &'static str,
