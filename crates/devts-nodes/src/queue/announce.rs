@@ -56,11 +56,11 @@ pub(super) struct Fill<'a> {
 
 impl<'a> Fill<'a> {
     pub(super) fn new(queue: &'a str, content: Content, setting: Option<Capacity>, usage: Usage) -> Fill<'a> {
-        let amount = match content {
-            Content::Unfinished => usage.unfinished,
-            Content::Dead => usage.dead,
+        let (capacity, amount) = match content {
+            Content::Unfinished => (usage.available(setting), usage.unfinished),
+            Content::Dead => (usage.capacity(setting).beside_others(usage.dead), usage.dead),
         };
-        Fill { queue, content, capacity: usage.capacity(setting).beside_others(amount), amount }
+        Fill { queue, content, capacity, amount }
     }
 
     fn percent(&self) -> u64 {

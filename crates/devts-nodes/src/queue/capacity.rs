@@ -2,10 +2,10 @@
 //!
 //! Each queue has a capacity of its own. The first [`QUEUE_BYTES`] of all queues also share [`SHARED_BYTES`],
 //! which bounds the memory of a service with many queues. So that full queues cannot block a healthy one,
-//! each queue can always use [`RESERVED_BYTES`].
+//! each queue can always use an equal part of that, and at least [`RESERVED_BYTES`].
 
 use super::limits::{
-    JOB_BYTES_IF_RAISED, MAX_QUEUE_BYTES, QUEUE_BYTES, QUEUE_JOBS, RESERVED_BYTES, SHARED_BYTES,
+    JOB_BYTES_IF_RAISED, MAX_QUEUE_BYTES, QUEUE_BYTES, QUEUE_JOBS, RESERVED_BYTES, SHARED_BYTES, TOTAL_BYTES,
 };
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Amount {
     pub(crate) jobs: u64,
     pub(crate) bytes: u64,
+    /// How many other queues hold some of this kind.
+    pub(crate) others: u64,
     /// What the other queues use of [`SHARED_BYTES`].
     pub(crate) shared_by_others: u64,
 }
@@ -24,6 +26,8 @@ pub(crate) struct Usage {
     pub(crate) unfinished: Amount,
     pub(crate) dead: Amount,
     pub(crate) running: u64,
+    /// The size of all jobs and dead letters of all queues.
+    pub(crate) total_bytes: u64,
     /// The capacity that a pusher has raised the queue to.
     pub(crate) raised: Option<Capacity>,
 }
@@ -35,6 +39,13 @@ impl Usage {
     /// make its pushes fail.
     pub(crate) fn capacity(self, setting: Option<Capacity>) -> Capacity {
         setting.or(self.raised).unwrap_or_default()
+    }
+
+    /// Returns how much of that capacity the other queues leave for unfinished jobs.
+    pub(crate) fn available(self, setting: Option<Capacity>) -> Capacity {
+        let capacity = self.capacity(setting).beside_others(self.unfinished);
+        let in_store = self.unfinished.bytes + TOTAL_BYTES.saturating_sub(self.total_bytes);
+        Capacity { bytes: capacity.bytes.min(in_store.max(RESERVED_BYTES)), ..capacity }
     }
 }
 
@@ -63,7 +74,8 @@ impl Capacity {
 
     /// Returns what remains of this capacity while the other queues hold what they do.
     pub(crate) fn beside_others(self, amount: Amount) -> Capacity {
-        let share = SHARED_BYTES.saturating_sub(amount.shared_by_others).max(RESERVED_BYTES);
+        let reserve = (SHARED_BYTES / (amount.others + 1)).max(RESERVED_BYTES);
+        let share = SHARED_BYTES.saturating_sub(amount.shared_by_others).max(reserve);
         Capacity { bytes: self.bytes.min(self.bytes.saturating_sub(QUEUE_BYTES) + share), ..self }
     }
 
@@ -94,20 +106,31 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn mebibytes_beside(capacity: Capacity, others: u64) -> u64 {
-        capacity.beside_others(Amount { shared_by_others: others * MIB, ..Amount::default() }).bytes / MIB
+    /// `others` is the number of other queues, and their size in MiB.
+    fn mebibytes_beside(capacity: Capacity, (others, size): (u64, u64)) -> u64 {
+        capacity.beside_others(Amount { others, shared_by_others: size * MIB, ..Amount::default() }).bytes
+            / MIB
     }
 
     #[test]
-    fn full_queues_leave_each_other_queue_a_reserve() {
-        let default = [0, 64, 100, 128, 500].map(|others| mebibytes_beside(Capacity::default(), others));
-        assert_eq!(default, [64, 64, 28, 4, 4]);
+    fn full_queues_leave_each_other_queue_an_equal_part() {
+        let others = [(0, 0), (1, 64), (2, 128), (9, 100), (200, 500)];
+        assert_eq!(others.map(|others| mebibytes_beside(Capacity::default(), others)), [64, 64, 42, 28, 4]);
     }
 
     #[test]
     fn raised_capacity_is_not_shared() {
         let million = Capacity::for_jobs(1_000_000);
-        assert_eq!([0, 128].map(|others| mebibytes_beside(million, others)), [732, 672]);
+        assert_eq!([(0, 0), (200, 500)].map(|others| mebibytes_beside(million, others)), [732, 672]);
         assert_eq!(Capacity::for_jobs(u64::MAX).bytes, MAX_QUEUE_BYTES);
+    }
+
+    #[test]
+    fn raised_queues_leave_a_reserve_in_the_store() {
+        let available = |total_bytes| {
+            Usage { total_bytes, ..Usage::default() }.available(Some(Capacity::for_jobs(u64::MAX))).bytes
+                / MIB
+        };
+        assert_eq!([0, MAX_QUEUE_BYTES, TOTAL_BYTES].map(available), [768, 128, 4]);
     }
 }

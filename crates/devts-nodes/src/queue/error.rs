@@ -69,7 +69,7 @@ impl fmt::Display for QueueError {
                 jobs - dead
             ),
             QueueError::AllFull => f.write_str(
-                "cannot push the job: the queues have reached their joint limit of 128 MiB or 256 queues. \
+                "cannot push the job: the queues have reached their joint limit in size, or 256 queues. \
                  Run `devts queue list` to see which of them are not draining",
             ),
             QueueError::Invalid { reason } | QueueError::Remote { reason, may_be_queued: false } => {

@@ -21,8 +21,10 @@ pub(super) const QUEUE_JOBS: u64 = 100_000;
 pub(super) const QUEUE_BYTES: u64 = 64 << 20;
 /// The bytes that a capacity beyond the default allows for each job.
 pub(super) const JOB_BYTES_IF_RAISED: u64 = 768;
-/// Less than the machine's `MAX_BYTES`, so that a queue reaches its own limit before that of the store.
 pub(super) const MAX_QUEUE_BYTES: u64 = 768 << 20;
+/// What all queues hold together at most, apart from their reserves. Those use the rest of the machine's
+/// `MAX_BYTES`.
+pub(super) const TOTAL_BYTES: u64 = 896 << 20;
 /// What all queues hold together, apart from their reserves and raised capacities.
 pub(super) const SHARED_BYTES: u64 = 128 << 20;
 /// What a queue can hold however full the others are.

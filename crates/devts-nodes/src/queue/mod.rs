@@ -39,25 +39,29 @@
 //! - Jobs start in the order in which they become due, and can finish in any order.
 //! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
 //!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
-//!   While that time stands still after the clocks were set back, the workers keep the queue's time running.
+//!   While that time stands still after the clocks were set back, the instances keep the queue's time running.
 //!
 //! # What happens to a job
 //!
 //! | event | effect | dead letter |
 //! |---|---|---|
-//! | the handler returns an error, panics or times out | retried with [backoff](Queue::backoff) | after [`max_attempts`](Queue::max_attempts) |
-//! | its worker crashes or is cut off | runs elsewhere after 3 to 10 s, with backoff from the second time on | after 5 times |
-//! | the worker cannot decode it | offered again with backoff, for a newer binary | after 100 times, or about 11 hours |
+//! | the handler returns an error, panics or times out | retried with [backoff](Queue::backoff) | after three weeks, or [`max_attempts`](Queue::max_attempts) |
+//! | the handler returns [`Retry::after`] or [`Retry::at`] | runs again then, without using an attempt | never |
+//! | the handler returns [`Retry::never`] | is not retried | immediately |
+//! | its worker crashes or is cut off | returns to the queue after 3 to 10 s, with backoff from the second time on | after 5 times |
+//! | the worker cannot decode it | offered again with backoff, for a newer binary | after three weeks |
 //! | it outlasts the [grace period](Queue::grace_period) of a stop | runs elsewhere immediately | never |
 //!
-//! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash.
+//! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code belongs
+//! in [`Queue::blocking_workers`].
 //!
 //! # Limits
 //!
 //! An encoded job can have 256 KiB, and can be delayed by up to 365 days. By default a queue holds
 //! [100 000 unfinished jobs](Queue::capacity) and 64 MiB. Each job counts as its encoding, its deduplication key
-//! and about 520 bytes. All queues share 128 MiB, but each can always use 4 MiB and what its capacity has beyond
-//! 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, and never block a push.
+//! and about 520 bytes. All queues share 128 MiB, but each can always use an equal part of that, and what its
+//! capacity has beyond 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, so they do not
+//! block a push.
 
 mod announce;
 mod capacity;

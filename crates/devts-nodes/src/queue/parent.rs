@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Parent>>> = const { RefCell::new(None) };
@@ -51,28 +51,69 @@ impl Parent {
 
     /// Runs the handler's future as this attempt.
     pub(super) async fn run<T>(self, future: impl Future<Output = T>) -> T {
-        let parent = Arc::new(self);
+        let parent = Inherited(Some(Arc::new(self)));
         let mut future = pin!(future);
-        poll_fn(|cx| {
-            let _restore = Restore(CURRENT.replace(Some(parent.clone())));
-            future.as_mut().poll(cx)
-        })
-        .await
+        poll_fn(|cx| parent.enter(|| future.as_mut().poll(cx))).await
     }
 
-    /// Returns the mark by which the store recognizes a job that an earlier attempt has pushed.
-    ///
-    /// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total.
-    pub(super) fn next_mark(&self, job_hash: u64) -> u64 {
-        let mut occurrences = self.occurrences.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = occurrences.entry(job_hash).or_default();
-        *count += 1;
-        hash_words(&[job_hash, *count])
+    fn occurrences(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.occurrences.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a push that a retry would repeat, and returns their number.
     pub(super) fn count_single_push(&self) -> u64 {
         self.single_pushes.fetch_add(1, Relaxed) + 1
+    }
+}
+
+/// The current parent, on its way to the thread of a blocking handler.
+pub(super) struct Inherited(Option<Arc<Parent>>);
+
+impl Inherited {
+    pub(super) fn current() -> Inherited {
+        Inherited(CURRENT.with_borrow(Clone::clone))
+    }
+
+    pub(super) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _restore = Restore(CURRENT.replace(self.0.clone()));
+        work()
+    }
+}
+
+/// The marks of one bulk push, by which the store recognizes the jobs that their parent has pushed before.
+///
+/// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total. A push that fails
+/// or is dropped returns its numbers, so that repeating it in the same attempt resumes it.
+pub(super) struct Marks {
+    parent: Arc<Parent>,
+    job_hashes: Vec<u64>,
+}
+
+impl Marks {
+    pub(super) fn new(parent: Arc<Parent>) -> Marks {
+        Marks { parent, job_hashes: Vec::new() }
+    }
+
+    pub(super) fn next(&mut self, job_hash: u64) -> u64 {
+        self.job_hashes.push(job_hash);
+        let mut occurrences = self.parent.occurrences();
+        let count = occurrences.entry(job_hash).or_default();
+        *count += 1;
+        hash_words(&[job_hash, *count])
+    }
+
+    /// Keeps the numbers of a push that has succeeded.
+    pub(super) fn keep(mut self) {
+        self.job_hashes.clear();
+    }
+}
+
+impl Drop for Marks {
+    fn drop(&mut self) {
+        let mut occurrences = self.parent.occurrences();
+        for job_hash in &self.job_hashes {
+            occurrences.entry(*job_hash).and_modify(|count| *count -= 1);
+        }
     }
 }
 

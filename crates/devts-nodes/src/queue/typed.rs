@@ -179,8 +179,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     ///
     /// **In the handler of a job, a retry does not repeat the jobs that earlier attempts have pushed**, even
     /// if those have completed. They are recognized by their content or their [key](PushAll::dedup_key), so
-    /// the order can change, and the handler can make any number of calls. The handler must await the push
-    /// itself, not in a task that it spawns.
+    /// the order can change, and the handler can make any number of calls. After an error, the same call
+    /// resumes too. The handler must await the push itself, not in a task that it spawns.
     ///
     /// ```no_run
     /// # async fn readers_of(issue: u32) -> std::io::Result<Vec<String>> { Ok(Vec::new()) }

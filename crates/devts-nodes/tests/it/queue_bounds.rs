@@ -71,7 +71,7 @@ fn full_queues_block_neither_another_queue_nor_a_raised_capacity() {
         };
         assert!(matches!(fill("first").await, (261, QueueError::Full { .. })));
         assert!(matches!(fill("second").await, (261, QueueError::Full { .. })));
-        assert_eq!(fill("third").await, (16, QueueError::AllFull));
+        assert_eq!(fill("third").await, (174, QueueError::AllFull));
 
         let raised = queues.queue::<Bytes>("first").capacity(1_000_000);
         assert_eq!(raised.push_all([large.clone(), large.clone()]).await?.queued, 2);

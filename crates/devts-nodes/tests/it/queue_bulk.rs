@@ -141,6 +141,24 @@ fn retried_parent_repeats_no_job_but_keeps_equal_ones_and_those_of_other_parents
 
 #[test]
 #[ignore = "slow"]
+fn handler_can_repeat_a_failed_bulk_push() {
+    scenario(20, async |run| {
+        let mails = jobs(&run, 0).capacity(4);
+        let parents = queues(&run, 0).queue::<()>("parents");
+        parents
+            .workers(1, async move |()| while mails.push_all(0..10).stall_timeout(SECOND).await.is_err() {});
+        parents.push(()).await?;
+        run.sleep(3 * SECOND).await;
+        let sent = Sent::default();
+        start_mailers(&run, 1, 4, &sent);
+        run.sleep(5 * SECOND).await;
+        assert_eq!((sorted(&sent), parents.stats().await?.completed), (Vec::from_iter(0..10), 1));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn oldest_dead_letters_are_removed_beyond_their_number_and_age() {
     scenario(60, async |run| {
         logs::capture();

@@ -46,7 +46,8 @@ pub(crate) struct NewJob {
 pub(crate) struct Batch {
     pub(crate) jobs: Vec<BatchJob>,
     pub(crate) bounds: Bounds,
-    /// The queue and the id of the job that makes this push, and remembers the marks.
+    /// The queue and the id of the job that makes this push. It remembers the marks, and counts as
+    /// running even if it has lost its claim.
     pub(crate) parent: Option<(String, JobId)>,
 }
 
@@ -65,6 +66,17 @@ pub(crate) enum OnConflict {
     DiscardIfWaiting,
     /// A waiting job is removed. A running job finishes its attempt, and is not retried.
     Replace,
+}
+
+impl OnConflict {
+    /// Returns whether the new job is discarded in favour of a running or a waiting one.
+    pub(crate) fn discards(self, is_running: bool) -> bool {
+        match self {
+            OnConflict::Discard => true,
+            OnConflict::DiscardIfWaiting => !is_running,
+            OnConflict::Replace => false,
+        }
+    }
 }
 
 /// How many jobs may run in the whole cluster.
@@ -204,6 +216,7 @@ impl PushResult {
 pub(crate) enum Refusal {
     Full,
     TooManyQueues,
+    TooManyChildren,
     /// The parent has completed in another run, or was deleted.
     ParentEnded,
 }

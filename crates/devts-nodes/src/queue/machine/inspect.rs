@@ -65,9 +65,10 @@ impl Queues {
     pub(crate) fn usage(&self, name: &str) -> Usage {
         let amount = |measure: fn(&Jobs) -> (u64, u64)| {
             let others = self.queues.iter().filter(|(other, _)| *other != name);
-            let shared_by_others = others.map(|(_, queue)| measure(&queue.jobs).1.min(QUEUE_BYTES)).sum();
+            let sizes = others.map(|(_, queue)| measure(&queue.jobs).1).filter(|bytes| *bytes > 0);
             let (jobs, bytes) = self.queues.get(name).map(|queue| measure(&queue.jobs)).unwrap_or_default();
-            Amount { jobs, bytes, shared_by_others }
+            let shared_by_others = sizes.clone().map(|bytes| bytes.min(QUEUE_BYTES)).sum();
+            Amount { jobs, bytes, others: sizes.count() as u64, shared_by_others }
         };
         Usage {
             unfinished: amount(|jobs| {
@@ -75,6 +76,7 @@ impl Queues {
             }),
             dead: amount(|jobs| (jobs.dead().len() as u64, jobs.dead_bytes())),
             running: self.queues.get(name).map_or(0, |queue| queue.jobs.count_running()),
+            total_bytes: self.queues.values().map(|queue| queue.jobs.bytes()).sum(),
             raised: self.queues.get(name).and_then(|queue| queue.raised),
         }
     }

@@ -20,8 +20,13 @@ pub(crate) fn weight(payload: &[u8], key: &str) -> u64 {
     (payload.len() + key.len() + OVERHEAD) as u64
 }
 
+/// How many jobs one job can push in bulk, and what it is charged for each. Changing either would change what
+/// `PushAll` does.
+pub(crate) const MAX_CHILDREN: usize = 3_000_000;
+const CHILD_BYTES: u64 = 16;
+
 /// The jobs that a job has pushed in bulk, by their marks.
-pub(super) type Children = BTreeMap<u64, JobId>;
+type Children = BTreeMap<u64, JobId>;
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -79,7 +84,19 @@ impl Job {
     }
 
     pub(super) fn weight(&self) -> u64 {
-        weight(&self.payload, &self.key)
+        weight(&self.payload, &self.key) + self.count_children() as u64 * CHILD_BYTES
+    }
+
+    pub(super) fn count_children(&self) -> usize {
+        self.children.as_ref().map_or(0, |children| children.len())
+    }
+
+    pub(super) fn child(&self, mark: u64) -> Option<JobId> {
+        self.children.as_ref()?.get(&mark).copied()
+    }
+
+    pub(super) fn add_child(&mut self, mark: u64, id: JobId) {
+        self.children.get_or_insert_default().insert(mark, id);
     }
 
     /// Returns a running job to the place in the queue that it was claimed from.
@@ -172,11 +189,6 @@ impl Jobs {
 
     pub(super) fn get(&self, id: JobId) -> Option<&Job> {
         self.by_id.get(&id)
-    }
-
-    /// No index depends on a job's children, so they can change in place.
-    pub(super) fn children_mut(&mut self, id: JobId) -> Option<&mut Children> {
-        Some(self.by_id.get_mut(&id)?.children.get_or_insert_default())
     }
 
     pub(super) fn is_running(&self, id: JobId) -> bool {

@@ -2,34 +2,46 @@
 
 use super::Queues;
 use super::command::{Batch, BatchJob, Bounds, OnConflict, PushReply, PushResult, Refusal};
-use super::jobs::{Children, Job, Jobs, State};
+use super::jobs::{Job, Jobs, MAX_CHILDREN};
 use super::state::{QueueState, millis};
 use crate::queue::header::content;
 use crate::queue::report::JobId;
 use crate::store::At;
 
+/// What the jobs of a batch have in common.
+#[derive(Clone, Copy)]
+struct Destination<'a> {
+    name: &'a str,
+    bounds: Bounds,
+    time: u64,
+    /// The job that pushes, if it is in this queue.
+    parent: Option<JobId>,
+}
+
 impl Queues {
     /// Adds the jobs in order, up to the first one that is refused.
     pub(super) fn push(&mut self, name: &str, Batch { jobs, bounds, parent }: Batch, at: &At) -> PushReply {
+        let in_queue = parent.as_ref().filter(|(queue, _)| queue == name).map(|(_, id)| *id);
+        let destination = Destination { name, bounds, time: millis(at.time()), parent: in_queue };
         let mut results = Vec::new();
         let mut has_used_index = false;
         let mut push_next = |job: BatchJob| {
             let remembered = parent.as_ref().zip(job.mark);
-            if let Some(((queue, id), mark)) = remembered
-                && let Some(id) = self.children(queue, *id).ok_or(Refusal::ParentEnded)?.get(&mark)
+            if let Some((parent, mark)) = remembered
+                && let Some(id) = self.earlier_child(parent, mark)?
             {
-                results.push(PushResult::Repeated(*id));
+                results.push(PushResult::Repeated(id));
                 return Ok(());
             }
             let id = JobId(at.index() + self.extra_ids + u64::from(has_used_index));
-            let result = self.push_one(name, id, job, bounds, millis(at.time()))?;
+            let result = self.push_one(&destination, id, job)?;
             if result.is_queued() {
                 self.extra_ids += u64::from(std::mem::replace(&mut has_used_index, true));
             }
             if let Some(((queue, id), mark)) = remembered
-                && let Some(children) = self.children(queue, *id)
+                && let Some(queue) = self.queues.get_mut(queue)
             {
-                children.insert(mark, result.id());
+                queue.jobs.update(*id, |parent| parent.add_child(mark, result.id()));
             }
             results.push(result);
             Ok(())
@@ -38,28 +50,39 @@ impl Queues {
         PushReply { results, refusal, usage: self.usage(name) }
     }
 
-    fn children(&mut self, queue: &str, id: JobId) -> Option<&mut Children> {
-        self.queues.get_mut(queue)?.jobs.children_mut(id)
+    /// Returns the job that a parent has pushed with this mark, or `None` if it may push one now.
+    fn earlier_child(&self, (queue, id): &(String, JobId), mark: u64) -> Result<Option<JobId>, Refusal> {
+        let parent =
+            self.queues.get(queue).and_then(|queue| queue.jobs.get(*id)).ok_or(Refusal::ParentEnded)?;
+        match parent.child(mark) {
+            None if parent.count_children() >= MAX_CHILDREN => Err(Refusal::TooManyChildren),
+            child => Ok(child),
+        }
     }
 
     fn push_one(
         &mut self,
-        name: &str,
+        destination: &Destination<'_>,
         id: JobId,
-        BatchJob { job: new, on_conflict, .. }: BatchJob,
-        bounds: Bounds,
-        time: u64,
+        job: BatchJob,
     ) -> Result<PushResult, Refusal> {
+        let Destination { name, bounds, time, parent } = *destination;
+        let BatchJob { job: new, on_conflict, .. } = job;
         let empty = QueueState::default();
         let queue = self.queues.get(name).unwrap_or(&empty);
         let due = queue.now(time).saturating_add(new.delay);
         let mut job = Job::new(new.payload, new.key, time, due);
-        if let Some(duplicate) = duplicate_of(&job, &queue.jobs, on_conflict) {
-            return Ok(duplicate);
-        }
-        // The waiting jobs that still have this key are replaced, and so free their space.
         let (running, replaced): (Vec<JobId>, Vec<JobId>) =
-            queue.jobs.with_key(&job.key).partition(|id| queue.jobs.is_running(*id));
+            queue.jobs.with_key(&job.key).partition(|id| queue.jobs.is_running(*id) || parent == Some(*id));
+        let existing = replaced.first().map(|id| (*id, false)).or(running.first().map(|id| (*id, true)));
+        if let Some((id, is_running)) = existing.filter(|(_, is_running)| on_conflict.discards(*is_running)) {
+            return Ok(PushResult::Duplicate {
+                id,
+                is_running,
+                is_different: differs(&queue.jobs, id, &job),
+            });
+        }
+        // The waiting jobs that have this key are replaced, and so free their space.
         let freed: u64 = replaced.iter().filter_map(|id| queue.jobs.get(*id)).map(Job::weight).sum();
         if queue.jobs.len() - replaced.len() as u64 >= bounds.jobs
             || queue.jobs.bytes() - freed + job.weight() > bounds.bytes
@@ -102,16 +125,6 @@ impl Queues {
     }
 }
 
-/// Returns the result for a job that is discarded in favour of another one with its key.
-fn duplicate_of(new: &Job, jobs: &Jobs, on_conflict: OnConflict) -> Option<PushResult> {
-    let id = jobs.with_key(&new.key).min_by_key(|id| jobs.is_running(*id))?;
-    let existing = jobs.get(id)?;
-    let is_running = matches!(existing.state, State::Running { .. });
-    let is_discarded = match on_conflict {
-        OnConflict::Discard => true,
-        OnConflict::DiscardIfWaiting => !is_running,
-        OnConflict::Replace => false,
-    };
-    let is_different = content(&existing.payload) != content(&new.payload);
-    is_discarded.then_some(PushResult::Duplicate { id, is_running, is_different })
+fn differs(jobs: &Jobs, id: JobId, new: &Job) -> bool {
+    jobs.get(id).is_some_and(|existing| content(&existing.payload) != content(&new.payload))
 }

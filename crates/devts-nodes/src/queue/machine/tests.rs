@@ -318,6 +318,18 @@ fn jobs_with_one_key_never_overlap_whichever_is_retried() {
 }
 
 #[test]
+fn job_that_has_lost_its_claim_is_no_duplicate_of_its_successor() {
+    let mut queue = Fixture::default();
+    queue.push("feed", 0);
+    let job = queue.claim(1, 1).remove(0);
+    queue.apply(expire(1, job.claim));
+    let successor = push_all(Some(job.id), [keyed("feed", "", OnConflict::DiscardIfWaiting, None)]);
+    assert!(queue.try_push(successor).is_ok_and(PushResult::is_queued));
+    queue.report(1, &job, Outcome::Completed);
+    assert_eq!(queue.stats().ready, 1);
+}
+
+#[test]
 fn replaced_job_is_not_retried_after_its_successor() {
     let mut queue = Fixture::default();
     queue.push("article", 0);

@@ -10,10 +10,12 @@ use std::collections::BTreeSet;
 /// The place of a job in the order of claims: its due time, and then its id.
 pub(super) type Place = (u64, JobId);
 
+const FIRST: Place = (0, JobId(0));
 const LAST: Place = (u64::MAX, JobId(u64::MAX));
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiting {
+    all: BTreeSet<Place>,
     by_lane: BTreeSet<(Lane, Place)>,
     /// The first job of each lane.
     heads: BTreeSet<(Place, Lane)>,
@@ -21,7 +23,8 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn insert(&mut self, lane: Lane, place: Place) {
-        let head = self.lane_from(lane, 0).next();
+        let head = self.lane(lane).next();
+        self.all.insert(place);
         self.by_lane.insert((lane, place));
         if head.is_none_or(|head| place < head) {
             self.heads.insert((place, lane));
@@ -30,15 +33,16 @@ impl Waiting {
     }
 
     pub(super) fn remove(&mut self, lane: Lane, place: Place) {
+        self.all.remove(&place);
         self.by_lane.remove(&(lane, place));
         if self.heads.remove(&(place, lane)) {
-            let next = self.lane_from(lane, 0).next();
+            let next = self.lane(lane).next();
             self.heads.extend(next.map(|head| (head, lane)));
         }
     }
 
     pub(super) fn first(&self) -> Option<Place> {
-        self.heads.first().map(|(place, _)| *place)
+        self.all.first().copied()
     }
 
     /// Returns the first job that may start, among the lanes that may start one.
@@ -55,7 +59,7 @@ impl Waiting {
                 break;
             }
             if is_open(*lane) {
-                let candidate = self.lane_from(*lane, 0).find(|(_, id)| may_start(*id));
+                let candidate = self.lane(*lane).find(|(_, id)| may_start(*id));
                 first = first.into_iter().chain(candidate).min();
             }
         }
@@ -63,17 +67,16 @@ impl Waiting {
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = JobId> {
-        self.by_lane.iter().map(|(_, (_, id))| *id)
+        self.all.iter().map(|(_, id)| *id)
     }
 
     /// Returns the number of jobs that are due at `now`, and the number that are not.
     pub(super) fn count(&self, now: u64) -> (u64, u64) {
-        let delayed_in = |(_, lane): &(Place, Lane)| self.lane_from(*lane, now.saturating_add(1)).count();
-        let delayed: usize = self.heads.iter().map(delayed_in).sum();
-        ((self.by_lane.len() - delayed) as u64, delayed as u64)
+        let delayed = self.all.range((now.saturating_add(1), JobId(0))..).count();
+        ((self.all.len() - delayed) as u64, delayed as u64)
     }
 
-    fn lane_from(&self, lane: Lane, due: u64) -> impl Iterator<Item = Place> {
-        self.by_lane.range((lane, (due, JobId(0)))..=(lane, LAST)).map(|(_, place)| *place)
+    fn lane(&self, lane: Lane) -> impl Iterator<Item = Place> {
+        self.by_lane.range((lane, FIRST)..=(lane, LAST)).map(|(_, place)| *place)
     }
 }

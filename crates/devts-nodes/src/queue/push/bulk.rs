@@ -6,7 +6,7 @@ use super::target::Target;
 use crate::queue::error::QueueError;
 use crate::queue::machine::command::BatchJob;
 use crate::queue::machine::jobs::weight;
-use crate::queue::parent::Parent;
+use crate::queue::parent::{Marks, Parent};
 use devts::toolkit::to_cbor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -144,13 +144,14 @@ async fn send_batches(
     pushed: &mut PushedAll,
 ) -> Result<(), QueueError> {
     let parent = Parent::current(target.node());
-    let mut sender = Sender::new(target, Mode::bulk(parent.as_deref())).await?;
+    let mut sender = Sender::new(target, Mode::Bulk, parent.as_deref()).await?;
+    let mut marks = parent.clone().map(Marks::new);
     let mut unsent = Unsent { drafts: Some(drafts), jobs: Vec::new(), bytes: 0, error: None };
     let mut batch_len = MAX_BATCH;
     loop {
-        unsent.fill(target, parent.as_deref());
+        unsent.fill(target, marks.as_mut());
         if unsent.jobs.is_empty() {
-            return unsent.error.map_or(Ok(()), Err);
+            break;
         }
         let results = sender.send(&unsent.jobs[..batch_len.min(unsent.jobs.len())], stall_timeout).await?;
         let queued = results.iter().filter(|result| result.is_queued()).count();
@@ -159,6 +160,9 @@ async fn send_batches(
         unsent.remove_first(results.len());
         batch_len = (results.len() * 2).clamp(MIN_BATCH, MAX_BATCH);
     }
+    unsent.error.map_or(Ok(()), Err)?;
+    marks.into_iter().for_each(Marks::keep);
+    Ok(())
 }
 
 /// The jobs that are not committed yet. At most one batch of them is encoded at a time.
@@ -172,12 +176,12 @@ struct Unsent<'a> {
 }
 
 impl Unsent<'_> {
-    fn fill(&mut self, target: &Target, parent: Option<&Parent>) {
+    fn fill(&mut self, target: &Target, mut marks: Option<&mut Marks>) {
         while self.jobs.len() < MAX_BATCH
             && self.bytes < BATCH_BYTES
             && let Some(drafts) = &mut self.drafts
         {
-            match drafts.next().map(|draft| draft.finish(target, parent)) {
+            match drafts.next().map(|draft| draft.finish(target, marks.as_deref_mut())) {
                 Some(Ok(job)) => {
                     self.bytes += weight_of(&job);
                     self.jobs.push(job);

@@ -7,7 +7,7 @@ use crate::queue::header::{Header, Lane};
 use crate::queue::limits;
 use crate::queue::machine::command::{BatchJob, NewJob, OnConflict};
 use crate::queue::machine::state::millis;
-use crate::queue::parent::Parent;
+use crate::queue::parent::Marks;
 use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
@@ -27,12 +27,12 @@ impl Draft {
         Draft { content, key: None, replaces: false, concurrency_key: None, delay: Duration::ZERO }
     }
 
-    /// Returns the job as it is sent. With a `parent`, it has the mark that keeps a retry from repeating it.
-    pub(super) fn finish(self, target: &Target, parent: Option<&Parent>) -> Result<BatchJob, QueueError> {
+    /// Returns the job as it is sent. With `marks`, it gets the mark that keeps a retry from repeating it.
+    pub(super) fn finish(self, target: &Target, marks: Option<&mut Marks>) -> Result<BatchJob, QueueError> {
         let content = self.validate(&target.queue).map_err(|reason| QueueError::Invalid { reason })?;
         let identity = self.key.as_ref().map_or(content, |key| key.as_bytes());
-        let mark = parent.map(|parent| {
-            parent.next_mark(hash_words(&[hash_bytes(target.queue.as_bytes()), hash_bytes(identity)]))
+        let mark = marks.map(|marks| {
+            marks.next(hash_words(&[hash_bytes(target.queue.as_bytes()), hash_bytes(identity)]))
         });
         let header = Header {
             nonce: nonce(target.node()),

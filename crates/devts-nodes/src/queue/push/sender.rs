@@ -10,9 +10,9 @@ use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::error::QueueError;
 use crate::queue::limits::{QUEUES, SHARED_BYTES};
 use crate::queue::machine::command::{
-    Batch, BatchJob, Bounds, NewJob, OnConflict, Operation, PushReply, PushResult, Refusal,
+    Batch, BatchJob, Bounds, NewJob, Operation, PushReply, PushResult, Refusal,
 };
-use crate::queue::machine::jobs::weight;
+use crate::queue::machine::jobs::{MAX_CHILDREN, weight};
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use crate::store::StoreError;
@@ -22,38 +22,38 @@ use std::time::Duration;
 const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// How often a push is repeated after its deadline, while it is refused although the queue seems to have space.
 const LATE_RETRIES: u32 = 3;
+/// Longer than the steps of a replacement take, so that its copy does not run as well.
+const COPY_DELAY_MILLIS: u64 = 60_000;
 
 /// How a sender groups its jobs into commands.
+#[derive(PartialEq, Eq)]
 pub(super) enum Mode {
     Single,
-    /// With a parent, the store remembers the jobs for it.
-    Bulk {
-        parent: Option<(String, JobId)>,
-    },
+    Bulk,
     /// A bulk push in a cluster in which some instance knows only single pushes.
     BulkAsSingles,
-}
-
-impl Mode {
-    pub(super) fn bulk(parent: Option<&Parent>) -> Mode {
-        Mode::Bulk { parent: parent.map(|parent| (parent.queue.clone(), parent.id)) }
-    }
 }
 
 pub(super) struct Sender<'a> {
     target: &'a Target,
     mode: Mode,
+    /// The job whose handler is pushing.
+    parent: Option<&'a Parent>,
     usage: Option<Usage>,
 }
 
 impl<'a> Sender<'a> {
-    pub(super) async fn new(target: &'a Target, mode: Mode) -> Result<Sender<'a>, QueueError> {
+    pub(super) async fn new(
+        target: &'a Target,
+        mode: Mode,
+        parent: Option<&'a Parent>,
+    ) -> Result<Sender<'a>, QueueError> {
         // A remote push asks first in any case, because an older node would apply it without a reply.
         let usage = match (&target.access, &mode) {
             (Access::Local(_), Mode::Single) => None,
             _ => Some(target.usage().await?),
         };
-        Ok(Sender { target, mode, usage })
+        Ok(Sender { target, mode, parent, usage })
     }
 
     /// Commits at least the first of `jobs`, for which it waits up to `timeout`. Returns a result for each
@@ -76,6 +76,11 @@ impl<'a> Sender<'a> {
                 _ if !results.is_empty() => return Ok(results),
                 Some(Refusal::TooManyQueues) => return Err(QueueError::AllFull),
                 Some(Refusal::ParentEnded) => return Err(QueueError::ParentEnded),
+                Some(Refusal::TooManyChildren) => {
+                    let reason =
+                        format!("a job can push {MAX_CHILDREN} others. Split the work between several jobs");
+                    return Err(QueueError::Invalid { reason });
+                }
                 Some(Refusal::Full) | None => late_retries += u32::from(node.now() >= deadline),
             }
             let weight = weight(&jobs[0].job.payload, &jobs[0].job.key);
@@ -99,11 +104,17 @@ impl<'a> Sender<'a> {
         Ok(true)
     }
 
-    /// Returns how far this sender may fill the queue. While no job is running, waiting would free nothing, so
-    /// a bulk push may then use the whole capacity.
+    /// Returns how far this sender may fill the queue. While no other job is running, waiting would free
+    /// nothing, so a bulk push may then use the whole capacity.
     fn capacity(&self, usage: Usage) -> Capacity {
-        let capacity = usage.capacity(self.target.capacity).beside_others(usage.unfinished);
-        if matches!(self.mode, Mode::Single) || usage.running == 0 { capacity } else { capacity.for_bulk() }
+        let capacity = usage.available(self.target.capacity);
+        let is_draining = usage.running > u64::from(self.parent_in_queue().is_some());
+        if self.mode != Mode::Single && is_draining { capacity.for_bulk() } else { capacity }
+    }
+
+    /// Returns the id of the parent, if it is a job of the queue that it pushes to.
+    fn parent_in_queue(&self) -> Option<JobId> {
+        self.parent.filter(|parent| parent.queue == self.target.queue).map(|parent| parent.id)
     }
 
     fn bounds(&self) -> Bounds {
@@ -122,10 +133,8 @@ impl<'a> Sender<'a> {
 
     fn full_error(&self, weight: u64) -> QueueError {
         let usage @ Usage { unfinished, dead, .. } = self.usage.unwrap_or_default();
-        let capacity = usage.capacity(self.target.capacity);
-        if capacity.admits(unfinished, weight)
-            && !capacity.beside_others(unfinished).admits(unfinished, weight)
-        {
+        let admits = |capacity: Capacity| capacity.admits(unfinished, weight);
+        if admits(usage.capacity(self.target.capacity)) && !admits(usage.available(self.target.capacity)) {
             return QueueError::AllFull;
         }
         QueueError::Full {
@@ -136,10 +145,10 @@ impl<'a> Sender<'a> {
     }
 
     async fn commit(&mut self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
-        if let Mode::Bulk { parent } = &self.mode {
-            match self.push_all(jobs, parent.clone()).await {
+        if self.mode == Mode::Bulk {
+            match self.push_all(jobs).await {
                 // A parent gets the error instead. Without marks, its retry would push every job again.
-                Err(QueueError::Store(StoreError::NotYet { .. })) if parent.is_none() => {
+                Err(QueueError::Store(StoreError::NotYet { .. })) if self.parent.is_none() => {
                     self.mode = Mode::BulkAsSingles;
                 }
                 reply => return reply,
@@ -154,29 +163,40 @@ impl<'a> Sender<'a> {
         let Some(PushResult::Duplicate { id, is_running, .. }) = reply.results.first().copied() else {
             return Ok(reply);
         };
-        if matches!(
-            (job.on_conflict, is_running),
-            (OnConflict::Discard, _) | (OnConflict::DiscardIfWaiting, false)
-        ) {
+        let is_running = is_running || self.parent_in_queue() == Some(id);
+        if job.on_conflict.discards(is_running) {
             return Ok(reply);
         }
-        match self.push_all(std::slice::from_ref(job), None).await {
-            Err(QueueError::Store(StoreError::NotYet { .. })) => {
-                self.resolve_during_upgrade(&job.job, id).await
+        match self.push_all(std::slice::from_ref(job)).await {
+            Err(QueueError::Store(StoreError::NotYet { .. })) if is_running => {
+                self.push_without_key(&job.job).await
             }
+            Err(QueueError::Store(StoreError::NotYet { .. })) => self.replace_in_steps(&job.job, id).await,
             reply => reply,
         }
     }
 
-    /// Queues a job whose key belongs to `existing`, with the commands that every release knows.
-    async fn resolve_during_upgrade(&self, job: &NewJob, existing: JobId) -> Result<PushReply, QueueError> {
-        self.target
-            .apply(Operation::DeleteWaiting { queue: self.target.queue.clone(), jobs: existing.into() })
-            .await?;
-        let reply = self.push(job.clone()).await?;
-        if !matches!(reply.results.first(), Some(PushResult::Duplicate { .. })) {
-            return Ok(reply);
-        }
+    /// Replaces a waiting job with the commands that every release knows. A delayed copy of the new job is
+    /// queued meanwhile, so that a failure between the steps cannot lose both jobs.
+    async fn replace_in_steps(&self, job: &NewJob, waiting: JobId) -> Result<PushReply, QueueError> {
+        let delete =
+            |id: JobId| Operation::DeleteWaiting { queue: self.target.queue.clone(), jobs: id.into() };
+        let copy = NewJob { key: String::new(), delay: job.delay + COPY_DELAY_MILLIS, ..job.clone() };
+        let copied = self.push(copy).await?;
+        let Some(copy) = copied.results.first().map(|result| result.id()) else { return Ok(copied) };
+        let steps = async {
+            self.target.apply(delete(waiting)).await?;
+            let reply = self.push(job.clone()).await?;
+            match reply.results.first() {
+                Some(PushResult::Queued(_)) => self.target.apply(delete(copy)).await.map(|()| Some(reply)),
+                _ => Ok(None),
+            }
+        };
+        // Whatever has gone wrong, the copy does the work.
+        Ok(steps.await.ok().flatten().unwrap_or(copied))
+    }
+
+    async fn push_without_key(&self, job: &NewJob) -> Result<PushReply, QueueError> {
         let text = "some instance runs an older release, so the successor of a running job is queued without its \
                     key, and the two can overlap. This ends with the upgrade";
         self.target.warn("upgrade", text);
@@ -189,11 +209,8 @@ impl<'a> Sender<'a> {
             .await
     }
 
-    async fn push_all(
-        &self,
-        jobs: &[BatchJob],
-        parent: Option<(String, JobId)>,
-    ) -> Result<PushReply, QueueError> {
+    async fn push_all(&self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
+        let parent = self.parent.map(|parent| (parent.queue.clone(), parent.id));
         let batch = Batch { jobs: jobs.to_vec(), bounds: self.bounds(), parent };
         self.target.push(Operation::PushAll { queue: self.target.queue.clone(), batch }).await
     }
@@ -221,9 +238,12 @@ impl<'a> Sender<'a> {
 
     /// Counts a discarded job, and logs it if the existing job may not do its work.
     fn report_duplicate(&self, result: PushResult) {
+        if !result.is_queued() {
+            let text =
+                "jobs that were discarded because of their key, or because their parent had pushed them";
+            self.target.node().increment_counter("devts_job_duplicates_total", text, 1);
+        }
         let PushResult::Duplicate { id, is_running, is_different } = result else { return };
-        let text = "jobs that were discarded because of their deduplication key";
-        self.target.node().increment_counter("devts_job_duplicates_total", text, 1);
         let risk = match (is_running, is_different) {
             (true, _) => "is already running, and may have read its input",
             (false, true) => "has different content",

@@ -78,8 +78,8 @@ impl Push {
 
     /// Replaces the job with the same key, of 1 to 256 bytes, so that the latest push always takes effect.
     ///
-    /// A waiting job is removed, so the content and the delay of this push count. A running job finishes its
-    /// attempt, but is not retried, and the new job starts after it. The key is the same one that
+    /// A waiting job is removed, so the content and the delay of this push count. A running job is not
+    /// interrupted, but does not run again if it fails or loses its worker, and the new job starts after it. The key is the same one that
     /// [`Push::dedup_key`] sets.
     ///
     /// ```no_run
@@ -111,10 +111,11 @@ impl Push {
         let parent = Parent::current(target.node());
         parent.iter().for_each(|parent| warn_about_fan_out(&target, parent));
         // A handler that waited for its own queue could occupy the worker that has to drain it.
-        let may_wait = parent.is_some_and(|parent| parent.queue != target.queue);
+        let may_wait = parent.as_ref().is_some_and(|parent| parent.queue != target.queue);
         let timeout = if may_wait { WAIT_IN_HANDLER } else { Duration::ZERO };
         let job = draft.finish(&target, None)?;
-        let result = Sender::new(&target, Mode::Single).await?.send(&[job], timeout).await?[0];
+        let result =
+            Sender::new(&target, Mode::Single, parent.as_deref()).await?.send(&[job], timeout).await?[0];
         Ok(Pushed { id: result.id(), is_duplicate: matches!(result, PushResult::Duplicate { .. }) })
     }
 }

@@ -5,6 +5,7 @@
 
 use crate::attempt::retry::Retry;
 use crate::queue::machine::Queues;
+use crate::queue::parent::Inherited;
 use crate::queue::report::JobId;
 use crate::store::StoreHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,8 +52,9 @@ impl Threads {
         let number = self.admit(job, limit).ok_or_else(|| Retry::after(NO_THREAD_DELAY))?;
         let thread = Occupied { threads: self.clone(), number };
         let _awaited = Awaited { threads: &self, number };
+        let parent = Inherited::current();
         // A call that was abandoned while it waited for the pool has no reader for its result.
-        let work = move || if thread.is_abandoned() { Ok(()) } else { handler() };
+        let work = move || if thread.is_abandoned() { Ok(()) } else { parent.enter(handler) };
         store.node().with(move |_, cx| cx.unblock(work)).await?.await
     }
 
