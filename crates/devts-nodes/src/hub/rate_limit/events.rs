@@ -148,8 +148,12 @@ mod tests {
 
     #[test]
     fn bucket_ids_are_the_same_in_every_release() {
-        let check =
-            Check { limiter: "login".into(), limit: 5, period: Duration::from_secs(60), key: "ada".into() };
+        let check = Check {
+            limiter: "login".into(),
+            limit: 5,
+            period: Duration::from_secs(60),
+            key: b"ada"[..].into(),
+        };
         assert_eq!(check.bucket_id().fingerprint, 0x9c3b_12c2_0a8f_bc6b);
         assert_eq!(check.limiter_id(), 0x5524_4153_be5f_d431);
     }

@@ -75,6 +75,7 @@ fn peer(request: &Parts) -> Option<SocketAddr> {
 }
 
 /// Logs that requests lack the address of their connection, and returns the response for them.
+#[expect(clippy::disallowed_macros, reason = "there is no node here, and `is_due` bounds the lines")]
 pub(super) fn no_peer() -> Rejection {
     static OCCURRENCES: AtomicU64 = AtomicU64::new(0);
     if is_due(&OCCURRENCES) {

@@ -24,6 +24,7 @@ pub(super) struct Suspicions {
 }
 
 impl Suspicions {
+    #[expect(clippy::disallowed_macros, reason = "there is no node here, and `is_due` bounds the lines")]
     pub(super) fn record(&self, address: IpAddr, suspicion: Option<Suspicion>) {
         let Some(suspicion) = suspicion else { return self.streak.store(0, Relaxed) };
         let is_certain =
