@@ -11,7 +11,7 @@ pub const VALUE_MAX: usize = 1 << 20;
 /// The capacity of a [`Kv`](crate::Kv) map.
 ///
 /// The limits are checked only for local writes. Writes that another node has accepted are always applied, so
-/// a map can exceed them.
+/// a map can exceed them. Keys with a [`Quota`](crate::Quota), such as sessions, do not count against them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of keys. Default: 1 000 000.

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::time::Duration;
 
+/// The [retention](Entry::retention) of a tombstone that is needed only until every replica has received it.
+pub(crate) const UNTIL_RECEIVED: Duration = Duration::from_millis(1);
+
 /// A write to one key.
 // This schema is frozen: see `compat::kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +44,30 @@ impl Entry {
     /// Returns the TTL of the value, or `None` if it never expires.
     pub fn lifetime(&self) -> Option<Duration> {
         self.saw.ttl(self.version).filter(|_| self.value.is_some())
+    }
+
+    /// Returns whether this is the tombstone of a delete, as opposed to an expiry, an eviction or a rename.
+    pub fn is_delete(&self) -> bool {
+        self.value.is_none() && !self.version.is_derived()
+    }
+
+    /// Returns whether the TTL has been renewed since the value was written.
+    ///
+    /// This can miss a renewal that extends the TTL of a created or updated value, if the clock of the
+    /// renewing node is behind that of the writer.
+    pub fn is_renewed(&self) -> bool {
+        self.lifetime().is_some_and(|ttl| self.rank().is_renewal(ttl))
+    }
+
+    /// Returns the time for which a tombstone asks to be kept. It is stored in place of a TTL, where the last
+    /// release ignores it.
+    pub(crate) fn retention(&self) -> Option<Duration> {
+        self.saw.ttl(self.version).filter(|_| self.value.is_none())
+    }
+
+    /// Sets the retention of a tombstone that has none.
+    pub(crate) fn set_retention(&mut self, retention: Duration) {
+        self.saw.set_ttl(self.version, retention);
     }
 
     fn rank(&self) -> Rank {

@@ -17,7 +17,8 @@ pub(super) struct Emitter {
 
 impl Emitter {
     pub(super) fn emit<N, E: Event>(&mut self, event: E, cx: &mut Context<N>) -> Result<(), EmitError<E>> {
-        if !self.must_confirm {
+        // Evictions can follow the event of an operation, and need no confirmation.
+        if !std::mem::take(&mut self.must_confirm) {
             return cx.emit(event);
         }
         self.confirmation = Mutex::new(Some(cx.emit_everywhere(event)?));

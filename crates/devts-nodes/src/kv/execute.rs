@@ -19,6 +19,7 @@ impl Kv {
             Operation::Create { key, value, ttl } => self.create(key, value.clone(), *ttl, cx),
             Operation::Update { key, value, ttl } => self.update(key, value.clone(), *ttl, cx),
             Operation::Delete { key } => self.delete(key, cx),
+            Operation::Revoke { keys } => self.revoke(keys, cx),
             Operation::Touch { key, ttl } => self.touch(key, *ttl, cx),
             Operation::RenewIfDue { key, ttl } => self.renew_if_due(key, *ttl, cx),
         }

@@ -214,6 +214,33 @@ impl KvHandle {
         Writing::new(&self.node, Operation::Delete { key: key.to_owned() }, |had_value| had_value)
     }
 
+    /// Deletes credentials atomically, and returns whether any of the keys had a value on this node.
+    ///
+    /// Unlike those of [`delete`](KvHandle::delete), the tombstones are kept for the TTL of the values and
+    /// for at least a week, even if the cluster has forgotten a replica that still has the keys. They have a
+    /// bound of their own, so no number of other deletes displaces them. If this node knows none of the keys,
+    /// they are deleted in the ordinary way.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// kv.revoke(["token/7"]).everywhere().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::put_all`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put_all`].
+    pub fn revoke(&self, keys: impl IntoIterator<Item: Into<String>>) -> Writing<'_, bool> {
+        let keys = keys.into_iter().map(Into::into).collect();
+        Writing::new(&self.node, Operation::Revoke { keys }, |had_value| had_value)
+    }
+
     /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
     ///
     /// The read runs in the caller's task, in parallel with other reads. It waits for the node only while the
@@ -358,6 +385,32 @@ impl KvHandle {
             Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
         })
         .await
+    }
+
+    /// Runs `read` on the local replica, which does not change in the meantime. Like
+    /// [`get`](KvHandle::get), this normally runs in the caller's task. Keep it short, because it delays
+    /// writes.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// let has_both = kv.inspect(|map, _| map.get("left").is_some() && map.get("right").is_some()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn inspect<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&KvMap, &Cluster) -> R + Send + 'static,
+    ) -> Result<R, KvError> {
+        Ok(self.map.lookup(&(), |map, (), cluster| read(map, cluster)).await?)
     }
 
     /// Looks up a key in the caller's task, or in a turn if the map cannot be read right now.

@@ -167,9 +167,11 @@ impl Kv {
     fn tick(&mut self, cx: &mut Context<Self>) {
         self.check_estimates(cx);
         self.expire_entries(cx);
+        self.release_tombstones(cx);
         self.confirmations.flush(&self.map);
         self.publish_digest(cx);
         self.set_gauges(cx);
+        self.report_bounds(cx);
     }
 
     fn set_gauges(&self, cx: &Context<Self>) {

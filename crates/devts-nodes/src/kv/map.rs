@@ -2,7 +2,9 @@
 //! regardless of order.
 
 pub(crate) mod deadlines;
+pub(crate) mod quota;
 mod table;
+pub(crate) mod tombstones;
 mod ttl;
 
 use super::context::CausalContext;
@@ -12,16 +14,14 @@ use crate::clock::Stamp;
 use crate::hash::{hash_bytes, hash_words};
 use crate::limits::{Limits, WriteError, check_lengths};
 use bytes::Bytes;
+use quota::Quotas;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 use table::{Slot, Table};
-
-/// The maximum number of tombstones, counted separately for deletes and for expired keys. A tombstone keeps
-/// an older value from reappearing when it arrives late, for example after a partition.
-const MAX_TOMBSTONES: usize = 100_000;
+use tombstones::{Cause, Tombstones};
 
 /// A write of one key, in the form in which it is replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,16 +98,13 @@ impl Snapshot {
 
 /// The data structure behind [`Kv`](crate::Kv): a last-writer-wins map CRDT with tombstones.
 ///
-/// Merging is commutative, associative and idempotent. The map keeps the newest 100 000 tombstones of deleted
-/// keys, and as many of expired keys.
+/// Merging is commutative, associative and idempotent. The number of tombstones is bounded, as
+/// [`Kv`](crate::Kv) describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvMap {
     table: Table,
-    /// The tombstones of deleted keys, oldest first.
-    deletes: BTreeSet<(Version, String)>,
-    /// The tombstones of expired keys. They have their own limit, because there are usually many and they
-    /// must not evict the tombstones of deletes.
-    expired: BTreeSet<(Version, String)>,
+    tombstones: Tombstones,
+    quotas: Quotas,
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
     pub(crate) newest_evicted: Option<Stamp>,
@@ -146,7 +143,7 @@ impl KvMap {
     }
 
     /// Like [`KvMap::scan`], but starts after the key `after`.
-    pub(crate) fn scan_after<'a>(
+    pub fn scan_after<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&'a str>,
@@ -165,12 +162,17 @@ impl KvMap {
 
     /// Returns the number of keys that have a value.
     pub(crate) fn live_keys(&self) -> usize {
-        self.table.len() - self.deletes.len() - self.expired.len()
+        self.table.len() - self.tombstones.len()
     }
 
     /// Returns the total size of all keys and values in bytes, excluding tombstones.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns the capacity of the map.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// Returns a hash of all current writes. Maps with the same writes have the same digest.
@@ -193,8 +195,8 @@ impl KvMap {
     /// future, and a new one with the current time would be evicted immediately. In that case it is stamped
     /// after the newest.
     pub(crate) fn min_delete_stamp(&self, wall: Duration) -> Stamp {
-        let first = self.deletes.first();
-        let last = self.deletes.last();
+        let first = self.tombstones.of(Cause::Blind).first();
+        let last = self.tombstones.of(Cause::Blind).last();
         let is_ahead = self.newest_evicted.is_some()
             && first.is_some_and(|(version, _)| version.stamp > Stamp::at(wall));
         last.filter(|_| is_ahead).map_or_else(Stamp::default, |(version, _)| version.stamp.next())
@@ -238,13 +240,21 @@ impl KvMap {
         &self,
         values: impl IntoIterator<Item = (&'a str, Option<&'a Bytes>)>,
     ) -> Result<(), WriteError> {
-        let mut would_be = Limits { entries: self.live_keys(), bytes: self.bytes };
+        let mut would_be = self.usage();
         let mut grows = false;
         for (key, value) in values {
             check_lengths(key, value)?;
             let len = |value: &Bytes| key.len() + value.len();
             let before = self.get(key).map(len);
             let after = value.map(len);
+            if let Some(limits) = self.quotas.limits_for(key) {
+                // A quota makes space by eviction, unless the value alone exceeds it.
+                if let Some(bytes) = after.filter(|bytes| *bytes > limits.bytes) {
+                    let would_be = Limits { entries: 1, bytes };
+                    return Err(WriteError::Full { would_be, limits: limits.clone() });
+                }
+                continue;
+            }
             grows |= after > before;
             would_be.entries =
                 would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
@@ -307,6 +317,7 @@ impl KvMap {
             let outcome = self.merge_key(&key, state);
             applied(self, key, outcome);
         }
+        self.reindex_quotas();
         Ok(())
     }
 
@@ -352,29 +363,32 @@ impl KvMap {
 
     /// Makes `slot` the state of a key, and updates the totals.
     fn insert(&mut self, key: &str, slot: Slot) {
+        let is_tombstone = slot.entry().value.is_none();
+        // A quota indexes a key once, so the previous value has to leave it first.
+        if self.has_quota_for(key) {
+            if let Some(previous) = self.table.get(key).map(Slot::entry).filter(|entry| entry.value.is_some())
+            {
+                self.quotas.remove(key, previous);
+            }
+            if !is_tombstone {
+                self.quotas.insert(key, slot.entry());
+            }
+        }
         self.add_to_totals(key, slot.entry());
         if let Some(replaced) = self.table.insert(key, slot) {
             self.remove_from_totals(key, replaced.entry());
         }
-        self.evict_tombstones();
-    }
-
-    /// Evicts the oldest tombstones in excess of [`MAX_TOMBSTONES`].
-    fn evict_tombstones(&mut self) {
-        let oldest = |map: &KvMap| {
-            let full =
-                [&map.deletes, &map.expired].into_iter().find(|tombstones| tombstones.len() > MAX_TOMBSTONES);
-            full.and_then(|tombstones| tombstones.first().cloned())
-        };
-        while let Some((version, key)) = oldest(self) {
-            self.newest_evicted = self.newest_evicted.max(Some(version.stamp));
-            self.remove(&key);
+        if is_tombstone {
+            self.bound_tombstones();
         }
     }
 
     fn remove(&mut self, key: &str) -> Option<Entry> {
         let entry = self.table.remove(key)?.into_entry();
         self.remove_from_totals(key, &entry);
+        if entry.value.is_some() {
+            self.quotas.remove(key, &entry);
+        }
         Some(entry)
     }
 
@@ -383,7 +397,7 @@ impl KvMap {
         self.digest = self.digest.wrapping_add(digest(key, entry));
         match &entry.value {
             Some(value) => self.bytes += key.len() + value.len(),
-            None => _ = self.tombstones(entry.version).insert((entry.version, key.to_owned())),
+            None => self.tombstones.insert(key, entry),
         }
     }
 
@@ -392,13 +406,8 @@ impl KvMap {
         self.digest = self.digest.wrapping_sub(digest(key, entry));
         match &entry.value {
             Some(value) => self.bytes -= key.len() + value.len(),
-            None => _ = self.tombstones(entry.version).remove(&(entry.version, key.to_owned())),
+            None => self.tombstones.remove(key, entry),
         }
-    }
-
-    /// Returns the tombstone index for this version: that of expired keys, or that of deleted keys.
-    fn tombstones(&mut self, version: Version) -> &mut BTreeSet<(Version, String)> {
-        if version.is_derived() { &mut self.expired } else { &mut self.deletes }
     }
 }
 

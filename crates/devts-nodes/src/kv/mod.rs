@@ -10,10 +10,11 @@
 //! |---|---|
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
 //! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
-//! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`] | the inputs and outputs of a node |
+//! | [`name`], [`event`], [`operation`], [`error`], [`redact`], [`notice`], [`config`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`node`] | the state of a node, and its puts and deletes |
-//! | [`conditional`], [`ttl`], [`execute`] | creates and updates, expiry, and running an operation |
+//! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
+//! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
 //! | [`writing`], [`handle`], [`backup`] | access from other tasks |
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
@@ -26,6 +27,7 @@ pub(crate) mod entry;
 pub(crate) mod error;
 pub(crate) mod event;
 mod everywhere;
+mod eviction;
 mod execute;
 pub(crate) mod handle;
 mod handlers;
@@ -35,7 +37,10 @@ pub(crate) mod node;
 pub(crate) mod notice;
 mod operation;
 pub(crate) mod order;
+pub(crate) mod redact;
 pub(crate) mod remote;
+mod retention;
+mod revocation;
 pub(crate) mod snapshot;
 pub(crate) mod ttl;
 pub(crate) mod version;

@@ -1,6 +1,7 @@
 //! The state of a `Kv` node, and how it writes: it emits an event, and applies the write to its own map.
 
 use super::config::KvConfig;
+use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::event::{NamedWritten, Written};
 use super::everywhere::Emitter;
@@ -12,7 +13,7 @@ use super::operation::Operation;
 use super::snapshot::Countdowns;
 use super::version::Version;
 use crate::compat::kv::pending::PendingConfirmations;
-use crate::limits::KEY_MAX;
+use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::SharedState;
@@ -47,8 +48,9 @@ pub struct KvInfo {
 /// - A write always supersedes the writes that its node has already seen, regardless of clock skew.
 /// - An [update](crate::KvHandle::update) applies only while its key has a value, and loses against a
 ///   concurrent delete.
-/// - A delete leaves a tombstone. The newest 100 000 are kept, and as many for expired keys. After a
-///   partition with more deletes than that, deleted keys can reappear.
+/// - A delete leaves a tombstone. The newest 100 000 are kept, and up to a million while a replica is down or
+///   cut off. Beyond that, a warning is logged and deleted keys can reappear. Expired keys and
+///   [revoked](crate::KvHandle::revoke) keys have separate bounds.
 /// - A read-modify-write inside [`NodeHandle::with`](devts::NodeHandle::with) is atomic on its own node only.
 ///   Concurrent increments on different nodes overwrite each other, so use a [`Store`](crate::store::Store)
 ///   for counters and compare-and-swap.
@@ -78,6 +80,7 @@ pub struct Kv {
     pub(super) map: SharedState<KvMap>,
     pub(super) notifier: Notifier,
     pub(super) expiry: ExpiryState,
+    pub(super) retention: RetentionState,
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) published: Option<KvInfo>,
@@ -101,6 +104,16 @@ pub(super) struct ExpiryState {
     pub(super) is_checking: bool,
 }
 
+/// The progress of releasing tombstones. The counts are in the order of `Cause::HELD`.
+#[derive(Debug, Default)]
+pub(super) struct RetentionState {
+    pub(super) next_check: Duration,
+    /// The surplus at the last check, if no replica was missing.
+    pub(super) candidates: [usize; 3],
+    /// The part of the surplus that the next ticks release.
+    pub(super) releasable: [usize; 3],
+}
+
 impl Default for Kv {
     fn default() -> Kv {
         Kv::new(KvConfig::default())
@@ -114,6 +127,7 @@ impl Kv {
             map: SharedState::new(KvMap::new(config.limits)),
             notifier: Notifier::new(config.watch_bound),
             expiry: ExpiryState::default(),
+            retention: RetentionState::default(),
             boot: 0,
             published: None,
             emitter: Emitter::default(),
@@ -180,13 +194,33 @@ impl Kv {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        let values: Vec<_> = values.into_iter().collect();
+        let mut writes = self.prepare(ttl, values.into_iter().collect(), cx)?;
+        for Write { key, entry } in writes.iter_mut().filter(|write| write.entry.value.is_none()) {
+            // A repeated delete must not shorten the retention of the first one.
+            let inherited = |previous: &Entry| match previous.value {
+                Some(_) => Some(UNTIL_RECEIVED),
+                None => previous.retention(),
+            };
+            if let Some(retention) = self.map.entry(key).and_then(inherited) {
+                entry.set_retention(retention);
+            }
+        }
+        self.emit_and_apply(writes, cx)
+    }
+
+    /// Builds original writes with one timestamp.
+    pub(super) fn prepare(
+        &self,
+        ttl: Option<Duration>,
+        values: Vec<(String, Option<Bytes>)>,
+        cx: &Context<Self>,
+    ) -> Result<Vec<Write>, WriteError> {
         let mut stamp = self.map.stamp(values.iter().map(|(key, _)| key.as_str()), cx.wall());
         if values.iter().any(|(_, value)| value.is_none()) {
             stamp = stamp.max(self.map.min_delete_stamp(cx.wall()));
         }
         let version = Version { stamp, node: cx.id().get(), boot: self.boot };
-        self.emit_and_apply(self.map.prepare_with_ttl(ttl, version, values)?, cx)
+        self.map.prepare_with_ttl(ttl, version, values)
     }
 
     /// Emits the writes, then applies them locally. With this order, a failed emit leaves the map unchanged.
@@ -202,7 +236,11 @@ impl Kv {
                 .emit(NamedWritten { map, writes: writes.clone() }, cx)
                 .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes }))?,
         }
+        let may_evict = |write: &&Write| write.entry.value.is_some() && self.map.has_quota_for(&write.key);
+        let under_quota: Vec<String> =
+            writes.iter().filter(may_evict).map(|write| write.key.clone()).collect();
         writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));
+        under_quota.iter().for_each(|key| self.evict_for(key, cx));
         Ok(())
     }
 

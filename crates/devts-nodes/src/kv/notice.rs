@@ -1,6 +1,7 @@
 //! Notifications from a map: changes for watchers, and lost or rejected writes for operators.
 
 use super::map::{Change, KvMap, Outcome, Overwrote};
+use super::redact::redact_key;
 use super::version::Version;
 use crate::compat::kv::clock::ClockTooFarAhead;
 use crate::feed::Listeners;
@@ -56,11 +57,13 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::Overwrote(Overwrote { key, winner, loser }) => {
+                let key = redact_key(key);
                 let winner = winner.version;
                 let loser = loser.version;
                 write!(f, "key {key:?}: the write by {winner} overwrote a concurrent write by {loser}")
             }
             Notice::Refused { key, version, why } => {
+                let key = redact_key(key);
                 write!(f, "key {key:?}: rejected the write by {version}: {why}")
             }
         }

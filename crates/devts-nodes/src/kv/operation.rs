@@ -15,6 +15,8 @@ pub(crate) enum Operation {
     Update { key: String, value: Bytes, ttl: Option<Duration> },
     /// Writes a tombstone.
     Delete { key: String },
+    /// Writes tombstones that are kept for as long as the values could live.
+    Revoke { keys: Vec<String> },
     /// Renews the TTL of a key.
     Touch { key: String, ttl: Duration },
     /// Touches a key, unless it has expired or was renewed recently.
@@ -44,6 +46,7 @@ impl Operation {
     pub(crate) fn keys(&self) -> Vec<&str> {
         match self {
             Operation::Put { values, .. } => values.iter().map(|(key, _)| key.as_str()).collect(),
+            Operation::Revoke { keys } => keys.iter().map(String::as_str).collect(),
             Operation::Create { key, .. }
             | Operation::Update { key, .. }
             | Operation::Delete { key }

@@ -32,7 +32,7 @@
 //!
 //! The argument does not hold in these cases:
 //!
-//! * The tombstone is evicted by newer ones before a replica with the session meets it.
+//! * The tombstone is discarded before a replica with the session meets it: see `map::tombstones`.
 //! * The deleting node has not received the key and its clock is behind `t`. A key that was written by a put,
 //!   or created over a recent tombstone, has no margin for that.
 //! * The concurrent write is a put or another create, and thus has a timestamp of its own.
@@ -124,6 +124,20 @@ impl Rank {
         let generation = seconds(wall).max(lowest);
         let deadline_secs = seconds(wall.saturating_add(ttl));
         Some(Rank { revision: Revision::Updated { generation, deadline_secs }, ..self })
+    }
+
+    /// Returns whether a write with this rank and TTL is a renewal.
+    ///
+    /// The deadline of an update is at most its TTL after its generation, and a renewal raises only the
+    /// deadline.
+    pub(crate) fn is_renewal(self, ttl: Duration) -> bool {
+        match self.revision {
+            Revision::Original { .. } => false,
+            Revision::Renewed { .. } | Revision::Updated { deadline_secs: SECONDS_MAX.., .. } => true,
+            Revision::Updated { generation, deadline_secs } => {
+                deadline_secs.saturating_sub(generation) > seconds(ttl)
+            }
+        }
     }
 
     /// Returns the time at which the TTL of a write with this rank started, by its writer's wall clock.

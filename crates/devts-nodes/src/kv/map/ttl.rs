@@ -5,6 +5,7 @@ use super::KvMap;
 use super::deadlines::{Deadline, DeadlineSource, RemainingTtl};
 use crate::kv::entry::Entry;
 use crate::kv::version::Version;
+use devts::Cluster;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,14 @@ impl KvMap {
         let slot = self.table.get(key)?;
         let remaining = slot.deadline().map(|deadline| deadline.at().saturating_sub(now));
         Some((slot.entry(), remaining.or_else(|| slot.entry().lifetime())))
+    }
+
+    /// Returns how long a key has left until it expires, or `None` if it has no value or no TTL. `node` must
+    /// be the node that holds this map.
+    ///
+    /// The result is zero in the short time between the deadline and the removal of the entry.
+    pub fn remaining_ttl(&self, key: &str, node: &Cluster) -> Option<Duration> {
+        self.entry_with_ttl(key, node.now())?.1
     }
 
     /// Returns the remaining TTL of an entry for a snapshot. An entry without a deadline has its full TTL

@@ -89,7 +89,7 @@ impl Kv {
     /// # Ok(()) }
     /// ```
     pub fn remaining_ttl(&self, key: &str, cx: &Context<Self>) -> Option<Duration> {
-        self.map.entry_with_ttl(key, cx.now())?.1
+        self.map.remaining_ttl(key, cx)
     }
 
     /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.

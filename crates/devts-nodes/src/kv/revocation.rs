@@ -1,0 +1,67 @@
+//! `revoke` and `rename`: the writes that remove a key which is a credential.
+
+use super::entry::{Entry, UNTIL_RECEIVED};
+use super::error::KvError;
+use super::map::Write;
+use super::node::Kv;
+use devts::Context;
+use std::time::Duration;
+
+/// The shortest retention of a revocation. A replica that is cut off keeps renewing its value, so the TTL
+/// alone is not enough.
+const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+impl Kv {
+    /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
+    pub(super) fn revoke(&mut self, keys: &[String], cx: &mut Context<Self>) -> Result<bool, KvError> {
+        let previous = || keys.iter().filter_map(|key| self.map.entry(key));
+        let had_value = previous().any(|entry| entry.value.is_some());
+        // An expired value may have been renewed on another node. Only the tombstone of a key that never had a
+        // value here is no evidence of a credential.
+        let needed = |entry: &Entry| match entry.is_delete() {
+            true => entry.retention(),
+            false => Some(entry.lifetime().unwrap_or_default()),
+        };
+        let retention = previous().filter_map(needed).max();
+        let mut writes = self.prepare(None, keys.iter().map(|key| (key.clone(), None)).collect(), cx)?;
+        if let Some(retention) = retention {
+            writes.iter_mut().for_each(|write| write.entry.set_retention(retention.max(MIN_RETENTION)));
+        }
+        self.emit_and_apply(writes, cx)?;
+        Ok(had_value)
+    }
+
+    /// Moves a value and its remaining TTL to another key, from within a turn. Returns `false`, and writes
+    /// nothing, if `from` has no value or no TTL.
+    ///
+    /// The value keeps its place in the [order](Entry::order) of writes. Several nodes can therefore rename a
+    /// key concurrently, and a later write or a delete of `to` wins, whichever node made it. A concurrent write
+    /// of `from` is not moved: it stays under that key. The tombstone of `from` is discarded a few minutes after
+    /// every replica has received it, so that the old name disappears from the map.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(node: devts::NodeHandle<devts_nodes::Kv>) -> devts::Result {
+    /// node.with(|kv, cx| kv.rename("token/7", "tokens/v2/7", cx)).await??;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Kv::put`].
+    pub fn rename(&mut self, from: &str, to: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
+        let Some((entry, Some(remaining))) = self.map.entry_with_ttl(from, cx.now()) else {
+            return Ok(false);
+        };
+        if from == to {
+            return Ok(true);
+        }
+        self.map.check_limits([(from, None), (to, entry.value.as_ref())])?;
+        let mut tombstone = entry.expiry_tombstone();
+        tombstone.set_retention(UNTIL_RECEIVED);
+        let moved = Write { key: to.to_owned(), entry: entry.renewed(remaining, cx.wall()) };
+        self.emit_and_apply(vec![Write { key: from.to_owned(), entry: tombstone }, moved], cx)?;
+        Ok(true)
+    }
+}
