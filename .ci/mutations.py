@@ -96,9 +96,9 @@ MUTATIONS = [
 
 # Found by a test, given as arguments of `cargo test`: random runs seldom meet the moment in which these matter.
 TESTED = [
-    ("session-saved-with-put", "crates/devts-nodes/src/sessions/store.rs",
-     "self.kv.update(key(&record.id), new.encode()?).ttl(ttl).everywhere().await;",
-     "self.kv.put(key(&record.id), new.encode()?).ttl(ttl).everywhere().await.map(|()| true);",
+    ("session-saved-with-put", "crates/devts-nodes/src/sessions/operations.rs",
+     "self.kv.update(key, new.encode()?).ttl(ttl).everywhere().await;",
+     "self.kv.put(key, new.encode()?).ttl(ttl).everywhere().await.map(|()| true);",
      "a save that races with a logout brings the session back",
      "DEVTS_SIM_RUNS=20 -p devts-nodes --test it no_logout_is_undone_by_partitions_without_data_directories"),
     ("create-not-backdated", "crates/devts-nodes/src/kv/conditional.rs",

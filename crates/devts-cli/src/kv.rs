@@ -7,7 +7,7 @@ use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
 use clap::Subcommand;
 use devts::errors::ChannelError;
-use devts_nodes::{FeedItem, VALUE_MAX};
+use devts_nodes::{FeedItem, VALUE_MAX, redact_key};
 use serde::Serialize;
 use std::fmt;
 use std::io::{IsTerminal, Read, Write};
@@ -89,7 +89,7 @@ enum Verb {
 ///
 /// Values that are not UTF-8 are printed in hex. In text output each entry is a single line, with control
 /// characters and backslashes escaped. If a value could be mistaken for the `deleted` or `bytes ..` marker,
-/// its first character is escaped too.
+/// its first character is escaped too. A session id in a key is hidden.
 #[derive(Serialize)]
 struct Entry {
     key: String,
@@ -104,6 +104,7 @@ struct Entry {
 impl Entry {
     fn new(key: String, value: Option<&[u8]>, version: Option<u64>) -> Entry {
         let text = value.and_then(|value| std::str::from_utf8(value).ok()).map(str::to_owned);
+        let key = redact_key(&key).into_owned();
         Entry { key, bytes: value.filter(|_| text.is_none()).map(to_hex), value: text, version }
     }
 }
@@ -291,4 +292,17 @@ async fn print_changes(map: &Map, prefix: &str, lines: &Lines) -> Result<(), Cha
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Entry;
+
+    #[test]
+    fn session_ids_are_hidden_in_text_and_json() {
+        let entry = Entry::new("session/q2UpaXhwXGtbm0Tb1Ad-_w".into(), Some(b"{}"), None);
+        for shown in [entry.to_string(), serde_json::to_string(&entry).unwrap()] {
+            assert!(shown.contains("session/(hidden ") && !shown.contains("q2Upa"), "{shown}");
+        }
+    }
 }

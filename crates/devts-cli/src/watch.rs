@@ -45,10 +45,24 @@ struct Emitted {
 impl Emitted {
     fn new(event: String, bytes: &[u8], cx: &Cx) -> Emitted {
         let value = if cx.codec() == Codec::Cbor { cx.codec().decode(bytes).ok() } else { None };
-        let bytes = value.is_none().then(|| to_hex(bytes));
+        let bytes = value.is_none().then(|| to_hex(&hide_session_ids(bytes)));
         let name = Names::among([cx.from()]).of(cx.from()).to_string();
         Emitted { event, from: cx.from().to_string(), value, bytes, name }
     }
+}
+
+/// Overwrites the session ids in the writes of a `Kv`, which has them in its keys during an upgrade.
+fn hide_session_ids(payload: &[u8]) -> Vec<u8> {
+    // The length of such a key in postcard, and its prefix.
+    const START: &[u8] = b"\x1esession/";
+    const ID_LEN: usize = 22;
+    let mut shown = payload.to_vec();
+    for (at, window) in payload.windows(START.len() + ID_LEN).enumerate() {
+        if window.starts_with(START) {
+            shown[at + START.len()..][..ID_LEN].fill(b'*');
+        }
+    }
+    shown
 }
 
 impl fmt::Display for Emitted {
@@ -78,5 +92,16 @@ impl Watch {
             guest.until_stopped(Some(&lines), changes).await
         };
         self.access.run_as_guest_with(app, follow).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::hide_session_ids;
+
+    #[test]
+    fn session_ids_in_events_are_hidden() {
+        let shown = hide_session_ids(b"\x01\x1esession/q2UpaXhwXGtbm0Tb1Ad-_w\x07");
+        assert_eq!(shown, b"\x01\x1esession/**********************\x07");
     }
 }

@@ -21,6 +21,7 @@ mod queues;
 
 pub use guard::{same_site, this_machine};
 
+use crate::kv::redact::HIDDEN_PREFIX;
 use crate::{KvError, KvHandle};
 use axum::Router;
 use axum::body::Bytes;
@@ -137,11 +138,23 @@ async fn why(State(page): State<Page>, Path(node): Path<String>) -> Result<Strin
 }
 
 async fn put_value(State(page): State<Page>, Key(key): Key, value: Bytes) -> Result<(), HttpError> {
+    refuse_hidden(&key)?;
     Ok(page.shown_store()?.put(key, value).await?)
 }
 
 async fn delete_value(State(page): State<Page>, Key(key): Key) -> Result<(), HttpError> {
+    refuse_hidden(&key)?;
     page.shown_store()?.delete(&key).await?;
+    Ok(())
+}
+
+/// A row with a hidden session id does not have the real key, so a write would miss the session.
+fn refuse_hidden(key: &str) -> Result<(), HttpError> {
+    if key.starts_with(HIDDEN_PREFIX) {
+        let text =
+            "cannot change this session, because its id is hidden. Retry once the upgrade has hashed it";
+        return Err(HttpError(StatusCode::BAD_REQUEST, text.into()));
+    }
     Ok(())
 }
 

@@ -29,7 +29,7 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .with_expiry(Expiry::OnInactivity(time::Duration::minutes(30)))
         .with_always_save(true);
     let policy = [(CONTENT_SECURITY_POLICY, content_security_policy(&app.settings)?)];
-    // Not `.store(kv)`, which would show the session ids.
+    // Not `.store(kv)`, which would show the data of all sessions.
     let mut page = Page::new(&app.chat).queues(app.services.queues().clone());
     if let Some(token) = &app.settings.page_token {
         page = page.token(token);
@@ -84,11 +84,7 @@ async fn log_in(
 }
 
 async fn log_out(session: Session) -> Result<(), HttpError> {
-    // Deleting a session stores a tombstone on every instance, so a made-up id must not get that far.
-    if session.get::<String>("user").await?.is_some() {
-        session.flush().await?;
-    }
-    Ok(())
+    Ok(session.flush().await?)
 }
 
 async fn say(State(app): State<App>, session: Session, text: String) -> Result<(), HttpError> {

@@ -7,7 +7,7 @@
 
 use super::{HttpError, Page, unavailable};
 use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
-use crate::{Kv, KvHandle, Stamp};
+use crate::{Kv, KvHandle, Stamp, redact_key};
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -415,7 +415,11 @@ pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Opt
 
 /// Copies only the entries that are shown, because this blocks the node.
 fn first(kv: &Kv) -> Vec<(String, Bytes)> {
-    kv.store().scan("").take(ENTRIES).map(|(key, value)| (key.to_owned(), value.clone())).collect()
+    kv.store()
+        .scan("")
+        .take(ENTRIES)
+        .map(|(key, value)| (redact_key(key).into_owned(), value.clone()))
+        .collect()
 }
 
 fn row((key, value): (String, Bytes)) -> Row {
@@ -426,4 +430,20 @@ fn row((key, value): (String, Bytes)) -> Row {
     }
     let is_editable = text.as_bytes() == value && !text.contains(['\n', '\r']);
     (key, text.into_owned(), is_editable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_hide_session_ids() -> devts::Result {
+        devts::block_on(async {
+            let kv = KvHandle::from(devts::join((), Kv::default()).await?);
+            kv.put("session/q2UpaXhwXGtbm0Tb1Ad-_w", "{}").await?;
+            let rows = rows(&kv, &mut None).await.ok().flatten().unwrap();
+            assert!(rows[0].0.starts_with("session/(hidden "), "{rows:?}");
+            Ok(kv.node().stop().await?)
+        })
+    }
 }

@@ -2,8 +2,15 @@
 //!
 //! See [`SessionStore`] for an example and the guarantees.
 
+mod capacity;
 mod data;
 mod expiry;
+mod keys;
+mod lookup;
+mod operations;
 mod store;
+mod upgrade;
+mod upkeep;
+mod users;
 
 pub use store::SessionStore;

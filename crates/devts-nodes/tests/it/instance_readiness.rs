@@ -5,6 +5,7 @@ use crate::instances::{Instances, PROBE_INTERVAL, SECOND};
 use devts::Result;
 use devts::sim::{Fault, MachineId, Nodes};
 use devts_nodes::Services;
+use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::session::Id;
@@ -43,7 +44,7 @@ async fn write_backlog(services: &Services, prefix: &str, megabytes: usize) -> R
 }
 
 async fn has_session(services: &Services, id: Id) -> Result<bool> {
-    Ok(services.kv().get(&format!("session/{id}")).await?.is_some())
+    Ok(services.kv().get(&SessionStore::key(&id)).await?.is_some())
 }
 
 impl Instances {

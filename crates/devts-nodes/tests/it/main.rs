@@ -45,8 +45,12 @@ mod services_isolation;
 mod services_maps;
 mod sessions;
 mod sessions_axum;
+mod sessions_bounds;
 mod sessions_faults;
+mod sessions_logouts;
 mod sessions_public_api;
+mod sessions_upgrade;
+mod sessions_users;
 mod simulated;
 mod starting_alone;
 mod store;
@@ -77,4 +81,4 @@ mod store_upgrades;
 mod updates;
 mod workers;
 
-use sessions_public_api::kv;
+use sessions_public_api::{kv, limits};

@@ -10,43 +10,43 @@ use time::OffsetDateTime;
 use tower_sessions::session::{Id, Record};
 use tower_sessions::{Expiry, Session, SessionStore as _};
 
-const TTL: Duration = Duration::from_secs(100);
+pub(crate) const TTL: Duration = Duration::from_secs(100);
 
-fn sliding(ttl: Duration) -> Option<Expiry> {
+pub(crate) fn sliding(ttl: Duration) -> Option<Expiry> {
     Some(Expiry::OnInactivity(ttl.try_into().unwrap()))
 }
 
 impl Three {
-    fn store(&self, node: usize) -> SessionStore {
+    pub(crate) fn store(&self, node: usize) -> SessionStore {
         SessionStore::new(self.kv(node))
     }
 
     /// Returns the session of a request that has just loaded it.
-    async fn request(&self, node: usize, id: Id) -> Result<Session> {
+    pub(crate) async fn request(&self, node: usize, id: Id) -> Result<Session> {
         let session = Session::new(Some(id), Arc::new(self.store(node)), sliding(TTL));
         session.load().await?;
         Ok(session)
     }
 
-    async fn log_in(&self, node: usize) -> Result<Id> {
+    pub(crate) async fn log_in(&self, node: usize) -> Result<Id> {
         let session = Session::new(None, Arc::new(self.store(node)), sliding(TTL));
         session.insert("user", "Ada").await?;
         session.save().await?;
         Ok(session.id().unwrap())
     }
 
-    async fn user(&self, node: usize, id: Id) -> Result<Option<String>> {
+    pub(crate) async fn user(&self, node: usize, id: Id) -> Result<Option<String>> {
         Ok(self.request(node, id).await?.get("user").await?)
     }
 
-    async fn assert_user(&self, id: Id, user: Option<&str>) -> Result {
+    pub(crate) async fn assert_user(&self, id: Id, user: Option<&str>) -> Result {
         for node in 0..3 {
             assert_eq!(self.user(node, id).await?.as_deref(), user, "node {node}");
         }
         Ok(())
     }
 
-    async fn events_emitted(&self) -> Result<u64> {
+    pub(crate) async fn events_emitted(&self) -> Result<u64> {
         let mut count = 0;
         for node in self.cluster.running() {
             count += node.stats().await?.counted.engine.events_emitted;
@@ -138,7 +138,8 @@ fn active_session_is_renewed_rarely_and_expires_when_idle() {
             assert!(session.get::<String>("user").await?.is_some());
             session.save().await?;
         }
-        let renewals = three.events_emitted().await? - before;
+        // The first event marks the session as used.
+        let renewals = three.events_emitted().await? - before - 1;
         assert!((13..=15).contains(&renewals), "one renewal per tenth of the TTL, but got {renewals}");
         three.world.sleep(TTL - TTL / 10 - SECOND).await;
         three.assert_user(id, Some("Ada")).await?;

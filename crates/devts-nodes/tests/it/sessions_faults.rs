@@ -109,7 +109,7 @@ async fn browse(run: Run<Kv>, outcomes: Shared<Outcomes>) -> Result {
         session.insert("user", "Ada").await?;
         let Some(id) = session.save().await.ok().and(session.id()) else { continue };
         if run.below(10) == 0 {
-            outcomes.with(|outcomes| outcomes.logged_in.insert(format!("session/{id}")));
+            outcomes.with(|outcomes| outcomes.logged_in.insert(SessionStore::key(&id)));
             continue;
         }
         run.sleep(Duration::from_millis(run.below(3000))).await;
@@ -119,7 +119,7 @@ async fn browse(run: Run<Kv>, outcomes: Shared<Outcomes>) -> Result {
         if let Some((node, logout)) = request(&run, Some(id))
             && logout.flush().await.is_ok()
         {
-            outcomes.with(|outcomes| outcomes.logged_out.insert(format!("session/{id}"), node));
+            outcomes.with(|outcomes| outcomes.logged_out.insert(SessionStore::key(&id), node));
         }
     }
     Ok(())
@@ -132,7 +132,7 @@ async fn change(run: Run<Kv>, id: Id, delay: Duration, outcomes: Shared<Outcomes
         session.insert("cart", run.random()).await?;
         run.sleep(delay).await;
         if session.save().await.is_ok() {
-            let key = format!("session/{id}");
+            let key = SessionStore::key(&id);
             outcomes.with(|outcomes| outcomes.has_raced |= outcomes.logged_out.contains_key(&key));
         }
     }

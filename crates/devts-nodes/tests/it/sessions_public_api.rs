@@ -19,6 +19,26 @@ pub(crate) mod kv {
     pub(crate) mod handle {
         pub(crate) use devts_nodes::KvHandle;
     }
+
+    pub(crate) mod entry {
+        pub(crate) use devts_nodes::Entry;
+    }
+
+    pub(crate) mod map {
+        pub(crate) use devts_nodes::KvMap;
+
+        pub(crate) mod quota {
+            pub(crate) use devts_nodes::{EvictionClass, Quota};
+        }
+    }
+
+    pub(crate) mod node {
+        pub(crate) use devts_nodes::Kv;
+    }
+}
+
+pub(crate) mod limits {
+    pub(crate) use devts_nodes::Limits;
 }
 
 #[test]

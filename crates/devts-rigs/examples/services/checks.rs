@@ -44,6 +44,10 @@ impl Checks {
         self.until_ok("`devts watch`", Checks::watch_sees_every_instance)
     }
 
+    pub(crate) fn plain_session_ids_disappear(&mut self) -> Result {
+        self.until_ok("hashed session ids", |checks| checks.expect_everywhere("plain-ids", "0"))
+    }
+
     /// Repeats a check until it passes. A violation that an instance has reported fails at once.
     fn until_ok<T>(&mut self, subject: &str, check: impl Fn(&mut Checks) -> Result<T>) -> Result<T> {
         let deadline = Instant::now() + TIMEOUT;

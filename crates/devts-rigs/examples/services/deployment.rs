@@ -14,6 +14,8 @@ use std::time::Instant;
 pub(crate) enum Version {
     Old,
     New,
+    /// The new version with a short rollback window for sessions.
+    Final,
 }
 
 /// The programs of the last release.
@@ -119,7 +121,11 @@ impl Deployment {
         let released = self.released.instance.clone().filter(|_| version == Version::Old);
         let mut command = Command::new(released.map_or_else(std::env::current_exe, Ok)?);
         command
-            .arg(if version == Version::Old { "--old" } else { "--new" })
+            .arg(match version {
+                Version::Old => "--old",
+                Version::New => "--new",
+                Version::Final => "--final",
+            })
             .env("SERVICES_NAME", &name)
             .env("SERVICES_INDEX", index.to_string())
             .env("DEVTS_SEEDS", self.seeds())

@@ -1,0 +1,68 @@
+//! Session ids, and the keys under which their sessions are stored.
+
+use sha2::{Digest, Sha256};
+use tower_sessions_core::session::Id;
+
+/// The prefix of all sessions.
+pub(super) const PREFIX: &str = "session/";
+/// The prefix of the keys that hold a hash. `~` sorts after every character of an id, so a scan finds the
+/// keys with plain ids first.
+pub(super) const HASHED_PREFIX: &str = "session/~";
+/// How many of the 16 bytes of an id are random. The rest is a checksum.
+const RANDOM_BYTES: usize = 13;
+
+/// The two keys that a session can have.
+#[derive(Clone)]
+pub(super) struct Keys {
+    pub(super) hashed: String,
+    /// The only key that the last release knows. It contains the id, which is a credential.
+    pub(super) plain: String,
+}
+
+impl Keys {
+    pub(super) fn of(id: &Id) -> Keys {
+        Keys {
+            hashed: format!("{HASHED_PREFIX}{}", hash(&id.0.to_le_bytes())),
+            plain: format!("{PREFIX}{id}"),
+        }
+    }
+
+    /// Returns `None` unless `key` contains a plain id.
+    pub(super) fn of_plain(key: &str) -> Option<Keys> {
+        Some(Keys::of(&key.strip_prefix(PREFIX)?.parse().ok()?))
+    }
+}
+
+/// Returns the first 128 bits of SHA-256 in hex. An id is random, so it needs no salt.
+pub(super) fn hash(bytes: &[u8]) -> String {
+    let digest = Sha256::digest(bytes);
+    format!("{:032x}", u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes")))
+}
+
+/// Replaces the last bytes of a random id with a checksum of the others.
+///
+/// `cycle_id` deletes a random id that never existed, and a client can send any cookie. The checksum tells
+/// such ids from that of a session which has not reached this instance, and whose logout needs a tombstone.
+/// It is no secret, and grants nothing.
+pub(super) fn with_checksum(id: Id) -> Id {
+    let mut bytes = id.0.to_le_bytes();
+    let (random, checksum) = bytes.split_at_mut(RANDOM_BYTES);
+    checksum.copy_from_slice(&Sha256::digest(random)[..checksum.len()]);
+    Id(i128::from_le_bytes(bytes))
+}
+
+pub(super) fn has_checksum(id: &Id) -> bool {
+    with_checksum(*id) == *id
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_sessions_stay_the_same() {
+        let keys = Keys::of(&Id(0));
+        assert_eq!(keys.hashed, "session/~374708fff7719dd5979ec875d56cd228");
+        assert_eq!(keys.plain, "session/AAAAAAAAAAAAAAAAAAAAAA");
+    }
+}

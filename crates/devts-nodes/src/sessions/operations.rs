@@ -1,0 +1,318 @@
+//! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
+
+use super::data::{Baseline, Data, StoredSession};
+use super::expiry::{date_after, ttl_until};
+use super::keys::{Keys, has_checksum, with_checksum};
+use super::lookup::{Found, Lookup, look_up};
+use super::store::SessionStore;
+use super::users::{Ending, endings, fields};
+use crate::kv::error::KvError;
+use async_trait::async_trait;
+use devts::toolkit::warn_throttled;
+use std::time::Duration;
+use tower_sessions_core::session::{Id, Record};
+use tower_sessions_core::session_store::{Error, Result};
+
+/// How many ids `create` tries. Random ids collide only if their generator is broken.
+const ID_ATTEMPTS: usize = 3;
+/// How long a load waits for a missing session while the node is catching up, and how often it checks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+
+/// A session in the local replica that has not ended.
+struct LiveSession {
+    found: Found,
+    stored: StoredSession,
+    /// The numbers of the current endings of its user.
+    endings: Vec<u64>,
+}
+
+impl LiveSession {
+    fn is_unused(&self) -> bool {
+        self.stored.is_new && !self.found.is_renewed
+    }
+}
+
+#[async_trait]
+impl tower_sessions_core::SessionStore for SessionStore {
+    async fn create(&self, record: &mut Record) -> Result<()> {
+        // After `flush`, the record still has the id from the client's cookie. Reusing it would let a delayed
+        // save undo the logout, and let a client choose the id of its next session.
+        record.id = self.new_id()?;
+        let Some(ttl) = ttl_until(record.expiry_date) else { return Ok(()) };
+        // After `cycle_id`, the record still has the baseline of the old session.
+        let previous = Baseline::from_record(record).filter(|baseline| !baseline.data.is_empty());
+        Baseline::remove(record);
+        let mut new = StoredSession::from_record(record, None);
+        if new.data().is_empty() {
+            // If the request adds data and saves again, the baseline says that the id is ours.
+            record.data.extend(self.baseline(&Keys::of(&record.id), Data::new(), Vec::new()).into_loaded());
+            return Ok(());
+        }
+        let endings = self.endings(new.data()).await?;
+        if let Some(previous) = &previous
+            && self.has_ended_since(previous, &endings).await?
+        {
+            self.report_discarded_change();
+            return Ok(());
+        }
+        new.is_new = previous.is_none();
+        new.endings = numbers(&endings);
+        for _ in 0..ID_ATTEMPTS {
+            if self.insert(Keys::of(&record.id), &new, ttl).await? {
+                return Ok(());
+            }
+            record.id = self.new_id()?;
+        }
+        Err(Error::Backend("cannot create the session: every generated id is already in use".into()))
+    }
+
+    async fn save(&self, record: &Record) -> Result<()> {
+        let Some(ttl) = ttl_until(record.expiry_date) else { return self.delete(&record.id).await };
+        let keys = Keys::of(&record.id);
+        let baseline = Baseline::from_record(record);
+        let mut new = StoredSession::from_record(record, baseline.as_ref());
+        // The second attempt is for a session that a migration has renamed since it was read.
+        for _ in 0..2 {
+            let Some(current) = self.read(&keys).await? else { break };
+            let key = &current.found.key;
+            let must_overwrite = new.must_overwrite(baseline.as_ref(), &current.stored);
+            if new.data().is_empty() && (must_overwrite || current.stored.data().is_empty()) {
+                return self.delete(&record.id).await;
+            }
+            if !must_overwrite {
+                // This renews the value that the replica has by now, which may be newer than `current`.
+                if self.kv.renew(key, ttl).await.map_err(|error| backend_error("renew", error))? {
+                    return Ok(());
+                }
+                continue;
+            }
+            new.is_new = current.is_unused() && baseline.as_ref().is_none_or(|loaded| loaded.data.is_empty());
+            new.endings = self.endings_for_update(&new, &current).await?;
+            self.shared.capacity.apply(&self.kv).await.map_err(|error| backend_error("save", error))?;
+            // The session may have been deleted since it was read, here or on another instance. An update
+            // loses against that delete: `kv::order` explains why.
+            let updated = self.kv.update(key, new.encode()?).ttl(ttl).everywhere().await;
+            if updated.map_err(|error| backend_error("save", error))? {
+                return Ok(());
+            }
+        }
+        self.save_missing(keys, new, baseline, ttl).await
+    }
+
+    async fn load(&self, id: &Id) -> Result<Option<Record>> {
+        let keys = Keys::of(id);
+        let Some(current) = self.read_when_caught_up(&keys).await? else { return Ok(None) };
+        // Only the last release stores empty sessions.
+        if current.stored.data().is_empty() {
+            return Ok(None);
+        }
+        if current.is_unused() {
+            self.mark_as_used(current.found.key).await;
+        }
+        let baseline = self.baseline(&keys, current.stored.into_data(), current.endings);
+        let expiry_date = date_after(current.found.remaining);
+        Ok(Some(Record { id: *id, data: baseline.into_loaded().collect(), expiry_date }))
+    }
+
+    async fn delete(&self, id: &Id) -> Result<()> {
+        let deleted = async {
+            let keys = self.keys_to_delete(id).await?;
+            if !keys.is_empty() {
+                self.kv.revoke(keys).everywhere().await?;
+            }
+            Ok(())
+        };
+        deleted.await.map_err(|error| backend_error("delete", error))
+    }
+}
+
+impl SessionStore {
+    fn new_id(&self) -> Result<Id> {
+        let Some(runtime) = &self.id_source else { return Ok(with_checksum(Id::default())) };
+        let mut bytes = [0; 16];
+        let filled = runtime.fill_random(&mut bytes);
+        filled.map_err(|error| Error::Backend(format!("cannot generate a session id: {error}")))?;
+        Ok(with_checksum(Id(i128::from_le_bytes(bytes))))
+    }
+
+    fn baseline(&self, keys: &Keys, data: Data, endings: Vec<u64>) -> Baseline {
+        Baseline {
+            load_id: self.shared.unique_number(self.kv.node()),
+            key: keys.hashed.clone(),
+            data,
+            endings,
+        }
+    }
+
+    /// Returns the state of a session, and the fields by which sessions have been ended.
+    async fn look_up(&self, keys: &Keys) -> Result<(Lookup, Vec<String>)> {
+        let keys = keys.clone();
+        let found = self.kv.inspect(move |map, node| (look_up(map, &keys, node), fields(map))).await;
+        found.map_err(|error| backend_error("read", error))
+    }
+
+    async fn read(&self, keys: &Keys) -> Result<Option<LiveSession>> {
+        let (found, fields) = match self.look_up(keys).await? {
+            (Lookup::Live(found), fields) => (found, fields),
+            (Lookup::Unknown | Lookup::Ended, _) => return Ok(None),
+            (Lookup::HalfDeleted, _) => {
+                self.remove_ended([&keys.plain, &keys.hashed]).await;
+                return Ok(None);
+            }
+        };
+        let stored = StoredSession::decode(&found.value)?;
+        let endings = endings(&self.kv, &fields, stored.data()).await;
+        let endings = endings.map_err(|error| backend_error("read", error))?;
+        if stored.lists_endings() && endings.iter().any(|ending| ending.ends(&keys.hashed, &stored.endings)) {
+            self.remove_ended([&found.key, &keys.hashed]).await;
+            return Ok(None);
+        }
+        Ok(Some(LiveSession { found, stored, endings: numbers(&endings) }))
+    }
+
+    /// Reads a session, and reports it as missing only if the node is not known to be behind.
+    ///
+    /// `tower-sessions` deletes the cookie of a missing session, which would log out a user whose session is
+    /// still on its way. After an error it keeps the cookie.
+    async fn read_when_caught_up(&self, keys: &Keys) -> Result<Option<LiveSession>> {
+        if let Some(current) = self.read(keys).await? {
+            return Ok(Some(current));
+        }
+        let node = self.kv.node();
+        let deadline = node.now() + CATCH_UP_TIMEOUT;
+        loop {
+            // Checked before the read, because the session can be the last event that the node was missing.
+            let is_behind = node.is_catching_up();
+            let current = self.read(keys).await?;
+            if current.is_some() || !is_behind {
+                return Ok(current);
+            }
+            if node.now() >= deadline {
+                let text = "cannot load the session: this instance is still catching up after a partition, \
+                            and may not have received it yet. Retry the request";
+                return Err(Error::Backend(text.into()));
+            }
+            node.sleep(CATCH_UP_POLL).await;
+        }
+    }
+
+    /// Deletes the value of a session that a read has found to be invalid. After a failure the session is
+    /// still invalid, and the next read retries.
+    async fn remove_ended(&self, keys: [&String; 2]) {
+        if !self.kv.node().is_disk_full() {
+            _ = self.kv.revoke(keys).await;
+        }
+    }
+
+    /// Records that a client has come back, which protects its session from eviction.
+    ///
+    /// The mark is a renewal that leaves the deadline as it is, because a write of the value could revert a
+    /// concurrent change. After a failure the next load retries.
+    async fn mark_as_used(&self, key: String) {
+        if self.kv.node().is_disk_full() {
+            return;
+        }
+        let marked = self.kv.node().with(move |kv, cx| {
+            let is_marked = kv.store().entry(&key).is_none_or(|entry| entry.is_renewed());
+            let remaining = kv.remaining_ttl(&key, cx).filter(|_| !is_marked)?;
+            kv.touch(&key, remaining, cx).ok()
+        });
+        _ = marked.await;
+    }
+
+    /// Stores a new session. Returns `false` if its id is in use.
+    async fn insert(&self, keys: Keys, new: &StoredSession, ttl: Duration) -> Result<bool> {
+        let value = new.encode()?;
+        let created = async {
+            self.shared.capacity.apply(&self.kv).await?;
+            let key =
+                if self.shared.upgrade.needs_plain_ids(&self.kv).await? { keys.plain } else { keys.hashed };
+            self.kv.create(key, value).ttl(ttl).everywhere().await
+        };
+        created.await.map_err(|error| backend_error("create", error))
+    }
+
+    /// Handles the save of a session that has no value. It is stored only if this request has created it empty.
+    async fn save_missing(
+        &self,
+        keys: Keys,
+        mut new: StoredSession,
+        baseline: Option<Baseline>,
+        ttl: Duration,
+    ) -> Result<()> {
+        if new.data().is_empty() || new.matches_baseline(baseline.as_ref()) {
+            return Ok(());
+        }
+        let was_empty =
+            baseline.is_some_and(|baseline| baseline.data.is_empty() && baseline.key == keys.hashed);
+        if was_empty && matches!(self.look_up(&keys).await?, (Lookup::Unknown, _)) {
+            new.is_new = true;
+            new.endings = numbers(&self.endings(new.data()).await?);
+            if self.insert(keys, &new, ttl).await? {
+                return Ok(());
+            }
+        }
+        self.report_discarded_change();
+        Ok(())
+    }
+
+    /// Returns the keys for which a logout must write tombstones.
+    async fn keys_to_delete(&self, id: &Id) -> std::result::Result<Vec<String>, KvError> {
+        let keys = Keys::of(id);
+        let both = [keys.plain.clone(), keys.hashed.clone()];
+        let [has_plain, has_hashed] =
+            self.kv.inspect(|map, _| both.map(|key| map.entry(&key).is_some())).await?;
+        // The ids of the last release have no checksum, so during an upgrade any id may be on its way here.
+        Ok(if has_plain || (!has_hashed && self.shared.upgrade.needs_plain_ids(&self.kv).await?) {
+            // Another instance may be renaming the session.
+            vec![keys.plain, keys.hashed]
+        } else if has_hashed || has_checksum(id) {
+            vec![keys.hashed]
+        } else {
+            Vec::new()
+        })
+    }
+
+    async fn endings(&self, data: &Data) -> Result<Vec<Ending>> {
+        let found = async { endings(&self.kv, &self.kv.inspect(|map, _| fields(map)).await?, data).await };
+        found.await.map_err(|error| backend_error("read", error))
+    }
+
+    /// Returns the endings that the next value of a session lists.
+    ///
+    /// An ending of the current user may have arrived since `current` was checked. Listing it would let the
+    /// session survive it.
+    async fn endings_for_update(&self, new: &StoredSession, current: &LiveSession) -> Result<Vec<u64>> {
+        let mut listed = numbers(&self.endings(new.data()).await?);
+        if listed.iter().any(|number| !current.endings.contains(number)) {
+            let of_current = numbers(&self.endings(current.stored.data()).await?);
+            listed.retain(|number| current.endings.contains(number) || !of_current.contains(number));
+        }
+        Ok(listed)
+    }
+
+    /// Returns whether one of `endings` has ended a session since it was loaded. `cycle_id` must not carry the
+    /// login of such a session into a new one.
+    async fn has_ended_since(&self, previous: &Baseline, endings: &[Ending]) -> Result<bool> {
+        let applies =
+            |ending: &Ending| ending.ends(&previous.key, &previous.endings) && endings.contains(ending);
+        Ok(!endings.is_empty() && self.endings(&previous.data).await?.iter().any(applies))
+    }
+
+    /// An error would turn every request that races with a logout into a server error, so this only logs.
+    fn report_discarded_change(&self) {
+        let text = "discarded a change to a session that was logged out, has expired, was evicted or is unknown \
+                    here. To start a new session in a handler, call `flush` first";
+        warn_throttled(self.kv.node(), "devts::sessions", "discarded", text);
+    }
+}
+
+fn numbers(endings: &[Ending]) -> Vec<u64> {
+    endings.iter().map(|ending| ending.number).collect()
+}
+
+/// The message omits the session id, which is a credential.
+fn backend_error(action: &str, error: KvError) -> Error {
+    Error::Backend(format!("cannot {action} the session: {error}"))
+}

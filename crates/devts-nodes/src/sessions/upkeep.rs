@@ -1,0 +1,86 @@
+//! The state that all session stores of one node share, and its background task.
+
+use super::capacity::{self, Capacity};
+use super::upgrade::{Upgrade, migrate};
+use crate::kv::error::KvError;
+use crate::kv::handle::KvHandle;
+use devts::Cluster;
+use devts::toolkit::{extension, log_line};
+use devts::traces::untraced;
+use log::Level;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const MIGRATION_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) capacity: Arc<Capacity>,
+    pub(super) upgrade: Upgrade,
+    numbers: AtomicU64,
+    is_started: AtomicBool,
+}
+
+impl Shared {
+    /// Returns the state of a node. The first call starts the task, which runs until the node stops.
+    pub(super) fn of(kv: &KvHandle) -> Arc<Shared> {
+        let shared: Arc<Shared> = extension(kv.node());
+        if !shared.is_started.swap(true, Relaxed) {
+            untraced(|| kv.node().spawn(shared.clone().keep_up(kv.clone())));
+        }
+        shared
+    }
+
+    /// Returns a number that differs from every other one on any node. It uses no randomness, so that
+    /// simulations are deterministic.
+    pub(super) fn unique_number(&self, node: &Cluster) -> u64 {
+        // The time distinguishes the processes of a node, each of which counts from zero.
+        let mut hasher = DefaultHasher::new();
+        (node.id().get(), node.wall(), self.numbers.fetch_add(1, Relaxed)).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    async fn keep_up(self: Arc<Self>, kv: KvHandle) {
+        let node = kv.node();
+        let started = node.now();
+        let mut migrated = None;
+        loop {
+            // The node logs the causes itself, such as a full disk, and the next round retries.
+            if let Err(error) = self.run_once(&kv, started, &mut migrated).await {
+                log_line(
+                    node,
+                    Level::Debug,
+                    "devts::sessions",
+                    format_args!("cannot maintain sessions: {error}"),
+                );
+            }
+            node.sleep(INTERVAL).await;
+        }
+    }
+
+    /// `migrated` is the time of the last complete migration. Plain keys can arrive after it, from a replica
+    /// that was cut off or from a backup.
+    async fn run_once(
+        &self,
+        kv: &KvHandle,
+        started: Duration,
+        migrated: &mut Option<Duration>,
+    ) -> Result<(), KvError> {
+        self.capacity.apply(kv).await?;
+        capacity::report(kv).await?;
+        self.upgrade.renew_marker(kv).await?;
+        // If all instances were replaced at once, none has seen the last release. Waiting for one window after
+        // the start allows a rollback then too.
+        let now = kv.node().now();
+        let is_due = now - started >= self.upgrade.window()
+            && migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
+        if is_due && !kv.node().is_catching_up() && !self.upgrade.needs_plain_ids(kv).await? {
+            migrate(kv).await?;
+            *migrated = Some(now);
+        }
+        Ok(())
+    }
+}

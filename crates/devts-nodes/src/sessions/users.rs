@@ -1,0 +1,165 @@
+//! Ends all sessions of one user.
+//!
+//! Deleting the sessions that this instance knows would miss those that are being created elsewhere, for
+//! example on an instance that is cut off. So the call also stores an [`Ending`]. Each session lists the
+//! endings of its user that existed when it was written, and is invalid if there is any other. No clock is
+//! involved.
+//!
+//! | key | value |
+//! |---|---|
+//! | `sessions/field/FIELD` | empty. Tells a load where in a session's data to look for a user |
+//! | `sessions/ended/HASH/NUMBER` | the hashed key of the session that is kept, if any |
+
+use super::data::{Data, StoredSession};
+use super::keys::{Keys, PREFIX, hash};
+use crate::kv::entry::Entry;
+use crate::kv::error::KvError;
+use crate::kv::handle::KvHandle;
+use crate::kv::map::KvMap;
+use bytes::Bytes;
+use serde_json::Value;
+use std::time::Duration;
+
+const FIELD_PREFIX: &str = "sessions/field/";
+const ENDING_PREFIX: &str = "sessions/ended/";
+/// How much longer than the longest TTL of any session an ending is kept. An instance that is cut off renews
+/// its sessions in the meantime.
+const ENDING_MARGIN: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How many sessions are read or revoked at once.
+const PAGE: usize = 500;
+
+/// The record that the sessions of a user were ended.
+#[derive(PartialEq)]
+pub(super) struct Ending {
+    pub(super) number: u64,
+    kept: Bytes,
+}
+
+impl Ending {
+    /// Returns whether this ends the session with this hashed key, which was written after the endings `seen`.
+    pub(super) fn ends(&self, key: &str, seen: &[u64]) -> bool {
+        !seen.contains(&self.number) && self.kept != key.as_bytes()
+    }
+}
+
+/// A user, and the place of the user's id in the data of a session.
+pub(super) struct User<'a> {
+    field: &'a str,
+    id: String,
+}
+
+impl<'a> User<'a> {
+    /// Returns `None` for `null`. A number equals the string of its digits, because an application easily
+    /// mixes up the two.
+    pub(super) fn new(field: &'a str, id: &Value) -> Option<User<'a>> {
+        let id = match id {
+            Value::Null => return None,
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        Some(User { field, id })
+    }
+
+    /// Reads the user from a session. `field` is a key of its data, or a JSON pointer.
+    fn of_session(field: &'a str, data: &Data) -> Option<User<'a>> {
+        let by_pointer = || {
+            let path = field.strip_prefix('/')?;
+            let (key, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+            data.get(&key.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
+        };
+        User::new(field, data.get(field).or_else(by_pointer)?)
+    }
+
+    fn ending_prefix(&self) -> String {
+        format!("{ENDING_PREFIX}{}/", hash(format!("{}\0{}", self.field, self.id).as_bytes()))
+    }
+}
+
+/// Returns the fields by which sessions have been ended. There is normally at most one.
+pub(super) fn fields(map: &KvMap) -> Vec<String> {
+    map.scan(FIELD_PREFIX).map(|(key, _)| key[FIELD_PREFIX.len()..].to_owned()).collect()
+}
+
+/// Returns the endings of the user of a session with this data.
+pub(super) async fn endings(kv: &KvHandle, fields: &[String], data: &Data) -> Result<Vec<Ending>, KvError> {
+    let users = fields.iter().filter_map(|field| User::of_session(field, data));
+    let prefixes: Vec<String> = users.map(|user| user.ending_prefix()).collect();
+    if prefixes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let parse = |(key, kept): (&str, &Bytes)| {
+        Some(Ending { number: key.rsplit_once('/')?.1.parse().ok()?, kept: kept.clone() })
+    };
+    kv.inspect(move |map, _| prefixes.iter().flat_map(|prefix| map.scan(prefix)).filter_map(parse).collect())
+        .await
+}
+
+/// Ends the sessions of a user on all instances, except the one with the hashed key `kept`. Returns how many
+/// this instance knew. `number` must be unique.
+pub(super) async fn end_sessions(
+    kv: &KvHandle,
+    user: &User<'_>,
+    kept: Option<String>,
+    number: u64,
+) -> Result<usize, KvError> {
+    let (mut sessions, longest_ttl) = find_sessions(kv, user).await?;
+    sessions.retain(|keys| keys.last() != kept.as_ref());
+    // A session can be under both of its keys while it is being migrated.
+    sessions.sort_by(|left, right| (left.last(), right.len()).cmp(&(right.last(), left.len())));
+    sessions.dedup_by(|later, earlier| later.last() == earlier.last());
+    for page in sessions.chunks(PAGE) {
+        kv.revoke(page.concat()).await?;
+    }
+
+    let prefix = user.ending_prefix();
+    let superseded = kv.scan(&prefix).await?;
+    let field = format!("{FIELD_PREFIX}{}", user.field);
+    if kv.get(&field).await?.is_none() {
+        kv.put(field, "").await?;
+    }
+    // The events of one node arrive in order, so this also confirms the earlier writes.
+    let ttl = longest_ttl.saturating_add(ENDING_MARGIN);
+    kv.put(format!("{prefix}{number}"), kept.unwrap_or_default()).ttl(ttl).everywhere().await?;
+    for (key, _) in superseded {
+        kv.delete(&key).await?;
+    }
+    Ok(sessions.len())
+}
+
+/// Returns the keys of each session of a user, the hashed key last, and the longest TTL of any session.
+async fn find_sessions(kv: &KvHandle, user: &User<'_>) -> Result<(Vec<Vec<String>>, Duration), KvError> {
+    let mut sessions = Vec::new();
+    let mut longest_ttl = Duration::ZERO;
+    let mut after: Option<String> = None;
+    loop {
+        // A turn for each page lets other tasks and writes run in between.
+        let page = kv.node().with(move |kv, _| {
+            let map = kv.store();
+            let page = map.scan_after(PREFIX, after.as_deref()).take(PAGE);
+            let ttl = |key| map.entry(key).and_then(Entry::lifetime);
+            page.map(|(key, value)| (key.to_owned(), value.clone(), ttl(key))).collect::<Vec<_>>()
+        });
+        let page = page.await?;
+        let Some((last, ..)) = page.last() else { return Ok((sessions, longest_ttl)) };
+        after = Some(last.clone());
+        for (key, value, ttl) in page {
+            longest_ttl = longest_ttl.max(ttl.unwrap_or_default());
+            let Ok(stored) = StoredSession::decode(&value) else { continue };
+            if User::of_session(user.field, stored.data()).is_some_and(|found| found.id == user.id) {
+                sessions.push(Keys::of_plain(&key).map_or(vec![key], |keys| vec![keys.plain, keys.hashed]));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_endings_stay_the_same() {
+        let data = Data::from([("a/b".into(), serde_json::json!({ "id": 7 }))]);
+        let user = User::of_session("/a~1b/id", &data).unwrap();
+        assert_eq!(user.ending_prefix(), "sessions/ended/0fee85eec33108cb9139a93be07053e6/");
+    }
+}

@@ -1,0 +1,254 @@
+//! Tests of empty sessions, and of the capacity of the sessions and of the map.
+
+use crate::logs;
+use crate::sessions::{TTL, sliding};
+use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
+use devts::Result;
+use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts_nodes::sessions::SessionStore;
+use devts_nodes::{Kv, KvConfig, KvHandle, Limits};
+use std::sync::Arc;
+use tower_sessions::Session;
+use tower_sessions::session::Id;
+
+const MAP: Limits = Limits { entries: 80, bytes: 80_000 };
+/// The default capacity of the sessions in such a map.
+const SESSIONS: usize = 60;
+
+/// Instances with a small map. The clock of the first one is a day behind.
+struct Small {
+    world: World,
+    cluster: SimCluster<Kv>,
+}
+
+impl Small {
+    fn run<F: Future<Output = Result>>(count: usize, test: impl FnOnce(Small) -> F) {
+        logs::capture();
+        let world = World::new(1);
+        let cluster = SimCluster::new(&world, count, move |place| {
+            let kv = Kv::new(KvConfig { limits: MAP, ..KvConfig::default() });
+            devts::join(place.seeds(), kv).expect(count).data("kv")
+        });
+        let ran = world.block_on(async {
+            cluster.apply(&Fault::WallJump { node: MachineId(0), by_ms: -86_400_000 })?;
+            (0..count).try_for_each(|node| cluster.start(node))?;
+            world.sleep(10 * SECOND).await;
+            test(Small { world: world.clone(), cluster }).await
+        });
+        ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
+    }
+
+    fn kv(&self, node: usize) -> KvHandle {
+        self.cluster.node(node % self.cluster.len()).unwrap().into()
+    }
+
+    fn session(&self, node: usize, id: Option<Id>) -> Session {
+        Session::new(id, Arc::new(SessionStore::new(self.kv(node))), None)
+    }
+
+    async fn start_session(&self, node: usize, key: &str, value: &str) -> Result<Id> {
+        let session = self.session(node, None);
+        session.insert(key, value).await?;
+        session.save().await?;
+        Ok(session.id().unwrap())
+    }
+
+    async fn crawl(&self, requests: usize, token: &str) -> Result {
+        for request in 0..requests {
+            self.start_session(request, "csrf", token).await?;
+        }
+        Ok(())
+    }
+
+    async fn is_logged_in(&self, node: usize, id: Id) -> Result<bool> {
+        Ok(self.session(node, Some(id)).get::<String>("user").await?.is_some())
+    }
+
+    /// Logs in users, each of whom makes a second request.
+    async fn regulars(&self, count: usize) -> Result<Vec<Id>> {
+        let mut ids = Vec::new();
+        for user in 0..count {
+            ids.push(self.start_session(user, "user", "regular").await?);
+            assert!(self.is_logged_in(user + 1, ids[user]).await?);
+        }
+        Ok(ids)
+    }
+
+    async fn assert_converged(&self, sessions: usize) -> Result {
+        self.world.sleep(3 * SECOND).await;
+        let expected = self.kv(0).scan("session/").await?;
+        assert_eq!(expected.len(), sessions);
+        for node in 1..self.cluster.len() {
+            assert!(self.kv(node).scan("session/").await? == expected, "node {node} has other sessions");
+        }
+        Ok(())
+    }
+
+    async fn counter(&self, name: &str) -> Result<u64> {
+        let mut total = 0;
+        for node in self.cluster.running() {
+            let counters = node.stats().await?.custom_counters;
+            total += counters.iter().find(|counter| counter.name == name).map_or(0, |counter| counter.value);
+        }
+        Ok(total)
+    }
+
+    async fn used_percent(&self, bound: &str) -> Result<Option<u64>> {
+        let gauges = self.kv(0).node().stats().await?.labeled_gauges;
+        Ok(gauges.iter().find_map(|gauge| gauge.series.get(bound).copied()))
+    }
+}
+
+#[test]
+fn request_with_a_made_up_cookie_stores_nothing() {
+    Three::run(async |three| {
+        let before = three.events_emitted().await?;
+        // This is what the middleware does for a 404 with `with_always_save`.
+        let session = Session::new(Some(Id(7)), Arc::new(three.store(EXACT)), sliding(TTL));
+        session.save().await?;
+        session.save().await?;
+        assert_ne!(session.id(), Some(Id(7)));
+        assert_eq!(three.events_emitted().await?, before);
+        Ok(())
+    });
+}
+
+#[test]
+fn session_that_was_saved_empty_can_get_data_in_the_same_request() {
+    Three::run(async |three| {
+        let session = Session::new(None, Arc::new(three.store(EXACT)), sliding(TTL));
+        session.save().await?;
+        let id = session.id().unwrap();
+        for user in ["Ada", "Grace"] {
+            session.insert("user", user).await?;
+            session.save().await?;
+            three.assert_user(id, Some(user)).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn emptied_session_is_logged_out() {
+    Three::run(async |three| {
+        for clears in [false, true] {
+            let id = three.log_in(AHEAD).await?;
+            let slow = three.request(AHEAD, id).await?;
+            let session = three.request(BEHIND, id).await?;
+            match clears {
+                true => session.clear().await,
+                false => _ = session.remove_value("user").await?,
+            }
+            session.save().await?;
+            slow.insert("cart", 1).await?;
+            slow.save().await?;
+            assert_eq!(three.kv(EXACT).scan("").await?, []);
+        }
+        Ok(())
+    });
+}
+
+fn crawler_displaces_only_its_own_sessions(instances: usize) {
+    Small::run(instances, async |small| {
+        let mut users = small.regulars(20).await?;
+        users.push(small.start_session(0, "user", "has not come back yet").await?);
+        small.crawl(2 * SESSIONS, "token").await?;
+        users.push(small.start_session(0, "user", "logs in at the bound").await?);
+        small.crawl(SESSIONS, "token").await?;
+        small.kv(0).put("flag/block-crawlers", "on").await?;
+        small.assert_converged(SESSIONS).await?;
+        for id in users {
+            assert!(small.is_logged_in(1, id).await?);
+        }
+        assert_eq!(small.counter("devts_kv_evicted_total").await?, 22 + 2 * SESSIONS as u64);
+        assert_eq!(small.counter("devts_kv_evicted_in_use_total").await?, 0);
+        assert_eq!(small.used_percent("sessions").await?, Some(100));
+        assert!(logs::count("evicting keys under \"session/\" that are unused") > 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn crawler_displaces_only_its_own_sessions_on_one_instance() {
+    crawler_displaces_only_its_own_sessions(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn crawler_displaces_only_its_own_sessions_on_many_instances() {
+    [3, 5, 20].into_iter().for_each(crawler_displaces_only_its_own_sessions);
+}
+
+#[test]
+fn large_sessions_are_evicted_by_their_size() {
+    Small::run(1, async |small| {
+        let user = small.start_session(0, "user", "Ada").await?;
+        small.crawl(30, &"x".repeat(10_000)).await?;
+        small.assert_converged(1 + 5).await?;
+        assert!(small.is_logged_in(0, user).await?);
+        let oversized = small.start_session(0, "csrf", &"x".repeat(70_000)).await;
+        assert!(oversized.is_err(), "one session must not evict all others");
+        small.assert_converged(1 + 5).await
+    });
+}
+
+#[test]
+fn new_logins_survive_if_all_other_sessions_are_in_use() {
+    Small::run(3, async |small| {
+        let regulars = small.regulars(SESSIONS).await?;
+        small.world.sleep(SECOND).await;
+        let first = small.start_session(0, "user", "Ada").await?;
+        small.crawl(20, "token").await?;
+        assert!(small.is_logged_in(1, first).await?);
+        assert_eq!(small.counter("devts_kv_evicted_in_use_total").await?, 2);
+        assert!(!small.is_logged_in(1, regulars[0]).await? && small.is_logged_in(1, regulars[2]).await?);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn sessions_return_to_their_capacity_after_a_partition_and_a_restart() {
+    Small::run(3, async |small| {
+        let regulars = small.regulars(5).await?;
+        small.cluster.apply(&Fault::isolate(MachineId(0), 3))?;
+        small.crawl(3 * SESSIONS, "token").await?;
+        small.cluster.apply(&Fault::Heal)?;
+        small.world.sleep(20 * SECOND).await;
+        small.cluster.apply(&Fault::power_off(MachineId(0)))?;
+        small.cluster.start(0)?;
+        small.world.sleep(20 * SECOND).await;
+        small.crawl(1, "token").await?;
+        small.assert_converged(SESSIONS).await?;
+        for id in regulars {
+            assert!(small.is_logged_in(0, id).await?);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn map_that_fills_up_is_announced_and_stops_no_login() {
+    Small::run(1, async |small| {
+        for key in 0..MAP.entries {
+            small.kv(0).put(key.to_string(), "").await?;
+            small.world.sleep(SECOND).await;
+            assert_eq!(logs::count("`kv_keys` is at") > 0, key + 1 >= MAP.entries * 8 / 10, "key {key}");
+        }
+        assert_eq!(small.used_percent("kv_keys").await?, Some(100));
+        assert!(small.kv(0).put("one more", "").await.is_err());
+        let id = small.start_session(0, "user", "Ada").await?;
+        assert!(small.is_logged_in(0, id).await?);
+        Ok(())
+    });
+}
+
+#[test]
+fn capacity_applies_to_every_store_of_the_node() {
+    Small::run(1, async |small| {
+        small.crawl(10, "token").await?;
+        _ = SessionStore::new(small.kv(0)).capacity(Limits { entries: 4, ..MAP });
+        small.crawl(1, "token").await?;
+        small.assert_converged(4).await
+    });
+}

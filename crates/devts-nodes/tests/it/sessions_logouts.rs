@@ -1,0 +1,87 @@
+//! Tests of the tombstones of logouts and deletes: which ones are written, and for how long they are kept.
+
+use crate::sessions::{TTL, sliding};
+use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use devts::Result;
+use std::sync::Arc;
+use tower_sessions::Session;
+use tower_sessions::session::Id;
+
+/// The number of tombstones of one cause that a map always keeps.
+const KEPT: usize = 100_000;
+const BATCH: usize = 1000;
+
+impl Three {
+    pub(crate) async fn entries(&self, node: usize) -> Result<usize> {
+        Ok(self.kv(node).node().with(|kv, _| kv.store().entries()).await?)
+    }
+
+    /// Writes and deletes more keys than the map always keeps tombstones for.
+    async fn delete_many(&self, node: usize) -> Result {
+        for batch in 0..=KEPT / BATCH {
+            let keys = move || (0..BATCH).map(move |key| format!("{batch}/{key}"));
+            self.kv(node).put_all(keys().map(|key| (key, ""))).await?;
+            self.kv(node).node().with(move |kv, cx| kv.write(keys().map(|key| (key, None)), cx)).await??;
+            self.world.sleep(SECOND / 100).await;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn login_and_made_up_cookie_leave_no_tombstone() {
+    Three::run(async |three| {
+        three.isolate(AHEAD)?;
+        for cookie in [None, Some(Id(7))] {
+            let login = Session::new(cookie, Arc::new(three.store(EXACT)), sliding(TTL));
+            login.cycle_id().await?;
+            login.insert("user", "Ada").await?;
+            login.save().await?;
+        }
+        Session::new(Some(Id(8)), Arc::new(three.store(EXACT)), sliding(TTL)).flush().await?;
+        assert_eq!(three.entries(EXACT).await?, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn logout_wins_on_an_instance_that_has_not_received_the_session() {
+    Three::run(async |three| {
+        three.isolate(AHEAD)?;
+        let id = three.log_in(AHEAD).await?;
+        Session::new(Some(id), Arc::new(three.store(BEHIND)), sliding(TTL)).flush().await?;
+        three.heal().await?;
+        three.assert_user(id, None).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn logout_and_delete_outlast_other_deletes_while_an_instance_is_cut_off() {
+    Three::run(async |three| {
+        let id = three.log_in(EXACT).await?;
+        three.kv(EXACT).put("token", "read").ttl(TTL).everywhere().await?;
+        three.isolate(AHEAD)?;
+        three.request(EXACT, id).await?.flush().await?;
+        three.kv(EXACT).delete("token").await?;
+        three.delete_many(EXACT).await?;
+        // The partition lasts longer than the TTL, and the other side keeps both alive.
+        for _ in 0..5 {
+            three.request(AHEAD, id).await?.save().await?;
+            assert!(three.kv(AHEAD).renew("token", TTL).await?);
+            three.world.sleep(MINUTE).await;
+        }
+        three.heal().await?;
+        three.assert_user(id, None).await?;
+        for node in 0..3 {
+            assert_eq!(three.kv(node).get("token").await?, None);
+        }
+
+        // With all instances back, only the logout stays in addition to the usual number.
+        three.world.sleep(3 * MINUTE).await;
+        for node in 0..3 {
+            assert_eq!(three.entries(node).await?, KEPT + 1);
+        }
+        Ok(())
+    });
+}
