@@ -46,6 +46,8 @@ type FirstNodeOption = Box<dyn FnOnce(Builder<Kv>) -> Builder<Kv> + Send>;
 pub struct ServicesBuilder {
     settings: Settings,
     hub: Hub,
+    #[cfg(feature = "sessions")]
+    session_capacity: Option<crate::limits::Limits>,
     first_node: Vec<FirstNodeOption>,
 }
 
@@ -55,6 +57,15 @@ impl ServicesBuilder {
     /// [`Services::join_map`]. Each map has these limits to itself.
     pub fn kv_config(mut self, config: KvConfig) -> Self {
         self.settings.kv = config;
+        self
+    }
+
+    /// Sets the maximum number and total size of the sessions. See
+    /// [`SessionStore::capacity`](crate::sessions::SessionStore::capacity).
+    #[cfg(feature = "sessions")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
+    pub fn session_capacity(mut self, limits: crate::limits::Limits) -> Self {
+        self.session_capacity = Some(limits);
         self
     }
 
@@ -186,7 +197,7 @@ impl ServicesBuilder {
     ///
     /// Dropping the future leaves the nodes that have already joined running. [`Process::stop`] stops them.
     pub async fn start(self, process: &Process) -> devts::Result<Services> {
-        let ServicesBuilder { settings, hub, first_node } = self;
+        let ServicesBuilder { settings, hub, first_node, .. } = self;
         // A problem with the data directory is found before the other instances see a new member.
         let kv_directory = process.path(KV_DIRECTORY)?;
         let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
@@ -200,10 +211,13 @@ impl ServicesBuilder {
         let hub = stop_on_error(&kv, settings.join(process, hub).await).await?;
         let store = stop_on_error(&hub, settings.join(process, store).await).await;
         let store = stop_on_error(&kv, store).await?;
-        Ok(Services {
-            settings: Arc::new(settings),
-            ..Services::from_parts(kv.into(), hub.into(), store.into())
-        })
+        let services = Services::from_parts(kv.into(), hub.into(), store.into());
+        // An instance that serves no requests needs the capacity too, or it counts sessions against its map.
+        #[cfg(feature = "sessions")]
+        if let Some(limits) = self.session_capacity {
+            _ = services.sessions().capacity(limits);
+        }
+        Ok(Services { settings: Arc::new(settings), ..services })
     }
 }
 

@@ -273,8 +273,8 @@ impl Services {
 
     /// Returns the eventually consistent map.
     ///
-    /// Sessions use its keys that start with `session/`, and the rest of such a key is a user's credential.
-    /// Give your own keys another prefix, and never let a client choose a whole key or list the whole map.
+    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix, and
+    /// never let a client choose a whole key or list the whole map.
     pub fn kv(&self) -> &KvHandle {
         &self.kv
     }

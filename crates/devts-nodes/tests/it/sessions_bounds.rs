@@ -6,7 +6,7 @@ use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
 use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts_nodes::sessions::SessionStore;
-use devts_nodes::{Kv, KvConfig, KvHandle, Limits};
+use devts_nodes::{Kv, KvConfig, KvHandle, Limits, Services};
 use std::sync::Arc;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
@@ -251,4 +251,20 @@ fn capacity_applies_to_every_store_of_the_node() {
         small.crawl(1, "token").await?;
         small.assert_converged(4).await
     });
+}
+
+#[test]
+fn services_pass_the_capacity_on() -> Result {
+    devts::block_on(async {
+        let process = devts::Process::temporary()?;
+        let builder = Services::builder().session_capacity(Limits { entries: 3, ..MAP });
+        let services = builder.start(&process).await?;
+        for _ in 0..5 {
+            let session = Session::new(None, Arc::new(services.sessions()), None);
+            session.insert("csrf", "token").await?;
+            session.save().await?;
+        }
+        assert_eq!(services.kv().scan("session/").await?.len(), 3);
+        process.stop().await
+    })
 }
