@@ -168,6 +168,14 @@ impl Driver {
         }
         // A peer's position in its own events is part of its first full report.
         links.retain(|_, links| links.iter().all(|(peer, positions)| positions.contains_key(peer)));
+        // Nodes of other kinds learn the positions of ignored origins late, so their reports alone could end
+        // the round early. The link to the member of this node's kind may be the last to come up.
+        links.retain(|instance, links| {
+            let mut own_kind =
+                view.iter().filter(|member| member.address == *instance && member.kind == self.core.kind);
+            now >= round.awaited[instance]
+                || own_kind.all(|member| links.iter().any(|(peer, _)| peer.node == member.id))
+        });
         round.awaited.retain(|instance, deadline| now < *deadline && !links.contains_key(instance));
         for (peer, positions) in links.into_values().flatten() {
             let mut missing_here: u64 = 0;
