@@ -173,7 +173,7 @@ impl ClaimLoop {
         let now = self.context.node().now();
         // The replica can know of claims that this worker does not, if a command was applied very late.
         let renewal = worker_view.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
-        let has_capacity = self.running.len() < self.concurrency && !self.context.is_draining();
+        let has_capacity = self.running.len() < self.slots() && !self.context.is_draining();
         let claim = match (worker_view.first_due.filter(|_| has_capacity), self.not_before) {
             (None, _) => None,
             (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
@@ -183,7 +183,14 @@ impl ClaimLoop {
                 Some(Duration::from_millis(claim_at.saturating_sub(time)).min(MAX_SLEEP))
             }
         };
-        Ok(renewal.into_iter().chain(claim).min())
+        // Nothing wakes the worker when an abandoned call returns and frees its slot.
+        let recheck = (self.slots() < self.concurrency).then_some(MAX_SLEEP);
+        Ok(renewal.into_iter().chain(claim).chain(recheck).min())
+    }
+
+    /// Returns the concurrency that is left beside the blocking calls whose attempts have ended.
+    fn slots(&self) -> usize {
+        self.concurrency.saturating_sub(self.context.threads.abandoned().len())
     }
 
     async fn wait(
@@ -233,7 +240,9 @@ impl ClaimLoop {
         }
         match self.guard.is_none() || self.context.is_draining() {
             true => 0,
-            false => self.concurrency - self.running.values().filter(|claim| claim.is_none()).count(),
+            false => {
+                self.slots().saturating_sub(self.running.values().filter(|claim| claim.is_none()).count())
+            }
         }
     }
 
@@ -281,7 +290,11 @@ impl ClaimLoop {
             // the new claim.
             let current = jobs.binary_search_by_key(id, |job| job.id).ok().map(|found| jobs[found].claim);
             if std::mem::replace(claim, current).is_some() && current.is_none() {
-                self.context.warn("lost", format_args!("job {id} has lost its claim, and may run twice"));
+                let text = format_args!(
+                    "job {id} has lost its claim, and may run twice. This instance could not renew the claim, \
+                     because it was cut off or paused, or because all its threads were blocked"
+                );
+                self.context.warn("lost", text);
             }
         }
         let may_start = self.guard.is_some() && !self.context.is_draining();
@@ -290,7 +303,7 @@ impl ClaimLoop {
             if self.running.contains_key(&job.id) {
                 continue;
             }
-            if may_start && self.running.len() < self.concurrency {
+            if may_start && self.running.len() < self.slots() {
                 started.insert(job.id);
                 self.start(job);
             } else {

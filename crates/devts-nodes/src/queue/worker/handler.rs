@@ -15,9 +15,6 @@ use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-/// How long a job that got no thread keeps its slot, so that the worker does not race through the backlog.
-const NO_THREAD_PAUSE: Duration = Duration::from_secs(1);
-
 /// Describes the current attempt to a handler of [`Queue::workers_with`](crate::queue::Queue::workers_with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -56,11 +53,8 @@ pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) 
     let outcome = catch_panic(outcome_of(context, job, future)).await;
     let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
-    if outcome != Outcome::Completed
-        && log_abandoned_calls(context)
-        && matches!(outcome, Outcome::Postponed { .. })
-    {
-        context.node().sleep(NO_THREAD_PAUSE).await;
+    if outcome != Outcome::Completed {
+        log_abandoned_calls(context);
     }
     outcome
 }
@@ -101,10 +95,9 @@ async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) 
     Outcome::Postponed { delay: millis(delay) }
 }
 
-/// Returns whether there are any.
-fn log_abandoned_calls(context: &Context) -> bool {
+fn log_abandoned_calls(context: &Context) {
     let jobs = context.threads.abandoned();
-    let Some(oldest) = jobs.first() else { return false };
+    let Some(oldest) = jobs.first() else { return };
     let text = format!(
         "{} calls of the handler have not returned although their attempts have ended, the oldest for job \
          {oldest}. A thread cannot be interrupted, so they count towards the concurrency until they return. If \
@@ -112,7 +105,6 @@ fn log_abandoned_calls(context: &Context) -> bool {
         jobs.len()
     );
     context.warn("abandoned", text);
-    true
 }
 
 fn log(context: &Context, id: JobId, outcome: &Outcome) {

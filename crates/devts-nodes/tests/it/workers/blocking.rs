@@ -98,7 +98,9 @@ async fn timed_out_call_fails_its_attempt_and_keeps_its_thread() -> Result {
     queue.push(1).await?;
     until(&services, &queue, |stats| stats.dead == 1).await?;
     services.store().node().sleep(2 * SECOND).await;
-    assert_eq!((gate.entered(), queue.stats().await?.failures), (1, 1));
+    // The other job is left to instances that have a thread for it.
+    let stats = queue.stats().await?;
+    assert_eq!((gate.entered(), stats.failures, stats.ready), (1, 1, 1));
     gate.open();
     until(&services, &queue, |stats| (stats.completed, stats.dead) == (1, 1)).await?;
     assert_eq!(services.queues().dead_jobs("timed", None).await?[0].error, "it exceeded its timeout of 1s");
