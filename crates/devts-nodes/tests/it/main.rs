@@ -40,6 +40,7 @@ mod queue_upgrade;
 mod raft_core;
 mod reads;
 mod remote_puts;
+mod service_reports;
 mod services;
 mod services_isolation;
 mod services_maps;
