@@ -73,7 +73,6 @@ fn cluster_concurrency_holds_over_all_instances_without_polling() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn backlog_of_one_key_does_not_starve_the_others() {
     scenario(20, async |run| {
         let load = start_workers(&run, |queue| queue.concurrency_per_key(2));

@@ -82,7 +82,6 @@ impl Upgrade {
 }
 
 #[test]
-#[ignore = "slow"]
 fn new_calls_work_during_the_upgrade() {
     in_mixed_cluster(async |queues, _upgrade| {
         let node = queues.store().node().clone();

@@ -308,3 +308,32 @@ fn costly_request_is_allowed_after_its_retry_after_and_not_much_earlier() {
         Ok(())
     });
 }
+
+/// <https://github.com/rails/solid_queue/pull/761>
+#[test]
+fn late_completion_does_not_free_the_key_while_the_next_attempt_runs() {
+    Instances::run(1, 3, async |instances| {
+        let cut_off = node(instances, 0);
+        let queue = jobs(instances, 0).await?.concurrency_per_key(1);
+        queue.workers(1, async move |job| cut_off.sleep(if job == 1 { 25 * SECOND } else { SECOND }).await);
+        queue.push_all(1..=4).concurrency_key(|_| "tenant".into()).await?;
+        instances.world.sleep(SECOND).await;
+        // Only the runs on the instances that stay connected are counted.
+        let runs = Shared::<Runs>::default();
+        for at in 1..3 {
+            let (runs, node) = (runs.clone(), node(instances, at));
+            let queue = jobs(instances, at).await?.concurrency_per_key(1);
+            queue.workers(4, async move |job| work(&runs, &node, job, if job == 1 { 40 } else { 1 }).await);
+        }
+        instances.cluster.apply(&Fault::isolate(MachineId(0), 3))?;
+        instances.world.sleep(15 * SECOND).await;
+        assert_eq!(runs.get().started, [1]);
+        instances.cluster.heal();
+        instances.world.sleep(20 * SECOND).await;
+
+        let stats = jobs(instances, 1).await?.stats().await?;
+        assert_eq!(runs.get().running, 1, "the second attempt of job 1 still runs");
+        assert_eq!(stats.ready, 3, "other jobs with its key have started: {stats:?}");
+        Ok(())
+    });
+}

@@ -65,7 +65,11 @@ impl QueueState {
         let time = millis(at.time());
         let now = self.now(time);
         for report in reports {
-            self.record(worker, report, time);
+            if self.must_outlast(worker, &report, limits) {
+                self.jobs.update(report.job, |job| job.is_replaced = true);
+            } else {
+                self.record(worker, report, time);
+            }
         }
         for _ in self.jobs.held_by(worker).count() as u64..limit {
             let Some((due, id)) = self.jobs.first_startable(limits).filter(|(due, _)| *due <= now) else {
@@ -98,6 +102,16 @@ impl QueueState {
             pushed: job.pushed,
             failures: job.failures,
             rejections: job.rejections,
+        })
+    }
+
+    /// Returns whether a late completion must leave its job to the end of another worker's attempt. Removing
+    /// the job would let the next one start beside that attempt, against a limit or a key.
+    fn must_outlast(&self, worker: u64, report: &Report, limits: RunLimits) -> bool {
+        self.jobs.get(report.job).is_some_and(|job| {
+            report.outcome == Outcome::Completed
+                && matches!(job.state, State::Running { worker: holder, .. } if holder != worker)
+                && (job.is_exclusive || limits != RunLimits::default())
         })
     }
 
