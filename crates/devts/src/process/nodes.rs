@@ -105,13 +105,13 @@ impl Process {
 
     /// Records a node that has joined. Returns `false` if the process began to stop during the join.
     fn add_node(&self, core: &Arc<Core>) -> bool {
-        let mut nodes = self.nodes();
-        nodes.push(core.clone());
+        // Guests join without `join_order`, so the list must be read and changed under one lock.
         let mut state = lock(&self.0.state);
         if state.is_stopping {
             return false;
         }
-        state.nodes = nodes;
+        state.nodes.retain(|node| !node.has_stopped_on_request());
+        state.nodes.push(core.clone());
         let watchers = std::mem::take(&mut state.on_join);
         drop(state);
         watchers.into_iter().for_each(|watcher| watcher.send(()));

@@ -101,13 +101,13 @@ impl Process {
             return whole_process("a node of the process is still joining");
         }
         drop(state);
-        let nodes = self.nodes();
+        let mut nodes = self.nodes();
+        nodes.retain(|node| node.kind != GUEST); // a guest is a client, and serves nothing
         if nodes.is_empty() {
             return whole_process("the process has no running node");
         }
         let not_ready: Vec<_> = nodes
             .iter()
-            .filter(|node| node.kind != GUEST) // a guest is a client, and serves nothing
             .filter_map(|node| Some((node.kind.clone(), node.not_ready().filter(counts)?.reason)))
             .collect();
         if not_ready.is_empty() { Ok(()) } else { Err(NotReady(Reason::Nodes(not_ready))) }

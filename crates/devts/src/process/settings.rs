@@ -121,6 +121,7 @@ impl Settings {
     /// Fills in the options of the first node that its builder has left unset.
     pub(super) fn apply(&self, options: &mut Options) -> Result<(), JoinError> {
         self.apply_access(options);
+        let has_expect = options.config.engine.expect != 0 || options.expect.or(self.expect).is_some();
         if options.config.engine.expect == 0 {
             options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));
         }
@@ -131,7 +132,7 @@ impl Settings {
         if !self.has_variables {
             return Ok(());
         }
-        if self.runs_alone() && self.cluster.is_some() && self.expect.is_none() {
+        if self.runs_alone() && self.cluster.is_some() && !has_expect {
             log::warn!(
                 target: "devts",
                 "{CLUSTER} is set, but {SEEDS} is not: running as a single instance, whose jobs and data no other \

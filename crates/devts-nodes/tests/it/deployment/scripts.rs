@@ -149,6 +149,27 @@ fn process_that_founds_a_cluster_by_mistake_warns_at_once() {
     });
 }
 
+#[test]
+fn single_instance_that_expects_no_other_does_not_warn() {
+    with_fleet(1, async |fleet| {
+        let process = Process::from_vars([("DEVTS_CLUSTER", "shop")])?.with_data("data");
+        Services::builder().expect(1).start(&process.with_runtime(fleet.new_machine())).await?;
+        assert_eq!(logs::count("DEVTS_CLUSTER is set"), 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn guest_does_not_make_its_process_ready() {
+    with_fleet(1, async |fleet| {
+        fleet.deploy(1, Settings { expect: 1, ..Settings::THREE }).await;
+        let process = script(fleet);
+        let _queues = RemoteQueues::connect(&process).await?;
+        assert!(process.can_serve().is_err() && process.ready().is_err());
+        Ok(())
+    });
+}
+
 /// Writes without a pause while all instances are replaced, and checks that every write succeeds once.
 fn writes_outlast_a_deployment(seed: u64, count: usize, drains: bool) {
     with_fleet(seed, async |fleet| {
