@@ -75,6 +75,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 impl Push {
     pub(super) async fn run(mut self) -> Result<(), Failure> {
+        let has_address = validate_seeds(&self.access.address).is_ok();
         let queue = self.resolve()?;
         let job = self.single_job()?;
         let command = async |guest: &Guest| {
@@ -82,7 +83,8 @@ impl Push {
             if let Some(jobs) = self.capacity {
                 queues = queues.capacity(jobs);
             }
-            warn_if_unknown(&queues, &queue).await?;
+            let ambiguous_job = self.job.as_deref().filter(|_| !has_address);
+            check_name(&queues, &queue, ambiguous_job).await?;
             if let Some(job) = &job {
                 return self.push_one(guest, &queues, &queue, job).await;
             }
@@ -186,16 +188,26 @@ impl Push {
     }
 }
 
-/// A queue exists as soon as a job is pushed to it, so a misspelt name is not an error.
-async fn warn_if_unknown(queues: &RemoteQueues, name: &str) -> Result<(), Failure> {
+/// Warns if the queue is new. A queue exists as soon as a job is pushed to it, so that is not an error.
+///
+/// `ambiguous_job` is the second of two arguments. If it names a queue and the first does not, the first is
+/// probably an address without its port, and the job would go to the wrong queue of the wrong cluster.
+async fn check_name(queues: &RemoteQueues, name: &str, ambiguous_job: Option<&str>) -> Result<(), Failure> {
     let known = queues.stats().await.map_err(|error| Failure::from(error).context("nothing was pushed"))?;
-    if known.iter().all(|queue| queue.name != name) {
-        let names: Vec<String> =
-            known.iter().take(MAX_LISTED).map(|queue| format!("{:?}", queue.name)).collect();
-        let others =
-            if names.is_empty() { String::new() } else { format!(" Other queues: {}", names.join(", ")) };
-        note(format!("warning: queue {name:?} is new, so check that a worker uses this name.{others}"));
+    let exists = |name: &str| known.iter().any(|queue| queue.name == name);
+    if exists(name) {
+        return Ok(());
     }
+    if let Some(job) = ambiguous_job.filter(|job| exists(job)) {
+        return Err(Failure::usage(format!(
+            "nothing was pushed: {job:?} is a queue, and {name:?} is not. If {name:?} is an address, add its \
+             port. If it is a new queue, pass the job on standard input"
+        )));
+    }
+    let names: Vec<String> = known.iter().take(MAX_LISTED).map(|queue| format!("{:?}", queue.name)).collect();
+    let others =
+        if names.is_empty() { String::new() } else { format!(" Other queues: {}", names.join(", ")) };
+    note(format!("warning: queue {name:?} is new, so check that a worker uses this name.{others}"));
     Ok(())
 }
 

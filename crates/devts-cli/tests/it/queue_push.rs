@@ -106,6 +106,22 @@ fn json_becomes_the_type_of_the_worker() {
 }
 
 #[test]
+fn address_without_its_port_is_not_taken_for_a_queue() {
+    let instance = Instance::start();
+    let push = |arguments: &[&str]| {
+        let mut push = command(&[&["queue", "push", "--string"], arguments].concat());
+        run(push.env("DEVTS_SEEDS", &instance.port), "a.png\n")
+    };
+    assert_eq!(push(&["images"]).0, 0);
+    let (code, _, error) = push(&["localhost", "images"]);
+    assert!(code == 2 && error.contains("nothing was pushed") && error.contains("port"), "{error}");
+    assert_eq!(instance.waiting("localhost"), (0, 0));
+
+    assert_eq!(push(&[&instance.port, "audits", "images"]).0, 0);
+    assert_eq!((push(&["audits", "images"]).0, instance.waiting("audits")), (0, (2, 0)));
+}
+
+#[test]
 fn options_delay_deduplicate_and_replace_a_job() {
     let instance = Instance::start();
     let push = |arguments: &[&str]| json(&[&["queue", "push", &instance.port, "index"], arguments].concat());
