@@ -134,7 +134,7 @@ fn subscribers_on_all_instances_continue_the_trace_of_each_message() {
 }
 
 #[test]
-fn work_of_a_lease_runs_in_a_root_span_without_the_renewals() {
+fn work_of_a_lease_is_not_one_endless_trace() {
     simulate(INFO, async |machines, exported| {
         let stores = stores(machines).await?;
         let node = stores[0].node().clone();
@@ -146,9 +146,8 @@ fn work_of_a_lease_runs_in_a_root_span_without_the_renewals() {
         http_request(1, "").in_scope(|| stores[0].lease("outbox").spawn(work));
         stores[0].node().sleep(30 * SECOND).await;
         let spans = exported.take();
-        assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["http", "handle", "lease"]);
-        assert!(is_root(&spans[2]) && spans[1].parent_span_id == spans[2].span_context.span_id());
-        assert_eq!(field(&spans[2], "lease"), "outbox");
+        assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["http", "handle"]);
+        assert!(is_root(&spans[1]));
         Ok(())
     });
 }
@@ -202,6 +201,32 @@ fn workers_and_their_jobs_stay_out_of_the_span_that_started_them() {
         let spans = exported.take();
         assert_eq!(spans.iter().map(|span| &*span.name).collect::<Vec<_>>(), ["handle", "job"]);
         assert!(is_root(&spans[1]) && spans[0].parent_span_id == spans[1].span_context.span_id());
+        Ok(())
+    });
+}
+
+#[test]
+fn job_that_reschedules_itself_starts_a_new_trace_but_its_other_jobs_do_not() {
+    simulate(INFO, async |[machine, ..], exported| {
+        let queues = queues(machine).await?;
+        let polls = queues.queue::<bool>("polls");
+        let mails = queues.queue::<()>("mail");
+        mails.workers(1, async |()| ());
+        let own_queue = polls.clone();
+        polls.workers(1, async move |is_first| {
+            if is_first {
+                own_queue.push(false).await?;
+                mails.push(()).delay(SECOND).await?;
+                own_queue.push(false).delay(2 * SECOND).await?;
+            }
+            Result::Ok(())
+        });
+        polls.push(true).into_future().instrument(http_request(1, "")).await?;
+        queues.store().node().sleep(5 * SECOND).await;
+        let spans = exported.take();
+        let attempts = named(&spans, "job");
+        assert_eq!(attempts.iter().map(|span| is_in(span, 1)).collect::<Vec<_>>(), [true, true, true, false]);
+        assert!(is_root(attempts[3]));
         Ok(())
     });
 }

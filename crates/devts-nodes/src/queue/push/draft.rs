@@ -7,7 +7,7 @@ use crate::queue::header::{Header, Lane};
 use crate::queue::limits;
 use crate::queue::machine::command::{BatchJob, NewJob, OnConflict};
 use crate::queue::machine::state::millis;
-use crate::queue::parent::Marks;
+use crate::queue::parent::{Marks, Parent};
 use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
@@ -37,7 +37,7 @@ impl Draft {
         let header = Header {
             nonce: nonce(target.node()),
             lane: self.concurrency_key.as_deref().map_or(Lane::NONE, Lane::of_key),
-            trace: trace::of_push(),
+            trace: if self.is_successor(target) { String::new() } else { trace::of_push() },
         };
         let payload = header.prepend_to(content);
         let on_conflict = match (self.replaces, self.delay.is_zero()) {
@@ -48,6 +48,13 @@ impl Draft {
         };
         let job = NewJob { payload, key: self.key.unwrap_or_default(), delay: delay_millis(self.delay) };
         Ok(BatchJob { job, on_conflict, mark })
+    }
+
+    /// Returns whether a handler is scheduling the next run of a recurring job. If each run continued the trace
+    /// of the previous one, all runs would share one endless trace and one sampling decision.
+    fn is_successor(&self, target: &Target) -> bool {
+        !self.delay.is_zero()
+            && Parent::current(target.node()).is_some_and(|parent| parent.queue == target.queue)
     }
 
     /// Returns the encoded job, or the reason to refuse it.

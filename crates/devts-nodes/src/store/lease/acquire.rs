@@ -13,7 +13,6 @@ use crate::store::storage::map::{Precondition, Versioned};
 use crate::store::waiters::watchers::Change;
 use devts::operations::Task;
 use devts::toolkit::{Backoff, log_line};
-use devts::traces::SpanKind;
 use devts::{Feed, FeedItem, Result};
 use futures_util::future::{BoxFuture, select};
 use log::Level;
@@ -30,9 +29,6 @@ const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts the work of a lease. It is called each time this node acquires the lease.
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
-
-/// The span of continuous work, for as long as its node holds the lease.
-static LEASE: SpanKind<2> = SpanKind::new("devts_nodes::store", "lease", ["lease", "fence"]);
 
 /// The stored grant, as a candidate for the lease last saw it.
 struct ObservedGrant {
@@ -67,9 +63,7 @@ impl LeaseClient {
             let work: LeaseWork = Box::new(move |lease| {
                 // A previous version of the application may have had a schedule.
                 lease.set_plan(Plan::default());
-                let span = LEASE.root([&lease.client().name(), &lease.fence()]);
-                let work = span.in_scope(|| work(lease));
-                Box::pin(span.instrument(work))
+                work(lease)
             });
             select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
         };
