@@ -33,7 +33,8 @@ impl<T> Queue<T> {
     /// shortens each delay by up to half. Default: 1 s and 1 hour.
     ///
     /// `max` is therefore how long a job can still wait after an outage has ended. Without
-    /// [`max_attempts`](Queue::max_attempts), a `max` below 1 s applies only to the first 20 attempts.
+    /// [`max_attempts`](Queue::max_attempts), a `max` below 5 minutes applies only to the first 20 attempts.
+    /// The delay then grows to 5 minutes, so that a job that always fails does not cause load for weeks.
     #[must_use]
     pub fn backoff(mut self, first: Duration, max: Duration) -> Queue<T> {
         self.policy.backoff = Backoff { first, max };

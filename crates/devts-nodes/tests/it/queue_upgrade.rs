@@ -4,7 +4,7 @@ use crate::logs;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Shared, block_on};
-use devts_nodes::queue::{Command, Queues, QueuesHandle, Reply};
+use devts_nodes::queue::{Command, Queues, QueuesHandle, Reply, Retry};
 use devts_nodes::store::{At, Machine, Store, StoreHandle};
 use futures_util::future::try_join3;
 use serde::{Deserialize, Serialize};
@@ -128,6 +128,20 @@ fn fan_out_and_removal_of_dead_letters_wait_for_the_end_of_the_upgrade() {
         node.sleep(10 * SECOND).await;
         let stats = mails.stats().await?;
         assert_eq!((stats.completed, stats.dead), (3, 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn postponement_during_the_upgrade_uses_no_attempt_and_explains_its_failure_count() {
+    in_mixed_cluster(async |queues, _upgrade| {
+        let queue = queues.queue::<()>("jobs").max_attempts(1);
+        queue.workers(1, async |()| Err::<(), _>(Retry::after(2 * SECOND)));
+        queue.push(()).await?;
+        queues.store().node().sleep(3 * SECOND).await;
+        let stats = queue.stats().await?;
+        assert_eq!((stats.delayed, stats.dead, stats.failures), (1, 0, 2));
+        assert_eq!(logs::count("count each postponement as a failure"), 1);
         Ok(())
     });
 }

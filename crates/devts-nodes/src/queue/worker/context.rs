@@ -1,6 +1,7 @@
 //! What the tasks of one worker share: its queue, its settings, its attempts and the request to stop.
 
 use super::policy::Policy;
+use super::postponed::Postponed;
 use super::running::Running;
 use super::threads::Threads;
 use crate::attempt::first;
@@ -22,6 +23,7 @@ pub(super) struct Context {
     /// Receives the request of `Workers::stop`. It is closed without one if the handle is dropped.
     pub(super) stop: Shared<oneshot::Receiver<()>>,
     pub(super) running: Running,
+    pub(super) postponed: Postponed,
     pub(super) threads: Arc<Threads>,
 }
 

@@ -35,6 +35,9 @@ async fn for_older_release(context: &Context, mut exchange: Exchange) -> Result<
         if let Outcome::Postponed { delay } = report.outcome {
             report.outcome =
                 Outcome::Undecodable { error: "its handler postponed it".into(), retry: Some(delay) };
+            let text = "some instance runs an older release, so the statistics and alerts count each postponement \
+                        as a failure, although it uses no attempt. This ends with the upgrade";
+            context.warn("postponements", text);
         }
     }
     let limits = context.policy.queue.run_limits;

@@ -1,7 +1,7 @@
 //! Calls the user's handler on a claimed job, and turns the result into an outcome for the queue.
 
 use super::context::Context;
-use super::policy::{failed_permanently, is_postponed_for_long, postponement, undecodable};
+use super::policy::{failed_permanently, postponement, undecodable};
 use super::running::Watched;
 use crate::attempt::retry::When;
 use crate::attempt::{self, AttemptResult, catch_panic};
@@ -13,7 +13,6 @@ use bytes::Bytes;
 use devts::errors::DecodeError;
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::time::Duration;
 
 /// Describes the current attempt to a handler of [`Queue::workers_with`](crate::queue::Queue::workers_with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +52,9 @@ pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) 
     let outcome = catch_panic(outcome_of(context, job, future)).await;
     let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
+    if !matches!(outcome, Outcome::Postponed { .. }) {
+        context.postponed.forget(job.id);
+    }
     if outcome != Outcome::Completed {
         log_abandoned_calls(context);
     }
@@ -82,13 +84,12 @@ async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) 
     let Some(delay) = postponement(when, time) else {
         return context.policy.failed(job, format!("it cannot be postponed by more than 365 days: {cause}"));
     };
-    let age = time.saturating_sub(Duration::from_millis(job.pushed));
-    if is_postponed_for_long(age, delay) {
+    if let Some(duration) = context.postponed.record(job.id, time, delay) {
         let text = format!(
-            "job {} was pushed {} h ago, and is still being postponed: {cause}. That uses no attempt, so it \
-             can go on for ever. To end it, run `devts queue delete` with `--waiting`",
+            "job {} is still being postponed after {} h: {cause}. That uses no attempt, so it can go on \
+             for ever. To end it, run `devts queue delete` with `--waiting`",
             job.id,
-            age.as_secs() / 3600
+            duration.as_secs() / 3600
         );
         context.warn("postponed", text);
     }

@@ -6,6 +6,7 @@ mod exchange;
 pub(super) mod handler;
 mod pacing;
 pub(super) mod policy;
+mod postponed;
 mod retention;
 mod running;
 pub(super) mod threads;
@@ -21,6 +22,7 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use handler::Handler;
 use policy::Policy;
+use postponed::Postponed;
 use running::Running;
 use std::sync::Arc;
 use threads::Threads;
@@ -72,6 +74,7 @@ impl Workers {
             policy,
             stop: stop_request.shared(),
             running: Running::default(),
+            postponed: Postponed::default(),
             threads,
         };
         if concurrency > CONCURRENCY {

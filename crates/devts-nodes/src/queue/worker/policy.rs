@@ -10,14 +10,16 @@ use crate::queue::settings::QueueSettings;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Without `max_attempts`, a job is retried until its delays add up to this. That outlasts an outage, and a bug
 /// that is deployed before a holiday.
 const RETRY_PERIOD: Duration = Duration::from_secs(21 * 24 * 3600);
 /// Without `max_attempts`, a job gets this many attempts however long its delays are.
 const MIN_ATTEMPTS: u32 = 20;
-/// Keeps a job that can run again indefinitely, or for weeks, from doing so in a tight loop.
+/// Keeps a job that is postponed indefinitely from running in a tight loop.
 const MIN_DELAY: Duration = Duration::from_secs(1);
+/// Applies after [`MIN_ATTEMPTS`] where its delay is the longer one. With a backoff of milliseconds, a job that
+/// always fails would otherwise run millions of times in the [`RETRY_PERIOD`].
+const LATE_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
 const REJECTION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(600) };
 
 #[derive(Clone, Copy, Debug)]
@@ -34,12 +36,15 @@ impl Backoff {
         first.saturating_mul(2_u64.saturating_pow(earlier)).min(millis(self.max.min(MAX_DURATION)))
     }
 
+    /// Like [`Backoff::longest`], for a job without `max_attempts`.
+    fn longest_within_period(self, earlier: u32) -> u64 {
+        let late = earlier.checked_sub(MIN_ATTEMPTS - 1).map_or(0, |late| LATE_BACKOFF.longest(late));
+        self.longest(earlier).max(late)
+    }
+
     /// Returns the milliseconds to wait after a failure that had `earlier` failures before it.
-    ///
-    /// The jitter takes off up to half, so that jobs that failed together do not retry together.
     fn delay(self, earlier: u32, job: &ClaimedJob) -> u64 {
-        let longest = self.longest(earlier);
-        longest - hash_words(&[job.id.get(), job.claim]) % (longest / 2 + 1)
+        with_jitter(self.longest(earlier), job)
     }
 
     /// Like [`Backoff::delay`], or `None` once the job has been retried for [`RETRY_PERIOD`].
@@ -47,18 +52,21 @@ impl Backoff {
     /// The period is derived from the number of failures. The age of the job would include its initial delay,
     /// its wait for a worker and its time as a dead letter, and would depend on the wall clocks.
     fn delay_within_period(self, earlier: u32, job: &ClaimedJob) -> Option<u64> {
-        if earlier.saturating_add(1) < MIN_ATTEMPTS {
-            return Some(self.delay(earlier, job));
-        }
-        let backoff = Backoff { first: self.first, max: self.max.max(MIN_DELAY) };
+        let longest = |earlier| self.longest_within_period(earlier);
         // Every backoff has reached its maximum after 64 doublings.
         let doublings = earlier.min(u64::BITS);
-        let while_doubling: u64 = (0..doublings).map(|earlier| backoff.longest(earlier)).sum();
-        let at_maximum = backoff.longest(doublings).saturating_mul((earlier - doublings).into());
+        let while_doubling: u64 = (0..doublings).map(longest).sum();
+        let at_maximum = longest(doublings).saturating_mul((earlier - doublings).into());
         // The jitter takes off a quarter on average.
         let waited = while_doubling.saturating_add(at_maximum) / 4 * 3;
-        (waited < millis(RETRY_PERIOD)).then(|| backoff.delay(earlier, job))
+        let is_retried = earlier < MIN_ATTEMPTS - 1 || waited < millis(RETRY_PERIOD);
+        is_retried.then(|| with_jitter(longest(earlier), job))
     }
+}
+
+/// Takes off up to half of a delay, so that jobs that failed together do not retry together.
+fn with_jitter(longest: u64, job: &ClaimedJob) -> u64 {
+    longest - hash_words(&[job.id.get(), job.claim]) % (longest / 2 + 1)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,12 +116,6 @@ pub(super) fn postponement(when: When, time: Duration) -> Option<Duration> {
     (delay <= MAX_DURATION).then(|| (delay + Duration::from_millis(1)).max(MIN_DELAY))
 }
 
-/// Returns whether a job of this age may be stuck in postponements, which the store does not count. The
-/// shorter the delay, the sooner that is suspected.
-pub(super) fn is_postponed_for_long(age: Duration, delay: Duration) -> bool {
-    age >= (delay * 100).clamp(HOUR, DAY)
-}
-
 pub(super) fn undecodable(job: &ClaimedJob, error: &str) -> Outcome {
     Outcome::Undecodable {
         error: truncate(format!("it cannot be decoded: {error}")),
@@ -132,6 +134,8 @@ mod tests {
     use super::*;
     use crate::queue::report::JobId;
     use std::collections::BTreeSet;
+
+    const DAY: Duration = Duration::from_secs(24 * 3600);
 
     fn job(id: u64, earlier: u32) -> ClaimedJob {
         ClaimedJob {
@@ -190,6 +194,9 @@ mod tests {
         ));
         let late = immediate.failed(&job(1, 19), String::new());
         assert!(matches!(late, Outcome::Failed { retry: Some(500..=1000), .. }));
+        let slowed = delays(immediate);
+        assert!(slowed[28..].iter().all(|delay| (150_000..=300_000).contains(delay)));
+        assert!((20..=21).contains(&(slowed.iter().sum::<u64>() / millis(DAY))));
 
         let delays = delays(with_backoff(Duration::MAX, Duration::MAX));
         assert_eq!(delays.len(), 19);

@@ -3,16 +3,16 @@
 //! A call cannot be interrupted. When its attempt times out or outlasts a stop, the call is *abandoned*: the
 //! job goes back to the queue, and the call counts towards the worker's concurrency until it returns.
 
-use crate::attempt::retry::Retry;
 use crate::queue::machine::Queues;
 use crate::queue::parent::Inherited;
 use crate::queue::report::JobId;
 use crate::store::StoreHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-/// How long a job is postponed if it gets no thread.
-const NO_THREAD_DELAY: Duration = Duration::from_secs(5);
+/// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the alerts
+/// and can become a dead letter.
+const STILL_RUNNING: &str = "an earlier call for this job has not returned, and such calls occupy at least half \
+                             of the worker's threads";
 
 /// The calls of one worker that have not returned. A worker with an async handler has none.
 #[derive(Default)]
@@ -40,8 +40,8 @@ impl Threads {
         self.calls().open.iter().filter(|call| call.is_abandoned).map(|call| call.job).collect()
     }
 
-    /// Calls `handler` on one of `limit` threads, or postpones the job if it gets none. Dropping the future
-    /// abandons the call.
+    /// Calls `handler` on one of `limit` threads. The claim loop starts an attempt only if one of them is free.
+    /// Dropping the future abandons the call.
     pub(crate) async fn call(
         self: Arc<Threads>,
         store: StoreHandle<Queues>,
@@ -49,7 +49,7 @@ impl Threads {
         job: JobId,
         handler: Box<dyn FnOnce() -> devts::Result + Send>,
     ) -> devts::Result {
-        let number = self.admit(job, limit).ok_or_else(|| Retry::after(NO_THREAD_DELAY))?;
+        let number = self.admit(job, limit).ok_or_else(|| devts::Error::msg(STILL_RUNNING))?;
         let thread = Occupied { threads: self.clone(), number };
         let _awaited = Awaited { threads: &self, number };
         let parent = Inherited::current();
@@ -66,7 +66,7 @@ impl Threads {
         let mut calls = self.calls();
         let abandoned = calls.open.iter().filter(|call| call.is_abandoned).count();
         let is_repeated = calls.open.iter().any(|call| call.job == job);
-        if calls.open.len() >= limit || (is_repeated && abandoned * 2 >= limit) {
+        if is_repeated && abandoned * 2 >= limit {
             return None;
         }
         calls.next_number += 1;

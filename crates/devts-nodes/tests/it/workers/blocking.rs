@@ -111,10 +111,10 @@ async fn timed_out_call_fails_its_attempt_and_keeps_its_thread() -> Result {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn job_that_always_hangs_leaves_threads_for_the_others() -> Result {
+async fn job_that_always_hangs_uses_up_its_attempts_and_leaves_threads_for_the_others() -> Result {
     let process = Process::temporary()?;
     let services = Services::start(&process).await?;
-    let queue = services.queue::<u64>("poison").timeout(SECOND).backoff(MOMENT, MOMENT);
+    let queue = services.queue::<u64>("poison").timeout(SECOND).backoff(MOMENT, MOMENT).max_attempts(4);
     let gate = Arc::<Gate>::default();
     let shared = gate.clone();
     queue.blocking_workers(4, move |job| {
@@ -123,8 +123,9 @@ async fn job_that_always_hangs_leaves_threads_for_the_others() -> Result {
         }
     });
     queue.push(0).await?;
-    until(&services, &queue, |stats| stats.failures == 2).await?;
-    services.store().node().sleep(2 * SECOND).await;
+    until(&services, &queue, |stats| (stats.failures, stats.dead) == (4, 1)).await?;
+    let dead = services.queues().dead_jobs("poison", None).await?;
+    assert!(dead[0].error.contains("an earlier call for this job has not returned"), "{dead:?}");
     queue.push(1).await?;
     until(&services, &queue, |stats| stats.completed == 1).await?;
     assert_eq!(gate.entered(), 2);

@@ -96,10 +96,39 @@ fn job_that_is_postponed_for_ever_is_logged() {
     with_instances(1, async |hosts| {
         hosts.jobs(0).workers(1, async |_| Err::<(), _>(Retry::after(10 * SECOND)));
         let id = hosts.jobs(0).push(0).await?.id;
+        hosts.sleep(SECOND).await;
         hosts.skip(50 * MINUTE).await;
         assert_eq!(logs::count("postponed"), 0);
         hosts.skip(20 * MINUTE).await;
-        assert_eq!(logs::count(&format!("job {id} was pushed 1 h ago, and is still being postponed")), 1);
+        assert_eq!(logs::count(&format!("job {id} is still being postponed after 1 h")), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn initial_delay_does_not_count_as_postponement() {
+    with_instances(1, async |hosts| {
+        hosts.jobs(0).workers(1, async |_| Err::<(), _>(Retry::after(10 * SECOND)));
+        hosts.jobs(0).push(0).delay(2 * HOUR).await?;
+        hosts.skip(2 * HOUR).await;
+        hosts.sleep(30 * SECOND).await;
+        assert_eq!(logs::count("postponed"), 0);
+        hosts.skip(70 * MINUTE).await;
+        assert_eq!(logs::count("postponed"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn short_backoff_slows_down_after_twenty_attempts() {
+    with_instances(1, async |hosts| {
+        let jobs = hosts.jobs(0).backoff(SECOND / 100, SECOND / 10);
+        jobs.workers(1, async |_| Err::<(), _>("bug in user code"));
+        jobs.push(0).await?;
+        hosts.sleep(2 * MINUTE).await;
+        let stats = jobs.stats().await?;
+        assert!((26..=28).contains(&stats.failures) && stats.dead == 0, "{stats:?}");
         Ok(())
     });
 }
