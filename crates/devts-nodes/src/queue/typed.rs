@@ -174,7 +174,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
 
     /// Adds any number of jobs in order, and waits for capacity as the workers drain the queue.
     ///
-    /// The iterator is consumed in batches. While jobs are running, the push leaves a quarter of the capacity
+    /// The iterator is consumed in batches. If the queue has workers, the push leaves a quarter of the capacity
     /// free for other pushes.
     ///
     /// **In the handler of a job, a retry does not repeat the jobs that earlier attempts have pushed**, even

@@ -55,8 +55,6 @@ fn bulk_push_waits_for_capacity_and_leaves_some_for_other_pushes() {
         let sent = Sent::default();
         start_mailers(&run, 1, 5, &sent);
         let queue = jobs(&run, 0).capacity(40);
-        queue.push(0).await?;
-        run.sleep(SECOND / 20).await;
         let urgent = async {
             for job in 200..210 {
                 run.sleep(SECOND / 4).await;
@@ -64,8 +62,8 @@ fn bulk_push_waits_for_capacity_and_leaves_some_for_other_pushes() {
             }
             devts::Result::Ok(())
         };
-        let (bulk, urgent) = futures_util::future::join(queue.push_all(1..200).into_future(), urgent).await;
-        assert_eq!((bulk?.queued, urgent?), (199, ()));
+        let (bulk, urgent) = futures_util::future::join(queue.push_all(0..200).into_future(), urgent).await;
+        assert_eq!((bulk?.queued, urgent?), (200, ()));
         drained(&run).await;
         assert_eq!(sorted(&sent), Vec::from_iter(0..210));
         assert_eq!(logs::count("unfinished jobs"), 0);

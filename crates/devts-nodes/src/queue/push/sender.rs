@@ -20,6 +20,8 @@ use devts::toolkit::Backoff;
 use std::time::Duration;
 
 const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+/// How long idle workers may take to claim a job.
+const CLAIM_TIME: Duration = Duration::from_secs(1);
 /// How often a push is repeated after its deadline, while it is refused although the queue seems to have space.
 const LATE_RETRIES: u32 = 3;
 /// Longer than the steps of a replacement take, so that its copy does not run as well.
@@ -40,6 +42,8 @@ pub(super) struct Sender<'a> {
     /// The job whose handler is pushing.
     parent: Option<&'a Parent>,
     usage: Option<Usage>,
+    /// Whether the workers have had time to claim the first jobs.
+    has_waited: bool,
 }
 
 impl<'a> Sender<'a> {
@@ -53,7 +57,7 @@ impl<'a> Sender<'a> {
             (Access::Local(_), Mode::Single) => None,
             _ => Some(target.usage().await?),
         };
-        Ok(Sender { target, mode, parent, usage })
+        Ok(Sender { target, mode, parent, usage, has_waited: false })
     }
 
     /// Commits at least the first of `jobs`, for which it waits up to `timeout`. Returns a result for each
@@ -93,22 +97,26 @@ impl<'a> Sender<'a> {
     /// Returns whether the queue has space for a job of this weight by the deadline.
     async fn wait_for_capacity(&mut self, weight: u64, deadline: Duration) -> Result<bool, QueueError> {
         let node = self.target.node();
+        let claimed_by = deadline.min(node.now() + CLAIM_TIME);
         let mut polling = POLLING;
-        while !self.usage.is_some_and(|usage| self.capacity(usage).admits(usage.unfinished, weight)) {
+        loop {
+            self.has_waited |= node.now() >= claimed_by;
+            if self.usage.is_some_and(|usage| self.capacity(usage).admits(usage.unfinished, weight)) {
+                return Ok(true);
+            }
             if node.now() >= deadline {
                 return Ok(false);
             }
             node.sleep(polling.next_delay()).await;
             self.usage = Some(self.target.usage().await?);
         }
-        Ok(true)
     }
 
-    /// Returns how far this sender may fill the queue. While no other job is running, waiting would free
+    /// Returns how far this sender may fill the queue. If no worker runs its jobs, waiting would free
     /// nothing, so a bulk push may then use the whole capacity.
     fn capacity(&self, usage: Usage) -> Capacity {
         let capacity = usage.available(self.target.capacity);
-        let is_draining = usage.running > u64::from(self.parent_in_queue().is_some());
+        let is_draining = !self.has_waited || usage.running > u64::from(self.parent_in_queue().is_some());
         if self.mode != Mode::Single && is_draining { capacity.for_bulk() } else { capacity }
     }
 
