@@ -53,7 +53,7 @@ impl Platform {
         let ports: Vec<(usize, u16)> = new.clone().map(|instance| (instance, free_port())).collect();
         for &(instance, port) in &ports {
             let mut command = Command::new(binary);
-            command.arg("serve").env("HTTP_ADDRESS", address(port)).env("PROXIES", "127.0.0.1");
+            command.arg("serve").env("HTTP_ADDRESS", address(port)).env("PROXIES", "1");
             command.env("DEVTS_SEEDS", seeds.join(",")).env("DEVTS_BIND", &seeds[instance]);
             command
                 .env("DEVTS_EXPECT", "3")

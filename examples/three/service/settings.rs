@@ -26,7 +26,7 @@ impl Settings {
     /// |---|---|---|
     /// | `HTTP_ADDRESS` | the address to listen on | `127.0.0.1:8080` |
     /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
-    /// | `PROXIES` | the addresses of the reverse proxies, such as `10.0.0.0/8` | `private` if `ORIGIN` is `https`, or none |
+    /// | `PROXIES` | the number of reverse proxies before the service, or their addresses, such as `10.0.0.0/8` | 1 if `ORIGIN` is `https`, or 0 |
     /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
     /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
     pub(crate) fn from_env() -> Result<Settings> {
@@ -38,7 +38,7 @@ impl Settings {
             None if address.ip().is_loopback() => Settings::local_origins(address.port()),
             None => return Err(Error::msg("ORIGIN is not set: set it to the address that users open")),
         };
-        let default_proxies = if has_https(&origins) { "private" } else { "" };
+        let default_proxies = if has_https(&origins) { "1" } else { "0" };
         let proxies = variable("PROXIES")?.unwrap_or(default_proxies.into());
         Ok(Settings {
             instance: variable("INSTANCE")?.or(variable("HOSTNAME")?).unwrap_or("1".into()),

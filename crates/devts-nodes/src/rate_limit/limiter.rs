@@ -9,6 +9,7 @@ use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
 use devts::toolkit::warn_throttled;
 use devts::{Bytes, Cluster, Node};
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -235,13 +236,13 @@ impl RateLimiter {
             Ok(Verdict::TooManyKeys) => HubError::TooManyKeys,
             Err(error) => HubError::Unavailable(error),
         };
-        self.warn(&error);
+        self.warn("rate limit", &error);
         Err(error)
     }
 
     /// A caller that lets requests pass after an error would otherwise run without a limit, unnoticed.
-    pub(super) fn warn(&self, error: &HubError) {
-        warn_throttled(&self.cluster, "devts::hub", "rate limit", format_args!("{:?}: {error}", self.name));
+    pub(super) fn warn(&self, kind: &str, error: impl Display) {
+        warn_throttled(&self.cluster, "devts::hub", kind, format_args!("{:?}: {error}", self.name));
     }
 
     fn send(

@@ -1,21 +1,22 @@
 //! [`ClientAddress`], and how it is found for a request.
 
 use super::proxies::TrustedProxies;
-use super::suspicion::is_due;
 use http::StatusCode;
 use http::request::Parts;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::LazyLock;
-use std::sync::atomic::AtomicU64;
 
 /// The status and the body of a response.
 pub(super) type Rejection = (StatusCode, &'static str);
 
-const NO_PEER: &str = "cannot find the client's address, because the request does not carry that of its \
-    connection. With axum, enable the feature `axum` of devts-nodes and serve \
-    `router.into_make_service_with_connect_info::<SocketAddr>()`. With another server, insert the peer's \
-    `SocketAddr` into the extensions of each request";
+pub(super) const NO_PEER: Rejection = (
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "cannot find the client's address, because the request does not carry that of its connection. With axum, \
+     enable the feature `axum` of devts-nodes and serve \
+     `router.into_make_service_with_connect_info::<SocketAddr>()`. With another server, insert the peer's \
+     `SocketAddr` into the extensions of each request",
+);
 
 /// The IP address of a request's client, also behind [trusted proxies](TrustedProxies).
 ///
@@ -74,16 +75,6 @@ fn peer(request: &Parts) -> Option<SocketAddr> {
     request.extensions.get().copied()
 }
 
-/// Logs that requests lack the address of their connection, and returns the response for them.
-#[expect(clippy::disallowed_macros, reason = "there is no node here, and `is_due` bounds the lines")]
-pub(super) fn no_peer() -> Rejection {
-    static OCCURRENCES: AtomicU64 = AtomicU64::new(0);
-    if is_due(&OCCURRENCES) {
-        log::error!(target: "devts::hub", "{NO_PEER}");
-    }
-    (StatusCode::INTERNAL_SERVER_ERROR, NO_PEER)
-}
-
 impl From<IpAddr> for ClientAddress {
     fn from(ip: IpAddr) -> ClientAddress {
         let ip = ip.to_canonical();
@@ -122,6 +113,6 @@ impl<S: Sync> axum::extract::FromRequestParts<S> for ClientAddress {
     type Rejection = (StatusCode, &'static str);
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<ClientAddress, Rejection> {
-        ClientAddress::of(request, None).ok_or_else(no_peer)
+        ClientAddress::of(request, None).ok_or(NO_PEER)
     }
 }

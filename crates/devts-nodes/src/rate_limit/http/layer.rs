@@ -1,6 +1,6 @@
 //! [`RateLimitLayer`], which checks a rate limit before a request reaches the service inside it.
 
-use super::address::{ClientAddress, Rejection, no_peer};
+use super::address::{ClientAddress, NO_PEER, Rejection};
 use super::proxies::TrustedProxies;
 use crate::hub::error::HubError;
 use crate::rate_limit::limiter::{Decision, RateLimiter};
@@ -145,7 +145,8 @@ impl RateLimitLayer {
             return None;
         }
         let Some(key) = (self.key)(request).or_else(|| Some(address?.as_ref().to_vec())) else {
-            return Some(response(no_peer(), None));
+            self.limiter.warn("rate limit peer", NO_PEER.1);
+            return Some(response(NO_PEER, None));
         };
         // Only errors that no single request can cause may let a request pass.
         Some(match self.limiter.check_n(key, cost).await {
@@ -160,7 +161,7 @@ impl RateLimitLayer {
                 }
             }
             Err(error) => {
-                self.limiter.warn(&error);
+                self.limiter.warn("rate limit", &error);
                 response(MISCONFIGURED, None)
             }
         })

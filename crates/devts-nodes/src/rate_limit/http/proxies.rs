@@ -15,6 +15,9 @@ use std::sync::Arc;
 /// `fc00::/7`. List only ranges from which no client connects, because a trusted sender can claim any
 /// address.
 ///
+/// If the addresses of the proxies are unknown, give their [number](TrustedProxies::hops) instead. A text
+/// that is only a number is parsed as that.
+///
 /// # Examples
 ///
 /// ```
@@ -29,15 +32,33 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct TrustedProxies {
     networks: Arc<[Network]>,
+    /// If it is not 0, `networks` is empty.
+    hops: usize,
     suspicions: Arc<Suspicions>,
 }
 
 impl TrustedProxies {
+    /// Trusts the last `count` proxies of each request, whatever their addresses are.
+    ///
+    /// Every request must pass through that many proxies. A client that bypasses one can claim any address.
+    ///
+    /// ```
+    /// let proxies = devts_nodes::rate_limit::TrustedProxies::hops(2);
+    /// let mut headers = http::HeaderMap::new();
+    /// headers.insert("x-forwarded-for", "192.0.2.1, 203.0.113.7, 198.51.100.2".parse()?);
+    /// assert_eq!(proxies.client([198, 51, 100, 1].into(), &headers).to_string(), "203.0.113.7");
+    /// # devts::Result::Ok(())
+    /// ```
+    pub fn hops(count: usize) -> TrustedProxies {
+        TrustedProxies { hops: count, ..TrustedProxies::default() }
+    }
+
     /// Returns the address of the client of a request that has arrived from `peer`.
     ///
     /// Each proxy appends the address of its own peer, so the client is the rightmost address that is not
     /// trusted. The entries before it come from the client, and are ignored. If an entry is not an address,
-    /// the result is the proxy that wrote it.
+    /// the result is the proxy that wrote it. With [`hops`](TrustedProxies::hops), the result is `peer` if
+    /// the entry of the outermost proxy is missing or is not an address.
     ///
     /// A warning is logged if requests seem to come through a proxy that is not trusted or names no client.
     pub fn client(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
@@ -46,6 +67,11 @@ impl TrustedProxies {
         let entries = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
         let mut entries = entries.map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty()).rev().peekable();
         let mut client = peer.to_canonical();
+        if let Some(inner_proxies) = self.hops.checked_sub(1) {
+            let named = entries.nth(inner_proxies).and_then(parse_entry);
+            self.suspicions.record(client, named.is_none().then_some(Suspicion::NoClient));
+            return named.map_or(client, |named| named.to_canonical());
+        }
         let mut has_hop = false;
         let suspicion = loop {
             if !self.networks.iter().any(|network| network.contains(client)) {
@@ -82,6 +108,9 @@ impl FromStr for TrustedProxies {
     type Err = InvalidProxy;
 
     fn from_str(text: &str) -> Result<TrustedProxies, InvalidProxy> {
+        if let Ok(count) = text.trim().parse() {
+            return Ok(TrustedProxies::hops(count));
+        }
         let mut networks = Vec::new();
         for entry in text.split(',').flat_map(str::split_whitespace) {
             match Network::parse(entry) {
@@ -92,7 +121,7 @@ impl FromStr for TrustedProxies {
                 }
             }
         }
-        Ok(TrustedProxies { networks: networks.into(), suspicions: Arc::default() })
+        Ok(TrustedProxies { networks: networks.into(), ..TrustedProxies::default() })
     }
 }
 
@@ -112,7 +141,7 @@ impl fmt::Display for InvalidProxy {
         write!(
             f,
             "cannot trust {:?} as a proxy, because {cause}: list your proxies like `10.0.0.0/8, \
-             2001:db8::1`, or write `private`",
+             2001:db8::1`, write `private`, or give only their number",
             self.entry
         )
     }

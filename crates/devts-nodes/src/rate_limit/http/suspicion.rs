@@ -24,7 +24,7 @@ pub(super) struct Suspicions {
 }
 
 impl Suspicions {
-    #[expect(clippy::disallowed_macros, reason = "there is no node here, and `is_due` bounds the lines")]
+    #[expect(clippy::disallowed_macros, reason = "an extractor has no node, and `is_due` bounds the lines")]
     pub(super) fn record(&self, address: IpAddr, suspicion: Option<Suspicion>) {
         let Some(suspicion) = suspicion else { return self.streak.store(0, Relaxed) };
         let is_certain =
@@ -49,7 +49,7 @@ impl Suspicions {
 
 /// Counts an occurrence, and returns whether to log it. That is the case for the 1st, 16th, 256th and so on,
 /// which limits the log without a node or a clock.
-pub(super) fn is_due(occurrences: &AtomicU64) -> bool {
+fn is_due(occurrences: &AtomicU64) -> bool {
     let count = occurrences.fetch_add(1, Relaxed) + 1;
     count.is_power_of_two() && count.trailing_zeros().is_multiple_of(4)
 }

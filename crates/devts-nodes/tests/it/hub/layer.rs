@@ -85,8 +85,19 @@ fn client_is_the_rightmost_untrusted_address_in_any_notation() {
 }
 
 #[test]
+fn number_of_hops_selects_an_entry_whatever_the_addresses_are() {
+    let lines: &[&[u8]] = &[b"\xff, 10.8.8.8, 203.0.113.7:50312", b"198.51.100.1"];
+    let peer = "198.51.100.2";
+    for (hops, expected) in [peer, "198.51.100.1", "203.0.113.7", "10.8.8.8", peer, peer].iter().enumerate() {
+        assert_eq!(client(&TrustedProxies::hops(hops), peer, lines), *expected);
+        assert_eq!(client(&hops.to_string().parse().unwrap(), peer, lines), *expected);
+    }
+    assert!("1, 10.0.0.0/8".parse::<TrustedProxies>().is_err());
+}
+
+#[test]
 fn invalid_and_unbounded_proxy_ranges_are_refused() {
-    for text in ["1", "proxy", "10.0.0.0/33", "::1/129", "10.0.0.0/", "10.0.0.1:80", "0.0.0.0/0", "::/0"] {
+    for text in ["-1", "proxy", "10.0.0.0/33", "::1/129", "10.0.0.0/", "10.0.0.1:80", "0.0.0.0/0", "::/0"] {
         assert!(text.parse::<TrustedProxies>().unwrap_err().to_string().contains(text), "{text}");
     }
     let private = "private".parse().unwrap();
