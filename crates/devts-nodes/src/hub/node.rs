@@ -103,9 +103,13 @@ impl Host for Hub {
 impl Hub {
     /// Sets how many rate limit keys this hub can store. The default is 2 000 000.
     ///
-    /// A key is stored from its first check until its bucket is full again, and is never evicted earlier. One
+    /// A key is stored from its first check until its bucket is full again, and no new key evicts it. One
     /// limiter can use up to half of the capacity that the other limiters leave free. Beyond that, checks of
     /// its new keys fail with [`HubError::TooManyKeys`](crate::HubError::TooManyKeys).
+    ///
+    /// Keys that the instance takes over from others have separate space, of twice the capacity. If that
+    /// overflows, the keys that are closest to a full bucket are dropped, which is logged. A limiter also
+    /// gets no new keys while its total, including those keys, is four fifths of the capacity.
     ///
     /// ```
     /// let hub = devts_nodes::Hub::default().rate_limit_capacity(10_000_000);

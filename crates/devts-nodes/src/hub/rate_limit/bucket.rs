@@ -78,7 +78,7 @@ impl Bucket {
 
     pub(super) fn refund(&mut self, permits: u32, rate: Rate, now: Nanos) -> Verdict {
         self.full_at = self.full_at.saturating_sub(rate.time_for(permits)).max(now);
-        self.refunds = self.refunds.saturating_add(1);
+        self.refunds = self.refunds.saturating_add((permits > 0).into());
         Verdict::Allowed { remaining: self.remaining(rate, now) }
     }
 
@@ -94,6 +94,14 @@ impl Bucket {
             Verdict::Allowed { .. } | Verdict::TooManyKeys => return,
         };
         self.set_full_at(now.saturating_add(full_in));
+    }
+
+    /// Lowers a new bucket to the level that another hub had before its verdict on one permit.
+    pub(super) fn adopt_level_before(&mut self, verdict: Verdict, rate: Rate, now: Nanos) {
+        self.adopt(verdict, rate, now);
+        if let Verdict::Allowed { .. } = verdict {
+            self.full_at = self.full_at.saturating_sub(rate.interval).max(now);
+        }
     }
 
     /// Combines two versions of a bucket. If one descends from the other, the result is the descendant.

@@ -1,13 +1,14 @@
 //! The buckets that this hub stores, within its capacity.
 //!
-//! A full bucket is the same as no bucket, so it can be removed. No other bucket of the hub's own keys is
-//! ever removed, because that would reset a limit. A bucket that has been handed over stays as a *copy*, in
-//! case its new owner fails. Copies are evicted when their space is needed.
+//! A full bucket is the same as no bucket, so it can be removed. Removing any other bucket of the hub's own
+//! keys would reset a limit, so new keys are refused instead. A hand-over cannot be refused, and therefore
+//! has space of its own. A bucket that has been handed over stays as a *copy*, in case its new owner fails.
+//! Copies are evicted when their space is needed.
 
 use super::bucket::{Bucket, Nanos, Rate, nanos};
 use super::events::{BucketId, Check, LimiterId, Operation, Record, Verdict};
 use devts::Cluster;
-use devts::toolkit::report_usage;
+use devts::toolkit::{report_usage, warn_throttled};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -17,14 +18,24 @@ use std::time::Duration;
 const EXPIRED_PER_CHECK: usize = 2;
 /// How many full buckets each tick removes. It bounds the duration of that turn.
 const EXPIRED_PER_TICK: usize = 20_000;
-/// How many times the free space a limiter may use through hand-overs, which is three quarters of the
-/// capacity. It exceeds the share for new keys, so that a full hub can still take over from another.
-const HAND_OVER_SHARE: usize = 3;
+/// How many times the capacity the inherited buckets may use.
+const INHERITED_FACTOR: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    Own,
+    /// The key was new when this hub first decided for it.
+    Created,
+    /// This hub has taken the key over from another.
+    Inherited,
+    /// This hub has handed the key over.
     Copy,
+}
+
+/// How many buckets of its own keys the hub has for one limiter.
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    created: usize,
+    total: usize,
 }
 
 type Expiry = BTreeSet<(Nanos, BucketId)>;
@@ -33,20 +44,24 @@ type Expiry = BTreeSet<(Nanos, BucketId)>;
 pub(super) struct Buckets {
     pub(super) capacity: usize,
     buckets: BTreeMap<BucketId, (Bucket, Role)>,
-    /// Invariant: `own` and `copies` contain exactly the `expires_at` and the id of each bucket in that role.
-    own: Expiry,
+    /// Invariant: these three contain exactly the `expires_at` and the id of each bucket in their role.
+    created: Expiry,
+    inherited: Expiry,
     copies: Expiry,
-    /// The number of own buckets of each limiter that has any.
-    counts: BTreeMap<LimiterId, usize>,
+    /// It has no entries with a total of 0.
+    counts: BTreeMap<LimiterId, Count>,
     /// The id and the name of the limiter with the most buckets, among those that are being checked.
     largest: (LimiterId, String),
     denied: u64,
     overflows: u64,
+    /// The inherited buckets that were evicted, and how many of them have been logged.
+    dropped: u64,
+    dropped_and_logged: u64,
 }
 
 impl Buckets {
     pub(super) fn is_empty(&self) -> bool {
-        self.own.is_empty()
+        self.counts.is_empty()
     }
 
     pub(super) fn get(&self, id: BucketId, now: Duration) -> Option<Bucket> {
@@ -83,29 +98,34 @@ impl Buckets {
         if bucket.expires_at <= nanos(now) {
             return Some(result);
         }
-        if !self.has_space_for(id, bucket.limiter, 1) {
-            return None;
+        let role = match self.buckets.get(&id) {
+            None => (self.free_for(bucket.limiter) > 0).then_some(Role::Created),
+            Some(_) => Some(self.role_of_own(id)),
+        };
+        if let Some(role) = role {
+            self.store(id, bucket, role);
         }
-        self.store(id, bucket, Role::Own);
-        if bucket.limiter != self.largest.0 && self.count(bucket.limiter) > self.count(self.largest.0) {
+        if bucket.limiter != self.largest.0
+            && self.count(bucket.limiter).total > self.count(self.largest.0).total
+        {
             self.largest = (bucket.limiter, check.limiter.clone());
         }
-        Some(result)
+        role.map(|_| result)
     }
 
     pub(super) fn export(&self, id: BucketId, now: Duration) -> Option<Record> {
         self.get(id, now).map(|bucket| bucket.to_record(id, nanos(now)))
     }
 
-    /// Merges a bucket from another hub. Returns `false` if there is no capacity for it.
-    pub(super) fn import(&mut self, record: &Record, now: Duration) -> bool {
-        let received = Bucket::from_record(record, nanos(now));
-        let bucket = self.get(record.id, now).map_or(received, |bucket| bucket.merge(received, nanos(now)));
-        let has_space = self.has_space_for(record.id, bucket.limiter, HAND_OVER_SHARE);
-        if has_space {
-            self.store(record.id, bucket, Role::Own);
+    /// Merges buckets from another hub.
+    pub(super) fn import(&mut self, records: &[Record], now: Duration) {
+        for record in records {
+            self.expire(nanos(now), EXPIRED_PER_CHECK);
+            let received = Bucket::from_record(record, nanos(now));
+            let bucket =
+                self.get(record.id, now).map_or(received, |bucket| bucket.merge(received, nanos(now)));
+            self.store(record.id, bucket, self.role_of_own(record.id));
         }
-        has_space
     }
 
     /// Lists the buckets after `cursor`, in the order of their ids.
@@ -123,15 +143,26 @@ impl Buckets {
     /// Frees the buckets of idle keys, and updates the gauges.
     pub(super) fn tick(&mut self, cluster: &Cluster) {
         self.expire(nanos(cluster.now()), EXPIRED_PER_TICK);
-        let keys = self.own.len() as u64;
+        let keys = (self.created.len() + self.inherited.len()) as u64;
         cluster.set_gauge("devts_hub_rate_limit_keys", "rate limit keys that this node stores", keys);
         cluster.set_gauge("devts_hub_rate_limit_denied", "checks that this node denied", self.denied);
         let text = "checks that failed because this node had no capacity for a new key";
         cluster.set_gauge("devts_hub_rate_limit_overflows", text, self.overflows);
+        let text = "keys that this node could not take over because it had no capacity";
+        cluster.set_gauge("devts_hub_rate_limit_dropped", text, self.dropped);
+        let dropped = self.dropped - std::mem::replace(&mut self.dropped_and_logged, self.dropped);
+        if dropped > 0 {
+            let text = format!(
+                "cannot take over {dropped} rate limit keys from other instances, because this one has no \
+                 capacity for them. The least used keys start with a full bucket. Raise \
+                 `Hub::rate_limit_capacity`"
+            );
+            warn_throttled(cluster, "devts::hub", "rate limit keys dropped", text);
+        }
 
         // The largest limiter reaches its share long before the hub reaches its capacity.
-        let used = self.count(self.largest.0);
-        let share = used.saturating_add(self.free()).div_ceil(2);
+        let used = self.count(self.largest.0).total;
+        let share = used.saturating_add(self.free_for(self.largest.0));
         report_usage(cluster, "rate_limit_keys", used as u64, share as u64, || {
             format!(
                 "At the limit, checks of new keys of the rate limiter {:?} fail. Look for a flood of keys, \
@@ -141,18 +172,29 @@ impl Buckets {
         });
     }
 
-    fn count(&self, limiter: LimiterId) -> usize {
-        self.counts.get(&limiter).copied().unwrap_or(0)
+    fn count(&self, limiter: LimiterId) -> Count {
+        self.counts.get(&limiter).copied().unwrap_or_default()
     }
 
-    fn free(&self) -> usize {
-        self.capacity.saturating_sub(self.own.len())
+    /// Returns how many new keys a limiter may add.
+    ///
+    /// It may grow while it has created fewer buckets than there is free space, so a flood of keys takes at
+    /// most half of the capacity, and leaves the rest to the other limiters. The bound on its total keeps a
+    /// flood from growing with every deployment: the buckets of two flooded hubs fit among the inherited ones
+    /// of a third, with a margin for the uneven distribution of keys.
+    fn free_for(&self, limiter: LimiterId) -> usize {
+        let Count { created, total } = self.count(limiter);
+        let free = self.capacity.saturating_sub(self.created.len());
+        let max_total = self.capacity - self.capacity / 5;
+        free.saturating_sub(created).div_ceil(2).min(max_total.saturating_sub(total))
     }
 
-    /// A limiter may grow while it uses less than `share` times the remaining free space. With a share of 1,
-    /// a flood of keys takes at most half of the capacity, and leaves the rest to the other limiters.
-    fn has_space_for(&self, id: BucketId, limiter: LimiterId, share: usize) -> bool {
-        self.count(limiter) < self.free().saturating_mul(share) || self.buckets.contains_key(&id)
+    /// Returns the role for the bucket of a key that this hub owns, and that is not new.
+    fn role_of_own(&self, id: BucketId) -> Role {
+        match self.buckets.get(&id) {
+            Some((_, Role::Created)) => Role::Created,
+            _ => Role::Inherited,
+        }
     }
 
     fn store(&mut self, id: BucketId, bucket: Bucket, role: Role) {
@@ -166,18 +208,30 @@ impl Buckets {
             self.remove(copy);
         }
         self.expiry(role).insert((bucket.expires_at, id));
-        if role == Role::Own {
-            *self.counts.entry(bucket.limiter).or_default() += 1;
+        if role != Role::Copy {
+            let count = self.counts.entry(bucket.limiter).or_default();
+            count.total += 1;
+            count.created += usize::from(role == Role::Created);
         }
         self.buckets.insert(id, (bucket, role));
+        // The bucket that would be full first has the least to lose.
+        if self.inherited.len() > self.capacity.saturating_mul(INHERITED_FACTOR)
+            && let Some(&(_, least_used)) = self.inherited.first()
+        {
+            self.remove(least_used);
+            self.dropped += 1;
+        }
     }
 
     fn remove(&mut self, id: BucketId) {
         let Some((bucket, role)) = self.buckets.remove(&id) else { return };
         self.expiry(role).remove(&(bucket.expires_at, id));
-        if role == Role::Own {
+        if role != Role::Copy {
             match self.counts.get_mut(&bucket.limiter) {
-                Some(count) if *count > 1 => *count -= 1,
+                Some(count) if count.total > 1 => {
+                    count.total -= 1;
+                    count.created -= usize::from(role == Role::Created);
+                }
                 _ => _ = self.counts.remove(&bucket.limiter),
             }
         }
@@ -185,14 +239,15 @@ impl Buckets {
 
     fn expiry(&mut self, role: Role) -> &mut Expiry {
         match role {
-            Role::Own => &mut self.own,
+            Role::Created => &mut self.created,
+            Role::Inherited => &mut self.inherited,
             Role::Copy => &mut self.copies,
         }
     }
 
     /// Removes up to `max` buckets of each role that are full again.
     fn expire(&mut self, now: Nanos, max: usize) {
-        for role in [Role::Own, Role::Copy] {
+        for role in [Role::Created, Role::Inherited, Role::Copy] {
             for _ in 0..max {
                 match self.expiry(role).first() {
                     Some(&(expires_at, id)) if expires_at <= now => self.remove(id),
@@ -252,7 +307,7 @@ mod tests {
         let newcomer = five_per_minute("login", 10_000);
         assert_eq!(buckets.check(&newcomer, 13 * SECOND), Verdict::Allowed { remaining: 4 });
         buckets.expire(nanos(61 * SECOND), usize::MAX);
-        assert!(buckets.buckets.is_empty() && buckets.own.is_empty() && buckets.counts.is_empty());
+        assert!(buckets.buckets.is_empty() && buckets.created.is_empty() && buckets.counts.is_empty());
     }
 
     #[test]

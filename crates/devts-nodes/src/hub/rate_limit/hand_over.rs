@@ -13,8 +13,10 @@ use log::Level;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How many buckets one step of a sweep examines. It bounds the duration of a turn and the data in flight.
+/// How many buckets one step of a sweep examines. It bounds the duration of a turn.
 const BUCKETS_PER_STEP: usize = 8 * RECORDS_PER_MESSAGE;
+/// Overlaps the round trips of slow links, and bounds the data that checks may have to queue behind.
+const STEPS_IN_FLIGHT: usize = 4;
 /// The pause after a failed request. Requests are retried until the peer leaves the view.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a stop waits for the hand-over.
@@ -24,9 +26,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Sweep {
     /// The epoch of the roster that is being swept for.
     epoch: u64,
-    /// The last bucket that is known to be at its owner.
+    /// The last bucket that has been examined. A step that fails moves it back.
     cursor: Option<BucketId>,
-    is_sending: bool,
+    steps_in_flight: usize,
     stop_guard: Option<StopGuard>,
 }
 
@@ -60,10 +62,11 @@ impl RateLimits {
     /// Does whatever the hand-over needs next. It is idempotent, and is called after anything has changed.
     pub(crate) fn advance(&mut self, cx: &Context<impl Host>) {
         self.roster.refresh(cx);
-        if !self.roster.progress.has_swept && !self.sweep.is_sending {
+        if !self.roster.progress.has_swept && self.sweep.steps_in_flight < STEPS_IN_FLIGHT {
             self.sweep_step(cx);
         }
         self.notify_peers(cx);
+        self.serve_waiting(cx);
         if self.roster.progress.is_leaving && self.may_stop(cx) {
             self.sweep.stop_guard = None;
         }
@@ -81,7 +84,7 @@ impl RateLimits {
     pub(crate) fn receive(&mut self, hand_over: HandOver, cx: &Context<impl Host>) -> Progress {
         self.roster.refresh(cx);
         if self.roster.learn(cx.origin(), Ok(hand_over.progress), cx) {
-            self.import(&hand_over.records, cx);
+            self.buckets.import(&hand_over.records, cx.now());
         }
         // `advance` may see a newer view, and the response must name the roster that decided the acceptance.
         let progress = self.roster.progress;
@@ -115,12 +118,24 @@ impl RateLimits {
         if !self.buckets.is_empty() && !self.roster.owners_agree(cx.id()) {
             return;
         }
-        let step: Vec<_> = self.buckets.after(self.sweep.cursor).take(BUCKETS_PER_STEP).collect();
+        let start = self.sweep.cursor;
+        let step: Vec<_> = self.buckets.after(start).take(BUCKETS_PER_STEP).collect();
         let outgoing = self.sort_out(&step, cx);
-        if outgoing.is_empty() && step.len() < BUCKETS_PER_STEP {
-            return self.roster.finish_sweep();
+        self.sweep.cursor = step.last().map(|(id, _)| *id).or(start);
+        if step.len() == BUCKETS_PER_STEP {
+            // The next step gets a turn of its own.
+            then(cx, std::future::ready(()), |_, _, ()| {});
         }
-        let cursor = step.last().map(|(id, _)| *id);
+        if !outgoing.is_empty() {
+            self.send_step(start, outgoing, cx);
+        } else if step.len() < BUCKETS_PER_STEP && self.sweep.steps_in_flight == 0 {
+            self.roster.finish_sweep();
+        }
+    }
+
+    /// Sends the buckets of the step that has started after `start`.
+    fn send_step(&mut self, start: Option<BucketId>, outgoing: Outgoing, cx: &Context<impl Host>) {
+        let epoch = self.roster.epoch;
         let progress = self.roster.progress;
         let mut requests = Vec::new();
         for (&owner, records) in &outgoing {
@@ -130,17 +145,18 @@ impl RateLimits {
                 requests.push(async move { (owner, request.await) });
             }
         }
-        self.sweep.is_sending = true;
+        self.sweep.steps_in_flight += 1;
         then(cx, join_all(requests), move |limits, cx, reports| {
-            limits.sweep.is_sending = false;
+            limits.sweep.steps_in_flight -= 1;
             let mut is_accepted = true;
             for (owner, report) in reports {
                 is_accepted &= limits.roster.learn(owner, report, cx);
             }
-            // Otherwise the step is repeated, which is harmless because merging is idempotent.
             if is_accepted && limits.roster.epoch == epoch {
                 outgoing.values().flatten().for_each(|record| limits.buckets.set_role(record.id, Role::Copy));
-                limits.sweep.cursor = cursor;
+            } else {
+                // This may repeat later steps too, which is harmless because merging is idempotent.
+                limits.sweep.cursor = limits.sweep.cursor.min(start);
             }
         });
     }
@@ -152,13 +168,13 @@ impl RateLimits {
         for &(id, role) in step {
             let owner = self.roster.owner(id.placement);
             match (role, owner.node == cluster.id()) {
-                (Role::Copy, true) => self.buckets.set_role(id, Role::Own),
-                (Role::Own, false) => {
+                (Role::Copy, true) => self.buckets.set_role(id, Role::Inherited),
+                (Role::Created | Role::Inherited, false) => {
                     if let Some(record) = self.buckets.export(id, now) {
                         outgoing.entry(owner).or_default().push(record);
                     }
                 }
-                (Role::Own, true) | (Role::Copy, false) => {}
+                (Role::Created | Role::Inherited, true) | (Role::Copy, false) => {}
             }
         }
         outgoing

@@ -7,9 +7,9 @@
 //! A refund cannot be repeated there, so a refunded bucket is no longer shared.
 
 use super::events::{Check, Operation, Outcome, Verdict};
-use super::requests::Pending;
 use super::route::{DEFAULT_TIMEOUT, Route};
 use super::state::{Host, RateLimits, then};
+use super::waiting::Pending;
 use crate::network::scale_timeout;
 use devts::handlers::Reply;
 use devts::{Cluster, Context, NodeId};
@@ -40,8 +40,11 @@ impl RateLimits {
             (Operation::Take(1), _) if bucket.is_none_or(|bucket| bucket.refunds == 0) => {
                 self.take_from_both(hub, pending, cx);
             }
-            (_, None) => probe_and_decide(hub, pending, cx),
-            (_, Some(_)) => self.decide_alone(pending, cx),
+            // A probe takes a permit there, which an operation on no permits must not do.
+            (Operation::Take(1..) | Operation::Refund(1..), None) if !pending.is_probed => {
+                probe(hub, pending, cx)
+            }
+            _ => self.decide_alone(pending, cx),
         }
     }
 
@@ -58,25 +61,35 @@ impl RateLimits {
                 Some(denied @ Verdict::Denied { .. }) => denied,
                 Some(Verdict::TooManyKeys) | None => local,
             };
-            limits.buckets.update(&pending.bucket, pending.id, cx.now(), |bucket, rate, now| {
-                bucket.adopt(verdict, rate, now);
-            });
+            if limits.owns(&pending, cx) {
+                limits.buckets.update(&pending.bucket, pending.id, cx.now(), |bucket, rate, now| {
+                    // The verdict is older than a refund that has arrived in the meantime.
+                    if bucket.refunds == 0 {
+                        bucket.adopt(verdict, rate, now);
+                    }
+                });
+            }
             pending.reply.send(Outcome::Decided(verdict));
         });
+    }
+
+    fn owns(&self, pending: &Pending, cluster: &Cluster) -> bool {
+        self.roster.owner(pending.id.placement).node == cluster.id()
     }
 }
 
 /// Starts a new bucket at the level that it has at `hub`, which only taking a permit reveals.
-fn probe_and_decide(hub: NodeId, pending: Pending, cx: &Context<impl Host>) {
+fn probe(hub: NodeId, pending: Pending, cx: &Context<impl Host>) {
     then(cx, take_one(hub, &pending, cx), move |limits, cx, verdict| {
         // Of concurrent probes only the first counts, because the later ones also see its permit.
-        if let Some(verdict) = verdict.filter(|_| limits.buckets.get(pending.id, cx.now()).is_none()) {
+        let is_first = limits.buckets.get(pending.id, cx.now()).is_none();
+        if let Some(verdict) = verdict.filter(|_| is_first && limits.owns(&pending, cx)) {
             limits.buckets.update(&pending.bucket, pending.id, cx.now(), |bucket, rate, now| {
-                bucket.adopt(verdict, rate, now);
-                bucket.refund(matches!(verdict, Verdict::Allowed { .. }).into(), rate, now);
+                bucket.adopt_level_before(verdict, rate, now);
             });
         }
-        limits.decide_alone(pending, cx);
+        // The roster may have changed during the probe.
+        limits.dispatch(Pending { is_probed: true, ..pending }, cx);
     });
 }
 

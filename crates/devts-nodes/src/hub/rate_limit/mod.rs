@@ -14,6 +14,7 @@
 //!
 //! A stopping hub removes itself from the roster, and stays until it has swept. If the hubs do not agree
 //! before a request is about to time out, the hub that has the request decides with the bucket that it has.
+//! A refund fails instead, because the bucket that arrives later could undo it.
 
 mod bucket;
 mod buckets;
@@ -24,3 +25,4 @@ mod requests;
 mod roster;
 pub(crate) mod route;
 pub(crate) mod state;
+mod waiting;

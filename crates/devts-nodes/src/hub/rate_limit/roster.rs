@@ -2,6 +2,7 @@
 
 use super::events::Progress;
 use super::route::Bypassed;
+use super::waiting::Ticket;
 use crate::hash::hash_words;
 use devts::errors::RequestError;
 use devts::membership::Life;
@@ -17,6 +18,9 @@ pub(super) struct Peer {
     /// The version of this hub's progress that the peer has received.
     pub(super) acknowledged: u64,
     pub(super) is_being_notified: bool,
+    /// The last waiting operation for whose key the peer has stopped deciding, and has sent its bucket.
+    pub(super) fetched: Ticket,
+    pub(super) is_fetching: bool,
 }
 
 #[derive(Debug, Default)]

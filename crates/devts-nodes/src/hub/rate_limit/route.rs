@@ -1,10 +1,12 @@
 //! Takes an operation to the owner of its bucket. This runs in the caller's task.
 
-use super::events::{Apply, Check, Operation, Outcome, Verdict};
+use super::events::{Apply, Check, Fetch, Operation, Outcome, Progress, Verdict};
 use devts::errors::RequestError;
-use devts::membership::GUEST;
+use devts::membership::{GUEST, Life};
 use devts::toolkit::{Backoff, extension};
 use devts::{Cluster, NodeId};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +24,25 @@ impl Bypassed {
 
     fn get(&self) -> Vec<NodeId> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// The hubs that a guest has found to run the last release. It has no roster that could bypass them.
+#[derive(Default)]
+struct LastRelease(Mutex<BTreeSet<Life>>);
+
+impl LastRelease {
+    fn insert(&self, hub: NodeId, cluster: &Cluster) {
+        let life = cluster.view().member(hub).map(|hub| hub.life());
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(life);
+    }
+
+    /// Forgets the processes that have left the view, and returns the rest.
+    fn get(&self, cluster: &Cluster) -> Vec<NodeId> {
+        let view = cluster.view();
+        let mut lives = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        lives.retain(|life| view.member(life.node).is_some_and(|hub| hub.life() == *life));
+        lives.iter().map(|life| life.node).collect()
     }
 }
 
@@ -45,7 +66,7 @@ impl Route {
         let elapsed = || self.cluster.now().saturating_sub(started);
         let mut backoff = BACKOFF;
         let mut redirect = None;
-        let mut last_release = Vec::new();
+        let mut last_release = self.known_last_release();
         loop {
             let error = match redirect.take().or_else(|| self.owner(&last_release)) {
                 Some(hub) => match self.request(hub, elapsed()).await {
@@ -56,6 +77,10 @@ impl Route {
                     }
                     Err(NoHandler { .. }) if !last_release.contains(&hub) => {
                         last_release.push(hub);
+                        if self.cluster.kind() == GUEST {
+                            self.survey(hub, self.timeout.saturating_sub(elapsed()) / 2).await;
+                            last_release.extend(self.known_last_release());
+                        }
                         continue;
                     }
                     // The hub that has redirected here will soon find out too.
@@ -82,6 +107,29 @@ impl Route {
             }
             self.cluster.sleep(delay).await;
         }
+    }
+
+    fn known_last_release(&self) -> Vec<NodeId> {
+        extension::<LastRelease>(&self.cluster).get(&self.cluster)
+    }
+
+    /// Remembers that `found` runs the last release, and tests all other hubs in one round trip, with a fetch
+    /// that has no effect.
+    async fn survey(&self, found: NodeId, timeout: Duration) {
+        let remember = |hub| extension::<LastRelease>(&self.cluster).insert(hub, &self.cluster);
+        remember(found);
+        let known = self.known_last_release();
+        let hubs: Vec<NodeId> =
+            self.cluster.view().owners(&self.kind, self.bucket.placement()).map(|hub| hub.id).collect();
+        let queries = hubs.into_iter().filter(|hub| !known.contains(hub)).map(|hub| async move {
+            let fetch = Fetch { progress: Progress::default(), ids: Vec::new() };
+            if let Err(RequestError::NoHandler { .. }) =
+                self.cluster.request(hub, fetch).timeout(timeout).await
+            {
+                remember(hub);
+            }
+        });
+        join_all(queries).await;
     }
 
     /// Returns the likely owner. Only a guest can find none, because a hub is a candidate itself.

@@ -1,12 +1,10 @@
 //! [`RateLimits`], the state that a hub has for rate limits.
 
 use super::buckets::Buckets;
-use super::events::Record;
 use super::hand_over::Sweep;
-use super::requests::Waiting;
 use super::roster::Roster;
-use devts::toolkit::warn_throttled;
-use devts::{Cluster, Context, Node};
+use super::waiting::Waiting;
+use devts::{Context, Node};
 
 /// The node that contains the [`RateLimits`].
 pub(crate) trait Host: Node {
@@ -19,8 +17,6 @@ pub(crate) struct RateLimits {
     pub(super) roster: Roster,
     pub(super) sweep: Sweep,
     pub(super) waiting: Waiting,
-    /// The handed-over buckets for which there was no capacity.
-    dropped: u64,
 }
 
 impl RateLimits {
@@ -31,23 +27,8 @@ impl RateLimits {
     pub(crate) fn tick(&mut self, cx: &Context<impl Host>) {
         self.advance(cx);
         self.buckets.tick(cx);
-        let text = "keys that this node could not take over because it had no capacity";
-        cx.set_gauge("devts_hub_rate_limit_dropped", text, self.dropped);
         let text = "checks that this node decided without waiting for the end of a hand-over";
         cx.set_gauge("devts_hub_rate_limit_unconfirmed", text, self.waiting.unconfirmed);
-    }
-
-    pub(super) fn import(&mut self, records: &[Record], cluster: &Cluster) {
-        let now = cluster.now();
-        let dropped = records.iter().filter(|record| !self.buckets.import(record, now)).count();
-        if dropped > 0 {
-            self.dropped += dropped as u64;
-            let text = format!(
-                "cannot take over {dropped} rate limit keys from another instance, because this one has no \
-                 capacity for them. They start with a full bucket. Raise `Hub::rate_limit_capacity`"
-            );
-            warn_throttled(cluster, "devts::hub", "rate limit keys dropped", text);
-        }
     }
 }
 

@@ -6,6 +6,7 @@ use devts_nodes::rate_limit::RateLimiter;
 use devts_nodes::{Hub, HubHandle};
 use futures_util::future::try_join_all;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
@@ -84,6 +85,12 @@ impl Fleet {
     pub(super) fn fail(&self, index: usize, fault: fn(MachineId) -> Fault) {
         let instance = self.serving.with(|serving| serving.remove(index));
         self.world.apply(&fault(instance.machine.id())).unwrap();
+    }
+
+    /// Sets the latency, in each direction, between a machine and `others`. Machines count from 0.
+    pub(super) fn slow(&self, machine: usize, others: Range<usize>, latency: Duration) {
+        let others: Vec<_> = others.map(MachineId).collect();
+        self.world.apply(&Fault::slow(MachineId(machine), others, latency)).unwrap();
     }
 
     /// Checks each of `users` keys once, spread over all hubs, and returns how many checks were allowed.

@@ -5,10 +5,11 @@ use super::{MILLISECOND, SECOND};
 use crate::logs;
 use devts::Result;
 use devts::sim::{Fault, MachineId};
-use devts_nodes::Hub;
 use devts_nodes::rate_limit::Decision;
+use devts_nodes::{Hub, HubError};
 use futures_util::future::{try_join, try_join_all, try_join3};
 use std::cell::Cell;
+use std::time::Duration;
 
 const USERS: usize = 30;
 
@@ -139,17 +140,90 @@ fn rolling_restart_over_slow_links_with_wrong_wall_clocks_changes_no_answer() {
     });
 }
 
+/// Returns the first `count` keys that the second hub takes over when the first one stops.
+fn keys_moving_to_second_hub(fleet: &Fleet, limiter: &str, count: usize) -> Vec<String> {
+    let view = fleet.hub(0).node().view();
+    let hubs = [0, 1].map(|index| fleet.hub(index).node().id());
+    let moves =
+        |key: &String| view.owners("hub", format!("{limiter}/{key}")).map(|hub| hub.id).take(2).eq(hubs);
+    (0..usize::MAX).map(|key| key.to_string()).filter(moves).take(count).collect()
+}
+
+#[test]
+fn steady_checks_get_their_buckets_from_the_former_owner_while_another_instance_is_silent() {
+    for timeout in [SECOND, 200 * MILLISECOND] {
+        fleet(1, 3, async |fleet| {
+            let keys = keys_moving_to_second_hub(fleet, "once", 150);
+            let limiter = fleet.hub(1).rate_limiter("once", 1, DAY).timeout(timeout);
+            try_join_all(keys.iter().map(|key| limiter.check(key))).await?;
+            fleet.slow(0, 1..2, 20 * MILLISECOND);
+            fleet.fail(2, Fault::power_off);
+            let checks = keys.iter().zip(0..).map(async |(key, index)| {
+                fleet.world.sleep(200 * MILLISECOND + 10 * MILLISECOND * index).await;
+                assert!(!limiter.check(key).await?.is_allowed(), "check {index} within {timeout:?}");
+                Result::Ok(())
+            });
+            let leaver = fleet.hub(0);
+            try_join(try_join_all(checks), async { Ok(leaver.node().stop().await?) }).await?;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn reset_fails_if_its_bucket_does_not_arrive_in_time() {
+    fleet(1, 3, async |fleet| {
+        let user = keys_moving_to_second_hub(fleet, "sms", 1).remove(0);
+        let limiter = codes(&fleet.hub(1));
+        assert!(limiter.check_n(&user, 5).await?.is_allowed());
+        fleet.slow(0, 1..2, 100 * MILLISECOND);
+        fleet.fail(2, Fault::power_off);
+        let reset = async {
+            fleet.world.sleep(1500 * MILLISECOND).await;
+            Ok(limiter.clone().timeout(100 * MILLISECOND).reset(&user).await)
+        };
+        let (reset, ()) = try_join(reset, fleet.stop(0)).await?;
+        assert!(matches!(reset, Err(HubError::Unavailable(_))), "{reset:?}");
+        fleet.world.sleep(5 * SECOND).await;
+        limiter.reset(&user).await?;
+        assert!(limiter.check_n(&user, 5).await?.is_allowed());
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn steps_of_a_large_hand_over_share_their_round_trips() {
+    const LATENCY: Duration = Duration::from_millis(150);
+    let time_to_stop = |keys: usize| {
+        let time = Cell::new(Duration::ZERO);
+        fleet(1, 2, async |fleet| {
+            let limiter = fleet.hub(0).rate_limiter("once", 1, DAY);
+            let keys = keys_moving_to_second_hub(fleet, "once", keys);
+            for key in &keys {
+                assert!(limiter.check(key).await?.is_allowed());
+            }
+            fleet.slow(0, 1..2, LATENCY);
+            let started = fleet.world.now();
+            fleet.stop(0).await?;
+            time.set(fleet.world.now() - started);
+            for key in keys.iter().step_by(100) {
+                assert!(!fleet.hub(0).rate_limiter("once", 1, DAY).check(key).await?.is_allowed());
+            }
+            Ok(())
+        });
+        time.get()
+    };
+    let [one_step, four_steps] = [1, 25_000].map(time_to_stop);
+    // One step after the other would take at least three more round trips.
+    assert!(four_steps < one_step + 3 * 2 * LATENCY, "{one_step:?} and {four_steps:?}");
+}
+
 #[test]
 fn silent_instance_delays_a_hand_over_without_failing_the_checks_of_other_owners() {
     fleet(1, 3, async |fleet| {
-        let view = fleet.hub(0).node().view();
-        let leaver = fleet.hub(0).node().id();
         let survivor = fleet.hub(1);
-        let moves_to_survivor = |user: &usize| {
-            let owners = view.owners("hub", format!("sms/{user}")).map(|hub| hub.id);
-            owners.take(2).eq([leaver, survivor.node().id()])
-        };
-        let user = (0..USERS).find(moves_to_survivor).unwrap().to_string();
+        let user = keys_moving_to_second_hub(fleet, "sms", 1).remove(0);
         fleet.exhaust(USERS).await?;
 
         fleet.fail(2, Fault::power_off);

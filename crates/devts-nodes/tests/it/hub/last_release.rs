@@ -139,3 +139,97 @@ fn guest_of_old_hubs_can_only_take_single_permits() {
         Ok(())
     });
 }
+
+/// Starts an old hub on machine 0 and a new one on machine 1, with no permits taken.
+async fn one_of_each(fleet: &Fleet) -> Result<NodeHandle<OldHub>> {
+    let old = fleet.join(OldHub::default()).await?;
+    fleet.start_with(vec![old.address()], Hub::default()).await?;
+    fleet.world.sleep(SECOND).await;
+    Ok(old)
+}
+
+async fn exhaust_through(old: &NodeHandle<OldHub>) -> Result<usize> {
+    Ok(try_join_all((0..5).map(|_| allowed_through(old))).await?.into_iter().sum())
+}
+
+/// Checks each key once with `cost` through the first new hub, and returns how many checks were allowed.
+async fn allowed_with_cost(fleet: &Fleet, cost: u32) -> Result<usize> {
+    let limiter = codes(&fleet.hub(0));
+    let decisions = try_join_all((0..USERS).map(|user| limiter.check_n(user.to_string(), cost))).await?;
+    Ok(decisions.into_iter().filter(|decision| decision.is_allowed()).count())
+}
+
+#[test]
+fn cost_of_zero_takes_no_permit_from_either_release() {
+    fleet(1, 0, async |fleet| {
+        let old = one_of_each(fleet).await?;
+        assert_eq!(allowed_with_cost(fleet, 0).await?, USERS);
+        assert_eq!([exhaust_through(&old).await?, fleet.exhaust(USERS).await?], [5 * USERS, 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn single_checks_stay_shared_after_a_check_with_a_cost() {
+    fleet(1, 0, async |fleet| {
+        let old = one_of_each(fleet).await?;
+        assert_eq!(allowed_with_cost(fleet, 2).await?, USERS);
+        exhaust_through(&old).await?;
+        assert_eq!(fleet.exhaust(USERS).await?, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn late_denial_of_an_old_hub_does_not_undo_a_reset() {
+    fleet(1, 0, async |fleet| {
+        let old = one_of_each(fleet).await?;
+        exhaust_through(&old).await?;
+        fleet.slow(0, 1..2, 100 * MILLISECOND);
+        let resets = (0..USERS).map(async |user| {
+            fleet.world.sleep(50 * MILLISECOND).await;
+            Ok(codes(&fleet.hub(0)).reset(user.to_string()).await?)
+        });
+        try_join(fleet.allowed(USERS), try_join_all(resets)).await?;
+        assert_eq!(fleet.exhaust(USERS).await?, 5 * USERS);
+        Ok(())
+    });
+}
+
+#[test]
+fn cost_is_taken_at_the_new_owner_if_the_key_moves_while_an_old_hub_responds() {
+    fleet(1, 0, async |fleet| {
+        let old = one_of_each(fleet).await?;
+        fleet.start().await?;
+        fleet.world.sleep(SECOND).await;
+        fleet.slow(0, 2..3, 200 * MILLISECOND);
+        let leaver = fleet.hub(1);
+        let stop = async {
+            fleet.world.sleep(50 * MILLISECOND).await;
+            Ok(leaver.node().stop().await?)
+        };
+        assert_eq!(try_join(allowed_with_cost(fleet, 3), stop).await?.0, USERS);
+        assert_eq!(allowed_with_cost(fleet, 3).await?, 0);
+        Ok(old.stop().await?)
+    });
+}
+
+#[test]
+fn guest_of_many_old_hubs_needs_one_round_trip_once_it_knows_them() {
+    const HUBS: usize = 8;
+    const LATENCY: Duration = Duration::from_millis(80);
+    fleet(1, 0, async |fleet| {
+        let first = fleet.join(OldHub::default()).await?;
+        let join = |_| devts::join(first.address(), OldHub::default()).runtime(fleet.new_machine());
+        let _others = try_join_all((1..HUBS).map(join).map(IntoFuture::into_future)).await?;
+        let guest = devts::join(first.address(), Hub::default()).runtime(fleet.new_machine()).guest().await?;
+        fleet.world.sleep(2 * SECOND).await;
+        fleet.slow(HUBS, 0..HUBS, LATENCY);
+        let limiter = codes(&HubHandle::from(guest));
+        assert_eq!(limiter.check("ada").await?, Decision::Allowed { remaining: 4 });
+        let started = fleet.world.now();
+        assert_eq!(limiter.check("ada").await?, Decision::Allowed { remaining: 3 });
+        assert!(fleet.world.now() - started < 4 * LATENCY);
+        Ok(())
+    });
+}

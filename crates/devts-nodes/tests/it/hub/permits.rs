@@ -1,7 +1,7 @@
 //! Tests of costs, refunds and resets, and of the capacity for keys.
 
 use super::SECOND;
-use super::fleet::{DAY, codes, fleet};
+use super::fleet::{DAY, Fleet, codes, fleet};
 use crate::logs;
 use devts::Result;
 use devts_nodes::rate_limit::Decision::{Allowed, Denied};
@@ -90,18 +90,59 @@ fn limiter_is_announced_at_four_fifths_of_its_share() {
     });
 }
 
+async fn start_small(fleet: &Fleet) -> Result {
+    fleet.start_with(fleet.seeds(), Hub::default().rate_limit_capacity(100)).await?;
+    fleet.world.sleep(SECOND).await;
+    Ok(())
+}
+
 #[test]
-fn hand_over_beyond_the_capacity_is_reported_and_starves_no_other_limiter() {
+fn instance_that_has_taken_over_from_another_accepts_new_keys() {
+    fleet(1, 0, async |fleet| {
+        start_small(fleet).await?;
+        start_small(fleet).await?;
+        assert_eq!(fleet.allowed(60).await?, 60);
+        fleet.stop(0).await?;
+        assert_eq!(fleet.allowed(70).await?, 70);
+        Ok(())
+    });
+}
+
+#[test]
+fn flood_during_deployments_resets_no_limit() {
+    fleet(1, 0, async |fleet| {
+        start_small(fleet).await?;
+        start_small(fleet).await?;
+        assert_eq!(fleet.exhaust(20).await?, 100);
+        for round in 0..5 {
+            // The keys of the flood are used as much as those of the victims, and more recently.
+            for key in 0..150 {
+                let check = codes(&fleet.hub(0)).check_n(format!("{round}/{key}"), 5).await;
+                assert!(matches!(check, Ok(Allowed { .. }) | Err(HubError::TooManyKeys)), "{check:?}");
+            }
+            fleet.stop(0).await?;
+            assert!(fleet.hub(0).rate_limiter("search", 5, DAY).check("ada").await?.is_allowed());
+            start_small(fleet).await?;
+            assert_eq!(fleet.allowed(20).await?, 0, "round {round}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn hand_over_beyond_its_bound_keeps_the_most_used_keys_and_starves_no_other_limiter() {
     logs::capture();
     fleet(1, 1, async |fleet| {
-        assert_eq!(fleet.allowed(100).await?, 100);
-        fleet.start_with(fleet.seeds(), Hub::default().rate_limit_capacity(40)).await?;
+        assert_eq!(fleet.exhaust(20).await?, 100);
+        assert_eq!(fleet.allowed(100).await?, 80);
+        fleet.start_with(fleet.seeds(), Hub::default().rate_limit_capacity(15)).await?;
         fleet.stop(0).await?;
         fleet.world.sleep(2 * SECOND).await;
         let gauges = fleet.hub(0).node().stats().await?.gauges;
         let gauge = |name| gauges.iter().find(|gauge| gauge.name == name).unwrap().value;
         assert_eq!([gauge("devts_hub_rate_limit_keys"), gauge("devts_hub_rate_limit_dropped")], [30, 70]);
         assert_eq!(logs::count("cannot take over"), 1);
+        assert_eq!(fleet.allowed(20).await?, 0);
         assert!(fleet.hub(0).rate_limiter("search", 1, DAY).check("ada").await?.is_allowed());
         Ok(())
     });
