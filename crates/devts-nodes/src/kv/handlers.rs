@@ -148,7 +148,10 @@ impl Kv {
         let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        writes.into_iter().for_each(|write| self.apply(write, source));
+        for mut write in writes {
+            self.retain_logout(&mut write);
+            self.apply(write, source);
+        }
         self.confirmations.applied(cx.from(), &self.map);
     }
 

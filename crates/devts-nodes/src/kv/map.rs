@@ -148,11 +148,21 @@ impl KvMap {
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+        self.entries_after(prefix, after).filter_map(|(key, entry)| Some((key, entry.value.as_ref()?)))
+    }
+
+    /// Like [`KvMap::scan_after`], but includes tombstones. The time for a page of these entries does not
+    /// depend on how many keys were deleted.
+    pub fn entries_after<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a str, &'a Entry)> {
         let after = after.filter(|after| *after >= prefix);
         self.table
             .sorted(after.map_or(Bound::Included(prefix), Bound::Excluded))
             .take_while(move |(key, _)| key.starts_with(prefix))
-            .filter_map(|(key, slot)| Some((key, slot.entry().value.as_ref()?)))
+            .map(|(key, slot)| (key, slot.entry()))
     }
 
     /// Returns the number of keys, including tombstones.

@@ -22,12 +22,15 @@ pub(crate) const HIDDEN_PREFIX: &str = "session/(hidden ";
 /// assert!(redact_key("session/q2UpaXhwXGtbm0Tb1Ad-_w").starts_with("session/(hidden "));
 /// ```
 pub fn redact_key(key: &str) -> Cow<'_, str> {
-    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    match key.strip_prefix("session/") {
+    match plain_session_id(key) {
         // The 32 bits of the checksum leave far too many candidates to guess the id from.
-        Some(id) if id.len() == ID_LEN && id.bytes().all(is_base64) => {
-            format!("{HIDDEN_PREFIX}{:08x})", hash_bytes(id.as_bytes()) as u32).into()
-        }
-        _ => key.into(),
+        Some(id) => format!("{HIDDEN_PREFIX}{:08x})", hash_bytes(id.as_bytes()) as u32).into(),
+        None => key.into(),
     }
+}
+
+/// Returns the id in a key of the form in which the last release stores a session.
+pub(super) fn plain_session_id(key: &str) -> Option<&str> {
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    key.strip_prefix("session/").filter(|id| id.len() == ID_LEN && id.bytes().all(is_base64))
 }

@@ -212,7 +212,6 @@ impl ServicesBuilder {
         let store = stop_on_error(&hub, settings.join(process, store).await).await;
         let store = stop_on_error(&kv, store).await?;
         let services = Services::from_parts(kv.into(), hub.into(), store.into());
-        // An instance that serves no requests needs the capacity too, or it counts sessions against its map.
         #[cfg(feature = "sessions")]
         if let Some(limits) = self.session_capacity {
             _ = services.sessions().capacity(limits);

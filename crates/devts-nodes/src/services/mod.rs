@@ -118,6 +118,9 @@ impl Services {
     /// # Ok(()) }
     /// ```
     pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
+        // An instance that serves no requests needs the store too, or it counts sessions against its map.
+        #[cfg(feature = "sessions")]
+        drop(SessionStore::new(kv.clone()));
         Services { kv, hub, queues, settings: Arc::default() }
     }
 

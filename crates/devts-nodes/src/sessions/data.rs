@@ -60,6 +60,13 @@ impl Head {
     }
 }
 
+/// Returns whether a stored session of any release has no data. Like [`Head::decode`], it reads only the start.
+pub(super) fn has_no_data(bytes: &[u8]) -> bool {
+    // The data is the first object inside the value.
+    let data = bytes.iter().skip(1).skip_while(|byte| **byte != b'{');
+    data.take(2).eq(b"{}")
+}
+
 /// What a request saw when it loaded its session.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Baseline {
@@ -135,6 +142,14 @@ impl StoredSession {
     /// Returns whether the data is still what the request loaded.
     pub(super) fn matches_baseline(&self, baseline: Option<&Baseline>) -> bool {
         baseline.is_some_and(|baseline| baseline.data == self.data)
+    }
+
+    /// Returns whether another request has emptied the session since this one loaded it. That may have been a
+    /// logout, which a write of this value would undo.
+    pub(super) fn was_emptied(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
+        current.data.is_empty()
+            && self.writer != current.writer
+            && baseline.is_some_and(|baseline| !baseline.data.is_empty())
     }
 
     /// Returns whether this value must be written over `current`.

@@ -15,8 +15,9 @@ use std::time::Duration;
 pub(super) enum Lookup {
     /// Neither key has a value or a tombstone.
     Unknown,
-    /// The session has expired, was evicted or was logged out.
-    Ended,
+    /// The session has expired or was evicted.
+    Expired,
+    LoggedOut,
     /// The session was logged out under one key, and the other key still has a value.
     HalfDeleted,
     Live(Found),
@@ -46,6 +47,7 @@ pub(super) fn look_up(map: &KvMap, keys: &Keys, node: &Cluster) -> Lookup {
         Some(value) => {
             Lookup::Live(Found { key: key.clone(), value, remaining, is_renewed: entry.is_renewed() })
         }
-        None => Lookup::Ended,
+        None if entries().any(Entry::is_delete) => Lookup::LoggedOut,
+        None => Lookup::Expired,
     }
 }

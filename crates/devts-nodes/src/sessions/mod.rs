@@ -8,6 +8,7 @@ mod expiry;
 mod keys;
 mod lookup;
 mod operations;
+mod signing;
 mod store;
 mod upgrade;
 mod upkeep;

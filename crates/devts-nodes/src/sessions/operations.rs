@@ -4,6 +4,7 @@ use super::data::{Baseline, Data, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
+use super::signing::{is_signed, sign};
 use super::store::SessionStore;
 use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
@@ -45,6 +46,8 @@ impl tower_sessions_core::SessionStore for SessionStore {
         Baseline::remove(record);
         let mut new = StoredSession::from_record(record, None);
         if new.data().is_empty() {
+            let signed = sign(&self.kv, self.random_id()?, self.random_id()?).await;
+            record.id = signed.map_err(|error| backend_error("create", error))?.unwrap_or(record.id);
             // If the request adds data and saves again, the baseline says that the id is ours.
             record.data.extend(self.baseline(&Keys::of(&record.id), Data::new(), Vec::new()).into_loaded());
             return Ok(());
@@ -72,15 +75,19 @@ impl tower_sessions_core::SessionStore for SessionStore {
         let keys = Keys::of(&record.id);
         let baseline = Baseline::from_record(record);
         let mut new = StoredSession::from_record(record, baseline.as_ref());
-        // The second attempt is for a session that a migration has renamed since it was read.
+        // The second attempt is for a session that was renamed or created since it was read.
         for _ in 0..2 {
-            let Some(current) = self.read(&keys).await? else { break };
-            let key = &current.found.key;
-            let must_overwrite = new.must_overwrite(baseline.as_ref(), &current.stored);
-            if new.data().is_empty() && (must_overwrite || current.stored.data().is_empty()) {
-                return self.delete(&record.id).await;
+            let Some(current) = self.read(&keys).await? else {
+                if self.save_missing(record.id, &mut new, baseline.as_ref(), ttl).await? {
+                    return Ok(());
+                }
+                continue;
+            };
+            if new.was_emptied(baseline.as_ref(), &current.stored) {
+                break;
             }
-            if !must_overwrite {
+            let key = &current.found.key;
+            if !new.must_overwrite(baseline.as_ref(), &current.stored) {
                 // This renews the value that the replica has by now, which may be newer than `current`.
                 if self.kv.renew(key, ttl).await.map_err(|error| backend_error("renew", error))? {
                     return Ok(());
@@ -97,13 +104,17 @@ impl tower_sessions_core::SessionStore for SessionStore {
                 return Ok(());
             }
         }
-        self.save_missing(keys, new, baseline, ttl).await
+        if !new.data().is_empty() && !new.matches_baseline(baseline.as_ref()) {
+            self.report_discarded_change();
+        }
+        Ok(())
     }
 
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
         let keys = Keys::of(id);
         let Some(current) = self.read_when_caught_up(&keys).await? else { return Ok(None) };
-        // Only the last release stores empty sessions.
+        // An emptied session keeps its key only for a save without a load. A tombstone in its place would have to
+        // refuse that save, because it might be that of a logout.
         if current.stored.data().is_empty() {
             return Ok(None);
         }
@@ -129,11 +140,15 @@ impl tower_sessions_core::SessionStore for SessionStore {
 
 impl SessionStore {
     fn new_id(&self) -> Result<Id> {
-        let Some(runtime) = &self.id_source else { return Ok(with_checksum(Id::default())) };
+        self.random_id().map(with_checksum)
+    }
+
+    fn random_id(&self) -> Result<Id> {
+        let Some(runtime) = &self.id_source else { return Ok(Id::default()) };
         let mut bytes = [0; 16];
         let filled = runtime.fill_random(&mut bytes);
         filled.map_err(|error| Error::Backend(format!("cannot generate a session id: {error}")))?;
-        Ok(with_checksum(Id(i128::from_le_bytes(bytes))))
+        Ok(Id(i128::from_le_bytes(bytes)))
     }
 
     fn baseline(&self, keys: &Keys, data: Data, endings: Vec<u64>) -> Baseline {
@@ -155,7 +170,7 @@ impl SessionStore {
     async fn read(&self, keys: &Keys) -> Result<Option<LiveSession>> {
         let (found, fields) = match self.look_up(keys).await? {
             (Lookup::Live(found), fields) => (found, fields),
-            (Lookup::Unknown | Lookup::Ended, _) => return Ok(None),
+            (Lookup::Unknown | Lookup::Expired | Lookup::LoggedOut, _) => return Ok(None),
             (Lookup::HalfDeleted, _) => {
                 self.remove_ended([&keys.plain, &keys.hashed]).await;
                 return Ok(None);
@@ -233,28 +248,39 @@ impl SessionStore {
         created.await.map_err(|error| backend_error("create", error))
     }
 
-    /// Handles the save of a session that has no value. It is stored only if this request has created it empty.
+    /// Handles the save of a session that has no value. It is stored only if the store has issued its id for an
+    /// empty session. Returns `false` if a change was not stored.
     async fn save_missing(
         &self,
-        keys: Keys,
-        mut new: StoredSession,
-        baseline: Option<Baseline>,
+        id: Id,
+        new: &mut StoredSession,
+        baseline: Option<&Baseline>,
         ttl: Duration,
-    ) -> Result<()> {
-        if new.data().is_empty() || new.matches_baseline(baseline.as_ref()) {
-            return Ok(());
+    ) -> Result<bool> {
+        if new.data().is_empty() || new.matches_baseline(baseline) {
+            return Ok(true);
         }
-        let was_empty =
-            baseline.is_some_and(|baseline| baseline.data.is_empty() && baseline.key == keys.hashed);
-        if was_empty && matches!(self.look_up(&keys).await?, (Lookup::Unknown, _)) {
-            new.is_new = true;
-            new.endings = numbers(&self.endings(new.data()).await?);
-            if self.insert(keys, &new, ttl).await? {
-                return Ok(());
+        let keys = Keys::of(&id);
+        let is_issued = match (self.look_up(&keys).await?.0, baseline) {
+            (Lookup::Unknown, Some(baseline)) => baseline.data.is_empty() && baseline.key == keys.hashed,
+            (Lookup::Unknown, None) if self.is_signed(id).await? => true,
+            (Lookup::Unknown | Lookup::Expired, None) => {
+                let text = "cannot save the session: its id has expired or is unknown, and `clear` keeps the id \
+                            from the cookie. To start a new session in a handler, call `flush` instead";
+                return Err(Error::Backend(text.into()));
             }
+            _ => false,
+        };
+        if !is_issued {
+            return Ok(false);
         }
-        self.report_discarded_change();
-        Ok(())
+        new.is_new = true;
+        new.endings = numbers(&self.endings(new.data()).await?);
+        self.insert(keys, new, ttl).await
+    }
+
+    async fn is_signed(&self, id: Id) -> Result<bool> {
+        is_signed(&self.kv, id).await.map_err(|error| backend_error("read", error))
     }
 
     /// Returns the keys for which a logout must write tombstones.
@@ -263,15 +289,14 @@ impl SessionStore {
         let both = [keys.plain.clone(), keys.hashed.clone()];
         let [has_plain, has_hashed] =
             self.kv.inspect(|map, _| both.map(|key| map.entry(&key).is_some())).await?;
+        if has_plain || has_hashed {
+            // Another instance may be renaming a session that has a plain key.
+            return Ok(has_plain.then_some(keys.plain).into_iter().chain([keys.hashed]).collect());
+        }
         // The ids of the last release have no checksum, so during an upgrade any id may be on its way here.
-        Ok(if has_plain || (!has_hashed && self.shared.upgrade.needs_plain_ids(&self.kv).await?) {
-            // Another instance may be renaming the session.
-            vec![keys.plain, keys.hashed]
-        } else if has_hashed || has_checksum(id) {
-            vec![keys.hashed]
-        } else {
-            Vec::new()
-        })
+        let plain = self.shared.upgrade.needs_plain_ids(&self.kv).await?.then_some(keys.plain);
+        let hashed = (has_checksum(id) || is_signed(&self.kv, *id).await?).then_some(keys.hashed);
+        Ok(plain.into_iter().chain(hashed).collect())
     }
 
     async fn endings(&self, data: &Data) -> Result<Vec<Ending>> {

@@ -36,7 +36,7 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
 ///   partition. Saving a session that has ended succeeds and stores nothing.
 /// - A login, change or logout is visible on every reachable instance before the call returns.
-/// - An empty session is never stored. Saving a session without data logs it out.
+/// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted first.
 /// - A login succeeds even if the sessions have reached their [capacity](SessionStore::capacity).
 /// - Loading a session sends nothing, except for one renewal when it is first used again. Saving an unchanged
 ///   session renews its TTL about once a minute, or after a tenth of the TTL if that is shorter. A renewal
@@ -57,6 +57,9 @@ use tower_sessions_core::session_store::{Error, Result};
 ///
 /// Operations fail with `Error::Backend` if the node is stopping, the session exceeds 1 MiB, or the disk is
 /// full. On a full disk, a request that leaves its session unchanged succeeds without extending the TTL.
+///
+/// A save after `Session::clear` fails if the id in the cookie has expired or is unknown, because a save cannot
+/// replace the id. Start a login with `flush` or `cycle_id`.
 ///
 /// Writes also fail if a live instance has not confirmed them within 10 s. The write is not rolled back in
 /// that case, and still reaches that instance.
@@ -82,7 +85,7 @@ impl SessionStore {
         SessionStore { shared: Shared::of(&kv), kv, id_source: None }
     }
 
-    /// Sets the maximum number and total size of the sessions. Default: three quarters of the
+    /// Sets the maximum number and total size of the sessions. Default: the same as the
     /// [limits of the map](crate::KvConfig::limits), which sessions do not count against.
     ///
     /// At the capacity, a new session evicts another one. Sessions that were never used again go first, and
@@ -153,6 +156,9 @@ impl SessionStore {
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
     /// reads every session, so limit how often a user can trigger it.
     ///
+    /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is cut
+    /// off, or in a request that outlasts the call.
+    ///
     /// To keep the user logged in on the current device, use [`end_others`](SessionStore::end_others).
     ///
     /// # Examples
@@ -210,8 +216,12 @@ impl SessionStore {
 
     async fn end(&self, user: User<'_>, kept: Option<String>) -> Result<usize> {
         let number = self.shared.unique_number(self.kv.node());
-        let ended = end_sessions(&self.kv, &user, kept, number).await;
-        ended.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))
+        let ended = async {
+            self.shared.capacity.apply(&self.kv).await?;
+            let is_upgrading = self.shared.upgrade.needs_plain_ids(&self.kv).await?;
+            end_sessions(&self.kv, &user, kept, number, is_upgrading).await
+        };
+        ended.await.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))
     }
 }
 

@@ -45,11 +45,10 @@ impl Shared {
 
     async fn keep_up(self: Arc<Self>, kv: KvHandle) {
         let node = kv.node();
-        let started = node.now();
         let mut migrated = None;
         loop {
             // The node logs the causes itself, such as a full disk, and the next round retries.
-            if let Err(error) = self.run_once(&kv, started, &mut migrated).await {
+            if let Err(error) = self.run_once(&kv, &mut migrated).await {
                 log_line(
                     node,
                     Level::Debug,
@@ -63,20 +62,12 @@ impl Shared {
 
     /// `migrated` is the time of the last complete migration. Plain keys can arrive after it, from a replica
     /// that was cut off or from a backup.
-    async fn run_once(
-        &self,
-        kv: &KvHandle,
-        started: Duration,
-        migrated: &mut Option<Duration>,
-    ) -> Result<(), KvError> {
+    async fn run_once(&self, kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), KvError> {
         self.capacity.apply(kv).await?;
         capacity::report(kv).await?;
         self.upgrade.renew_marker(kv).await?;
-        // If all instances were replaced at once, none has seen the last release. Waiting for one window after
-        // the start allows a rollback then too.
         let now = kv.node().now();
-        let is_due = now - started >= self.upgrade.window()
-            && migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
+        let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
         if is_due && !kv.node().is_catching_up() && !self.upgrade.needs_plain_ids(kv).await? {
             migrate(kv).await?;
             *migrated = Some(now);

@@ -5,6 +5,9 @@
 //! endings of its user that existed when it was written, and is invalid if there is any other. No clock is
 //! involved.
 //!
+//! A new ending leaves the previous ones in place. A replica can receive a later login before the delete of an
+//! ending, and would then find that the session does not list it.
+//!
 //! | key | value |
 //! |---|---|
 //! | `sessions/field/FIELD` | empty. Tells a load where in a session's data to look for a user |
@@ -12,7 +15,6 @@
 
 use super::data::{Data, StoredSession};
 use super::keys::{Keys, PREFIX, hash};
-use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use crate::kv::map::KvMap;
@@ -21,10 +23,14 @@ use serde_json::Value;
 use std::time::Duration;
 
 const FIELD_PREFIX: &str = "sessions/field/";
-const ENDING_PREFIX: &str = "sessions/ended/";
+pub(super) const ENDING_PREFIX: &str = "sessions/ended/";
 /// How much longer than the longest TTL of any session an ending is kept. An instance that is cut off renews
 /// its sessions in the meantime.
 const ENDING_MARGIN: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long an ending is still listed after it has stopped applying. Replicas expire it at different times.
+const ENDING_GRACE: Duration = Duration::from_secs(24 * 3600);
+/// How many endings of one user are kept, which bounds the list in each session.
+const ENDINGS_PER_USER: usize = 32;
 /// How many sessions are read or revoked at once.
 const PAGE: usize = 500;
 
@@ -33,12 +39,13 @@ const PAGE: usize = 500;
 pub(super) struct Ending {
     pub(super) number: u64,
     kept: Bytes,
+    applies: bool,
 }
 
 impl Ending {
     /// Returns whether this ends the session with this hashed key, which was written after the endings `seen`.
     pub(super) fn ends(&self, key: &str, seen: &[u64]) -> bool {
-        !seen.contains(&self.number) && self.kept != key.as_bytes()
+        self.applies && !seen.contains(&self.number) && self.kept != key.as_bytes()
     }
 }
 
@@ -87,11 +94,14 @@ pub(super) async fn endings(kv: &KvHandle, fields: &[String], data: &Data) -> Re
     if prefixes.is_empty() {
         return Ok(Vec::new());
     }
-    let parse = |(key, kept): (&str, &Bytes)| {
-        Some(Ending { number: key.rsplit_once('/')?.1.parse().ok()?, kept: kept.clone() })
-    };
-    kv.inspect(move |map, _| prefixes.iter().flat_map(|prefix| map.scan(prefix)).filter_map(parse).collect())
-        .await
+    kv.inspect(move |map, node| {
+        let parse = |(key, kept): (&str, &Bytes)| {
+            let applies = map.remaining_ttl(key, node).is_none_or(|remaining| remaining > ENDING_GRACE);
+            Some(Ending { number: key.rsplit_once('/')?.1.parse().ok()?, kept: kept.clone(), applies })
+        };
+        prefixes.iter().flat_map(|prefix| map.scan(prefix)).filter_map(parse).collect()
+    })
+    .await
 }
 
 /// Ends the sessions of a user on all instances, except the one with the hashed key `kept`. Returns how many
@@ -101,50 +111,83 @@ pub(super) async fn end_sessions(
     user: &User<'_>,
     kept: Option<String>,
     number: u64,
+    is_upgrading: bool,
 ) -> Result<usize, KvError> {
-    let (mut sessions, longest_ttl) = find_sessions(kv, user).await?;
-    sessions.retain(|keys| keys.last() != kept.as_ref());
+    let (count, longest_ttl) = revoke_sessions(kv, user, kept.as_ref(), |_| true).await?;
+    let prefix = user.ending_prefix();
+    let surplus = surplus_endings(kv, prefix.clone()).await?;
+    let field = format!("{FIELD_PREFIX}{}", user.field);
+    if kv.get(&field).await?.is_none() {
+        kv.put(field, "").await?;
+    }
+    // The events of one node arrive in order, so this also confirms the earlier writes.
+    let ttl = longest_ttl.saturating_add(ENDING_MARGIN + ENDING_GRACE);
+    kv.put(format!("{prefix}{number}"), kept.clone().unwrap_or_default()).ttl(ttl).everywhere().await?;
+    for key in surplus {
+        kv.delete(&key).await?;
+    }
+    if !is_upgrading {
+        return Ok(count);
+    }
+    // The ending does not apply to what the last release has written since the first scan.
+    let (late, _) = revoke_sessions(kv, user, kept.as_ref(), |stored| !stored.lists_endings()).await?;
+    Ok(count + late)
+}
+
+/// Returns the keys of the oldest endings of a user, which make space for a new one.
+async fn surplus_endings(kv: &KvHandle, prefix: String) -> Result<Vec<String>, KvError> {
+    kv.inspect(move |map, node| {
+        let age = |key| Some(map.entry(key)?.lifetime()?.saturating_sub(map.remaining_ttl(key, node)?));
+        let mut keys: Vec<&str> = map.scan(&prefix).map(|(key, _)| key).collect();
+        keys.sort_by_cached_key(|key| age(*key));
+        keys.into_iter().skip(ENDINGS_PER_USER - 1).map(Into::into).collect()
+    })
+    .await
+}
+
+/// Revokes the selected sessions of a user. Returns their number, and the longest TTL of any session.
+async fn revoke_sessions(
+    kv: &KvHandle,
+    user: &User<'_>,
+    kept: Option<&String>,
+    select: fn(&StoredSession) -> bool,
+) -> Result<(usize, Duration), KvError> {
+    let (mut sessions, longest_ttl) = find_sessions(kv, user, select).await?;
+    sessions.retain(|keys| keys.last() != kept);
     // A session can be under both of its keys while it is being migrated.
     sessions.sort_by(|left, right| (left.last(), right.len()).cmp(&(right.last(), left.len())));
     sessions.dedup_by(|later, earlier| later.last() == earlier.last());
     for page in sessions.chunks(PAGE) {
         kv.revoke(page.concat()).await?;
     }
-
-    let prefix = user.ending_prefix();
-    let superseded = kv.scan(&prefix).await?;
-    let field = format!("{FIELD_PREFIX}{}", user.field);
-    if kv.get(&field).await?.is_none() {
-        kv.put(field, "").await?;
-    }
-    // The events of one node arrive in order, so this also confirms the earlier writes.
-    let ttl = longest_ttl.saturating_add(ENDING_MARGIN);
-    kv.put(format!("{prefix}{number}"), kept.unwrap_or_default()).ttl(ttl).everywhere().await?;
-    for (key, _) in superseded {
-        kv.delete(&key).await?;
-    }
-    Ok(sessions.len())
+    Ok((sessions.len(), longest_ttl))
 }
 
 /// Returns the keys of each session of a user, the hashed key last, and the longest TTL of any session.
-async fn find_sessions(kv: &KvHandle, user: &User<'_>) -> Result<(Vec<Vec<String>>, Duration), KvError> {
+async fn find_sessions(
+    kv: &KvHandle,
+    user: &User<'_>,
+    select: fn(&StoredSession) -> bool,
+) -> Result<(Vec<Vec<String>>, Duration), KvError> {
     let mut sessions = Vec::new();
     let mut longest_ttl = Duration::ZERO;
     let mut after: Option<String> = None;
     loop {
         // A turn for each page lets other tasks and writes run in between.
         let page = kv.node().with(move |kv, _| {
-            let map = kv.store();
-            let page = map.scan_after(PREFIX, after.as_deref()).take(PAGE);
-            let ttl = |key| map.entry(key).and_then(Entry::lifetime);
-            page.map(|(key, value)| (key.to_owned(), value.clone(), ttl(key))).collect::<Vec<_>>()
+            let page = kv.store().entries_after(PREFIX, after.as_deref()).take(PAGE);
+            page.map(|(key, entry)| (key.to_owned(), entry.value.clone(), entry.lifetime()))
+                .collect::<Vec<_>>()
         });
         let page = page.await?;
         let Some((last, ..)) = page.last() else { return Ok((sessions, longest_ttl)) };
         after = Some(last.clone());
         for (key, value, ttl) in page {
             longest_ttl = longest_ttl.max(ttl.unwrap_or_default());
-            let Ok(stored) = StoredSession::decode(&value) else { continue };
+            let Some(stored) = value.and_then(|value| StoredSession::decode(&value).ok()).filter(select)
+            else {
+                continue;
+            };
             if User::of_session(user.field, stored.data()).is_some_and(|found| found.id == user.id) {
                 sessions.push(Keys::of_plain(&key).map_or(vec![key], |keys| vec![keys.plain, keys.hashed]));
             }

@@ -13,7 +13,7 @@ use tower_sessions::session::Id;
 
 const MAP: Limits = Limits { entries: 80, bytes: 80_000 };
 /// The default capacity of the sessions in such a map.
-const SESSIONS: usize = 60;
+const SESSIONS: usize = MAP.entries;
 
 /// Instances with a small map. The clock of the first one is a day behind.
 struct Small {
@@ -99,16 +99,125 @@ impl Small {
     }
 }
 
+impl Three {
+    /// Does what the middleware does for a 404 with `with_always_save`, and returns the new cookie.
+    async fn replace_cookie(&self, cookie: Id) -> Result<Id> {
+        let session = Session::new(Some(cookie), Arc::new(self.store(EXACT)), sliding(TTL));
+        session.save().await?;
+        session.save().await?;
+        assert_ne!(session.id(), Some(cookie));
+        Ok(session.id().unwrap())
+    }
+
+    /// Logs in without loading the session.
+    async fn clear_and_log_in(&self, node: usize, cookie: Id) -> Result {
+        let session = Session::new(Some(cookie), Arc::new(self.store(node)), sliding(TTL));
+        session.clear().await;
+        session.insert("user", "Ada").await?;
+        Ok(session.save().await?)
+    }
+}
+
+#[test]
+fn login_with_clear_works_on_an_issued_id_and_fails_on_any_other() {
+    Three::run(async |three| {
+        let expired = three.log_in(AHEAD).await?;
+        three.world.sleep(2 * TTL).await;
+        for cookie in [expired, Id(7)] {
+            let issued = three.replace_cookie(cookie).await?;
+            three.clear_and_log_in(BEHIND, issued).await?;
+            three.assert_user(issued, Some("Ada")).await?;
+
+            let error = three.clear_and_log_in(BEHIND, cookie).await.unwrap_err();
+            assert!(error.to_string().contains("call `flush`"), "{error}");
+            three.assert_user(cookie, None).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn logout_wins_over_a_login_with_clear() {
+    Three::run(async |three| {
+        let issued = three.replace_cookie(Id(7)).await?;
+        let emptied = three.request(EXACT, three.log_in(EXACT).await?).await?;
+        emptied.clear().await;
+        emptied.save().await?;
+        three.isolate(AHEAD)?;
+        let ids = [issued, emptied.id().unwrap()];
+        for id in ids {
+            Session::new(Some(id), Arc::new(three.store(BEHIND)), sliding(TTL)).flush().await?;
+            three.clear_and_log_in(EXACT, id).await?;
+            three.clear_and_log_in(AHEAD, id).await?;
+        }
+        three.heal().await?;
+        for id in ids {
+            three.assert_user(id, None).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn emptied_session_can_get_data_again() {
+    Three::run(async |three| {
+        let id = three.log_in(AHEAD).await?;
+        let session = three.request(BEHIND, id).await?;
+        session.remove_value("user").await?;
+        session.save().await?;
+        session.insert("user", "Grace").await?;
+        session.save().await?;
+        three.assert_user(id, Some("Grace")).await?;
+
+        session.clear().await;
+        session.save().await?;
+        three.clear_and_log_in(EXACT, id).await?;
+        three.assert_user(id, Some("Ada")).await
+    });
+}
+
+#[test]
+fn upgrade_of_a_full_map_evicts_nothing_and_then_empty_sessions_first() {
+    Small::run(1, async |small| {
+        let users = SESSIONS as i128 - 10;
+        for id in 0..SESSIONS as i128 - 1 {
+            let value = if id < users { r#"{"data":{"user":"Ada"}}"# } else { r#"{"data":{}}"# };
+            small.kv(0).create(format!("session/{}", Id(id)), value).ttl(TTL).await?;
+        }
+        small.crawl(1, "token").await?;
+        assert_eq!(small.counter("devts_kv_evicted_total").await?, 0);
+        small.crawl(20, "token").await?;
+        for id in 0..users {
+            assert!(small.is_logged_in(0, Id(id)).await?);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn sessions_do_not_fill_the_map_of_a_worker() -> Result {
+    devts::block_on(async {
+        let process = devts::Process::temporary()?;
+        let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
+        let kv = builder.start(&process).await?.kv().clone();
+        kv.node().sleep(SECOND / 5).await;
+        kv.put_all((0..SESSIONS).map(|key| (format!("session/~{key}"), "{}"))).await?;
+        kv.put("flag", "on").await?;
+        process.stop().await
+    })
+}
+
 #[test]
 fn request_with_a_made_up_cookie_stores_nothing() {
     Three::run(async |three| {
-        let before = three.events_emitted().await?;
-        // This is what the middleware does for a 404 with `with_always_save`.
-        let session = Session::new(Some(Id(7)), Arc::new(three.store(EXACT)), sliding(TTL));
-        session.save().await?;
-        session.save().await?;
-        assert_ne!(session.id(), Some(Id(7)));
-        assert_eq!(three.events_emitted().await?, before);
+        let mut before = None;
+        for cookie in 0..3 {
+            three.replace_cookie(Id(cookie)).await?;
+            // The first request stores the secret that signs the ids.
+            let emitted = three.events_emitted().await?;
+            assert_eq!(*before.get_or_insert(emitted), emitted);
+        }
+        assert_eq!(three.kv(EXACT).scan("session/").await?, []);
         Ok(())
     });
 }
@@ -142,7 +251,7 @@ fn emptied_session_is_logged_out() {
             session.save().await?;
             slow.insert("cart", 1).await?;
             slow.save().await?;
-            assert_eq!(three.kv(EXACT).scan("").await?, []);
+            three.assert_user(id, None).await?;
         }
         Ok(())
     });
@@ -184,11 +293,11 @@ fn large_sessions_are_evicted_by_their_size() {
     Small::run(1, async |small| {
         let user = small.start_session(0, "user", "Ada").await?;
         small.crawl(30, &"x".repeat(10_000)).await?;
-        small.assert_converged(1 + 5).await?;
+        small.assert_converged(1 + 7).await?;
         assert!(small.is_logged_in(0, user).await?);
-        let oversized = small.start_session(0, "csrf", &"x".repeat(70_000)).await;
+        let oversized = small.start_session(0, "csrf", &"x".repeat(90_000)).await;
         assert!(oversized.is_err(), "one session must not evict all others");
-        small.assert_converged(1 + 5).await
+        small.assert_converged(1 + 7).await
     });
 }
 
@@ -239,6 +348,7 @@ fn map_that_fills_up_is_announced_and_stops_no_login() {
         assert!(small.kv(0).put("one more", "").await.is_err());
         let id = small.start_session(0, "user", "Ada").await?;
         assert!(small.is_logged_in(0, id).await?);
+        assert_eq!(SessionStore::new(small.kv(0)).end_all("user", "Ada").await?, 1);
         Ok(())
     });
 }

@@ -2,9 +2,11 @@
 //! `.ci/upgrade` runs that release itself.
 
 use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use devts::sim::{Fault, MachineId};
 use devts::{Node, Result};
 use devts_nodes::Written;
 use devts_nodes::sessions::SessionStore;
+use futures_util::future::join;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
@@ -84,6 +86,77 @@ fn old_session_stays_valid_and_keeps_its_deadline_while_its_id_disappears() {
         three.assert_user(OLD, Some("Grace")).await?;
         assert_eq!(three.store(AHEAD).end_all("user", "Grace").await?, 1);
         three.assert_user(OLD, None).await
+    });
+}
+
+#[test]
+fn window_starts_without_an_old_member_and_outlasts_restarts() {
+    Three::run(async |three| {
+        three.old_login(OLD).await?;
+        // An instance without the setting is first.
+        let id = three.log_in(EXACT).await?;
+        assert!(three.kv(AHEAD).get(&plain_key(id)).await?.is_some(), "a rollback would lose the login");
+        for round in 0..5 {
+            _ = three.store(EXACT).rollback_window(4 * WINDOW);
+            three.world.sleep(WINDOW).await;
+            let is_plain = three.kv(AHEAD).get(&plain_key(OLD)).await?.is_some();
+            assert_eq!(is_plain, round < 3, "round {round}");
+            three.cluster.apply(&Fault::power_off(MachineId(EXACT as _)))?;
+            three.cluster.start(EXACT)?;
+            three.world.sleep(5 * SECOND).await;
+        }
+        three.assert_user(OLD, Some("Ada")).await
+    });
+}
+
+#[test]
+fn first_login_during_the_window_writes_one_tombstone() {
+    Three::run(async |three| {
+        three.old_login(OLD).await?;
+        three.log_in(EXACT).await?;
+        let before = three.entries(EXACT).await?;
+        Session::new(None, Arc::new(three.store(EXACT)), None).cycle_id().await?;
+        assert_eq!(three.entries(EXACT).await?, before + 1);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn logout_by_the_last_release_outlasts_deletes_of_unknown_keys() {
+    Three::run(async |three| {
+        // A node without the value writes the same tombstone as the last release.
+        three.isolate(AHEAD)?;
+        three.old_login(OLD).await?;
+        three.kv(AHEAD).delete(&plain_key(OLD)).await?;
+        three.heal().await?;
+        for batch in 0..101 {
+            let deletes = (0..1000).map(move |key| (format!("{batch}/{key}"), None));
+            three.kv(AHEAD).node().with(move |kv, cx| kv.write(deletes, cx)).await??;
+            three.world.sleep(SECOND / 100).await;
+        }
+        assert!(three.kv(EXACT).inspect(|map, _| map.entry(&plain_key(OLD)).is_some()).await?);
+        Ok(())
+    });
+}
+
+#[test]
+fn ending_covers_a_new_id_from_the_last_release_during_the_call() {
+    Three::run(async |three| {
+        three.old_login(OLD).await?;
+        let store = three.store(EXACT);
+        let slow = three.kv(BEHIND);
+        let busy = slow.node().call(|_, cx| Box::pin(cx.sleep(2 * SECOND)));
+        let cycle = async {
+            three.world.sleep(SECOND).await;
+            three.old_login(Id(2)).await
+        };
+        let (busy, (ended, cycled)) = join(busy, join(store.end_all("user", "Ada"), cycle)).await;
+        busy?;
+        cycled?;
+        assert_eq!(ended?, 2);
+        three.world.sleep(SECOND).await;
+        three.assert_user(Id(2), None).await
     });
 }
 

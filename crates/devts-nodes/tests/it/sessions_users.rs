@@ -1,7 +1,7 @@
 //! Tests of ending all sessions of one user.
 
 use crate::sessions::{TTL, sliding};
-use crate::updates::{AHEAD, BEHIND, EXACT, Three};
+use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
 use devts::Result;
 use devts_nodes::sessions::SessionStore;
 use serde_json::{Value, json};
@@ -38,7 +38,10 @@ fn ending_the_sessions_of_a_user_spares_other_users_and_later_logins() {
                 three.assert_user(*id, Some("Ada")).await?;
             }
         }
-        assert_eq!(three.kv(EXACT).scan("sessions/ended/").await?.len(), 1);
+        for _ in 0..40 {
+            three.store(AHEAD).end_all("user", "Ada").await?;
+        }
+        assert_eq!(three.kv(AHEAD).scan("sessions/ended/").await?.len(), 32);
         three.assert_user(other, Some("Grace")).await
     });
 }
@@ -116,6 +119,24 @@ fn ending_holds_for_sessions_on_an_instance_that_is_cut_off() {
         }
         assert_eq!(three.kv(EXACT).scan("session/").await?.len(), 1);
         three.assert_user(later, Some("Ada")).await
+    });
+}
+
+#[test]
+fn login_is_valid_on_a_replica_that_receives_it_before_the_latest_ending() {
+    Three::run(async |three| {
+        three.store(EXACT).end_all("user", "Ada").await?;
+        three.isolate(AHEAD)?;
+        three.store(BEHIND).end_all("user", "Ada").await?;
+        three.world.sleep(SECOND).await;
+        let id = three.log_in(EXACT).await?;
+        // The value is copied, because the test cannot choose the order in which emitters catch up.
+        let key = SessionStore::key(&id);
+        let value = three.kv(EXACT).get(&key).await?.unwrap();
+        three.kv(AHEAD).put(key, value).ttl(TTL).await?;
+        assert_eq!(three.user(AHEAD, id).await?.as_deref(), Some("Ada"));
+        three.heal().await?;
+        three.assert_user(id, Some("Ada")).await
     });
 }
 
