@@ -86,7 +86,8 @@ fn read(input: impl Read, format: Format, chunks: &SyncSender<Chunk>) {
         let job = line
             .and_then(|text| text.filter(|text| !is_blank(text)).map(|text| format.parse(&text)).transpose());
         let error = job.map(|job| chunk.extend(job.map(|job| Line { number, job }))).err();
-        // Jobs are passed on before a read that may block, so that those of a slow producer are not held back.
+        // Jobs are passed on before a read that may block, so that those of a slow producer are not held
+        // back.
         let is_complete = error.is_some() || !input.buffer().contains(&b'\n');
         if is_complete && !chunk.is_empty() && chunks.send(Ok(std::mem::take(&mut chunk))).is_err() {
             return;

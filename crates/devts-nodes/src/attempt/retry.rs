@@ -51,8 +51,8 @@ pub(crate) enum When {
 impl Retry {
     /// Postpones the job: it runs again after `delay`, and this run does not count as an attempt.
     ///
-    /// The job waits for at least one second. A delay of more than 365 days is taken for a mistake, and counts
-    /// as an ordinary failure. So does any postponement of a [scheduled run](crate::store::Schedule).
+    /// The job waits for at least one second. A delay of more than 365 days is taken for a mistake, and
+    /// counts as an ordinary failure. So does any postponement of a [scheduled run](crate::store::Schedule).
     pub fn after(delay: Duration) -> Retry {
         Retry(Decision::Later(When::After(delay)))
     }

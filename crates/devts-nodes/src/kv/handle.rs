@@ -77,8 +77,8 @@ impl KvHandle {
     /// - [`KvError::Unconfirmed`] if [`everywhere`](Writing::everywhere) times out. The write was applied.
     ///
     /// After the first three the write was not applied, except for
-    /// [`TurnError::Unacknowledged`](devts::errors::TurnError::Unacknowledged): the node stopped before the write was
-    /// known to be durable, so it may reappear after a restart.
+    /// [`TurnError::Unacknowledged`](devts::errors::TurnError::Unacknowledged): the node stopped before the
+    /// write was known to be durable, so it may reappear after a restart.
     ///
     /// # Cancel safety
     ///

@@ -2,9 +2,9 @@
 //! bounds of the map.
 //!
 //! A replica that is down or cut off may still hold and renew a deleted key, so nothing is released while one
-//! is missing. A node releases only what was already surplus at its previous check, and only if no replica was
-//! missing at either check. That leaves time to detect a failure, and for the events of a replica that has
-//! returned to arrive.
+//! is missing. A node releases only what was already surplus at its previous check, and only if no replica
+//! was missing at either check. That leaves time to detect a failure, and for the events of a replica that
+//! has returned to arrive.
 
 use super::map::tombstones::Cause;
 use super::name::replica_kind;

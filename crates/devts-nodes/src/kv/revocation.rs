@@ -14,7 +14,8 @@ const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Kv {
     /// Turns a received delete of a session into a revocation. The last release logs out with a plain delete,
-    /// whose tombstone a flood of logins would displace. The retention affects neither the order nor the digest.
+    /// whose tombstone a flood of logins would displace. The retention affects neither the order nor the
+    /// digest.
     pub(super) fn retain_logout(&self, Write { key, entry }: &mut Write) {
         if entry.is_delete()
             && entry.retention().is_none()
@@ -29,8 +30,8 @@ impl Kv {
     pub(super) fn revoke(&mut self, keys: &[String], cx: &mut Context<Self>) -> Result<bool, KvError> {
         let previous = || keys.iter().filter_map(|key| self.map.entry(key));
         let had_value = previous().any(|entry| entry.value.is_some());
-        // An expired value may have been renewed on another node. Only the tombstone of a key that never had a
-        // value here is no evidence of a credential.
+        // An expired value may have been renewed on another node. Only the tombstone of a key that never had
+        // a value here is no evidence of a credential.
         let needed = |entry: &Entry| match entry.is_delete() {
             true => entry.retention(),
             false => Some(entry.lifetime().unwrap_or_default()),
@@ -48,9 +49,9 @@ impl Kv {
     /// nothing, if `from` has no value or no TTL.
     ///
     /// The value keeps its place in the [order](Entry::order) of writes. Several nodes can therefore rename a
-    /// key concurrently, and a later write or a delete of `to` wins, whichever node made it. A concurrent write
-    /// of `from` is not moved: it stays under that key. The tombstone of `from` is discarded a few minutes after
-    /// every replica has received it, so that the old name disappears from the map.
+    /// key concurrently, and a later write or a delete of `to` wins, whichever node made it. A concurrent
+    /// write of `from` is not moved: it stays under that key. The tombstone of `from` is discarded a few
+    /// minutes after every replica has received it, so that the old name disappears from the map.
     ///
     /// # Examples
     ///

@@ -66,8 +66,8 @@ impl Presence {
     ///
     /// * [`HubError::TooLarge`] if the topic or the key exceeds 1 KiB, or the encoded metadata 4 KiB.
     /// * [`HubError::Encode`] if the metadata cannot be encoded.
-    /// * [`HubError::TooManyEntries`] if the entries of this instance would exceed 12 MiB. Small topics can use
-    ///   a reserve of 3 MiB beyond that, so that a huge topic does not make them fail.
+    /// * [`HubError::TooManyEntries`] if the entries of this instance would exceed 12 MiB. Small topics can
+    ///   use a reserve of 3 MiB beyond that, so that a huge topic does not make them fail.
     /// * [`HubError::Turn`] if the hub is stopping.
     ///
     /// # Cancel safety

@@ -1,7 +1,7 @@
 //! Announces queues that are filling up, through the log and the gauge of bounds.
 //!
-//! Only the callers know their capacities, so a node announces the queues that it has pushed to or runs workers
-//! for.
+//! Only the callers know their capacities, so a node announces the queues that it has pushed to or runs
+//! workers for.
 
 use super::capacity::{Amount, Capacity, Usage};
 use super::limits::QUEUES;

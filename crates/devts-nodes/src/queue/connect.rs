@@ -30,8 +30,9 @@ impl RemoteQueues {
     ///
     /// # Errors
     ///
-    /// Fails at once if the process has no seed addresses, or if the instances refuse its key or cluster name.
-    /// Fails after 5 s if no instance responds, or if the cluster has no job queues. It never founds a cluster.
+    /// Fails at once if the process has no seed addresses, or if the instances refuse its key or cluster
+    /// name. Fails after 5 s if no instance responds, or if the cluster has no job queues. It never founds a
+    /// cluster.
     ///
     /// # Cancel safety
     ///

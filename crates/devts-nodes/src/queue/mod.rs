@@ -32,14 +32,15 @@
 //! # Guarantees
 //!
 //! - When [`Queue::push`] returns `Ok`, the job is durable on a quorum. It stays in the queue until a handler
-//!   has completed it, until you delete or [replace](Push::replace_key) it, or until it has been a dead letter
-//!   for [too long](Queue::dead_retention).
+//!   has completed it, until you delete or [replace](Push::replace_key) it, or until it has been a dead
+//!   letter for [too long](Queue::dead_retention).
 //! - A job can run more than once, and after a partition or a pause two runs can overlap. Make handlers
 //!   idempotent, for example with [`Attempt::idempotency_key`].
 //! - Jobs start in the order in which they become due, and can finish in any order.
 //! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
 //!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
-//!   While that time stands still after the clocks were set back, the instances keep the queue's time running.
+//!   While that time stands still after the clocks were set back, the instances keep the queue's time
+//!   running.
 //!
 //! # What happens to a job
 //!
@@ -52,16 +53,16 @@
 //! | the worker cannot decode it | offered again with backoff, for a newer binary | after three weeks |
 //! | it outlasts the [grace period](Queue::grace_period) of a stop | runs elsewhere immediately | never |
 //!
-//! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code belongs
-//! in [`Queue::blocking_workers`].
+//! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code
+//! belongs in [`Queue::blocking_workers`].
 //!
 //! # Limits
 //!
-//! An encoded job can have 256 KiB, and can be delayed by up to 365 days. By default a queue holds
-//! [100 000 unfinished jobs](Queue::capacity) and 64 MiB. Each job counts as its encoding, its deduplication key
-//! and about 520 bytes. All queues share 128 MiB, but each can always use an equal part of that, and what its
-//! capacity has beyond 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, so they do not
-//! block a push.
+//! An encoded job can have 256 KiB, and can be delayed by up to 365 days. By default a queue holds [100 000
+//! unfinished jobs](Queue::capacity) and 64 MiB. Each job counts as its encoding, its deduplication key and
+//! about 520 bytes. All queues share 128 MiB, but each can always use an equal part of that, and what its
+//! capacity has beyond 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, so they do
+//! not block a push.
 
 mod announce;
 mod capacity;

@@ -82,8 +82,8 @@ impl Inherited {
 
 /// The marks of one bulk push, by which the store recognizes the jobs that their parent has pushed before.
 ///
-/// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total. A push that fails
-/// or is dropped returns its numbers, so that repeating it in the same attempt resumes it.
+/// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total. A push that
+/// fails or is dropped returns its numbers, so that repeating it in the same attempt resumes it.
 pub(super) struct Marks {
     parent: Arc<Parent>,
     job_hashes: Vec<u64>,

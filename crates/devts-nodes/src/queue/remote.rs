@@ -34,8 +34,8 @@ use serde::de::DeserializeOwned;
 ///
 /// # Errors
 ///
-/// Calls fail with the [`RequestError`](devts::errors::RequestError) of the [`RemoteStore`], or if the response
-/// cannot be decoded. Pushes fail with a [`QueueError`](super::QueueError).
+/// Calls fail with the [`RequestError`](devts::errors::RequestError) of the [`RemoteStore`], or if the
+/// response cannot be decoded. Pushes fail with a [`QueueError`](super::QueueError).
 ///
 /// # Cancel safety
 ///

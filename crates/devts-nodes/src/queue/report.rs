@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// The id of a job. It is unique among all queues of a store, and stays the same across attempts.
 ///
-/// Other systems need an [`IdempotencyKey`](super::IdempotencyKey) instead, because ids repeat in every store.
+/// Other systems need an [`IdempotencyKey`](super::IdempotencyKey) instead, because ids repeat in every
+/// store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JobId(pub(super) u64);

@@ -52,8 +52,8 @@ impl<T> Queue<T> {
     /// A queue is also full at 64 MiB. Beyond 100 000 jobs, this call raises that limit to 768 bytes per job,
     /// which allows for jobs that encode to 240 bytes on average. See [`Queue::capacity_bytes`].
     ///
-    /// Once a queue makes use of a raised capacity, that capacity also applies to pushes without a setting, on
-    /// all instances, until the queue is empty.
+    /// Once a queue makes use of a raised capacity, that capacity also applies to pushes without a setting,
+    /// on all instances, until the queue is empty.
     #[must_use]
     pub fn capacity(mut self, jobs: u64) -> Queue<T> {
         self.policy.queue.jobs = Some(jobs);
@@ -174,8 +174,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
 
     /// Adds any number of jobs in order, and waits for capacity as the workers drain the queue.
     ///
-    /// The iterator is consumed in batches. If the queue has workers, the push leaves a quarter of the capacity
-    /// free for other pushes.
+    /// The iterator is consumed in batches. If the queue has workers, the push leaves a quarter of the
+    /// capacity free for other pushes.
     ///
     /// **In the handler of a job, a retry does not repeat the jobs that earlier attempts have pushed**, even
     /// if those have completed. They are recognized by their content or their [key](PushAll::dedup_key), so

@@ -17,9 +17,9 @@ use std::time::Duration;
 impl<T> Queue<T> {
     /// Sets the number of failed attempts after which a job becomes a dead letter.
     ///
-    /// By default, a job is retried until its [delays](Queue::backoff) add up to three weeks, and gets at least
-    /// 20 attempts. With the default backoff, 5 attempts take about 10 s, 12 take half an hour, and each
-    /// further one adds 45 minutes.
+    /// By default, a job is retried until its [delays](Queue::backoff) add up to three weeks, and gets at
+    /// least 20 attempts. With the default backoff, 5 attempts take about 10 s, 12 take half an hour, and
+    /// each further one adds 45 minutes.
     ///
     /// A job always gets one attempt. A value of 1 does not mean at most once, because a job whose worker
     /// crashes still runs again.
@@ -69,8 +69,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     ///
     /// `concurrency` is limited to 1024. The handler is cloned for each job, so it can capture state with
     /// `async move`. It returns `()`, or a `Result` whose error converts to `Box<dyn Error + Send + Sync>`. A
-    /// job that returns an error or panics is retried, unless the error is a [`Retry`](super::Retry) that says
-    /// otherwise.
+    /// job that returns an error or panics is retried, unless the error is a [`Retry`](super::Retry) that
+    /// says otherwise.
     ///
     /// ```no_run
     /// # #[derive(Clone)] struct Mailer;
@@ -98,7 +98,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
         self.workers_with(concurrency, move |job, _| handler(job))
     }
 
-    /// Like [`Queue::workers`], for a handler that also needs an idempotency key or the number of the attempt.
+    /// Like [`Queue::workers`], for a handler that also needs an idempotency key or the number of the
+    /// attempt.
     ///
     /// ```no_run
     /// # async fn charge(cents: u64, idempotency_key: String) -> std::io::Result<()> { Ok(()) }

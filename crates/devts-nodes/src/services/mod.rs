@@ -58,8 +58,8 @@ const STORE_DIRECTORY: &str = "queues";
 /// # }
 /// ```
 ///
-/// [`Services::builder`] changes the settings. In a test, pass [`Process::temporary`], or the process that the
-/// simulator provides. A script that only pushes jobs is not an instance, and uses
+/// [`Services::builder`] changes the settings. In a test, pass [`Process::temporary`], or the process that
+/// the simulator provides. A script that only pushes jobs is not an instance, and uses
 /// [`RemoteQueues::connect`](crate::queue::RemoteQueues::connect) instead.
 #[derive(Clone, Debug)]
 pub struct Services {
@@ -86,8 +86,8 @@ impl Services {
     ///
     /// # Errors
     ///
-    /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::errors::JoinError) of a
-    /// node. The nodes that this call has started are stopped first, so the call can be retried.
+    /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::errors::JoinError)
+    /// of a node. The nodes that this call has started are stopped first, so the call can be retried.
     ///
     /// # Cancel safety
     ///
@@ -276,8 +276,8 @@ impl Services {
 
     /// Returns the eventually consistent map.
     ///
-    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix, and
-    /// never let a client choose a whole key or list the whole map.
+    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix,
+    /// and never let a client choose a whole key or list the whole map.
     pub fn kv(&self) -> &KvHandle {
         &self.kv
     }

@@ -60,7 +60,8 @@ impl Head {
     }
 }
 
-/// Returns whether a stored session of any release has no data. Like [`Head::decode`], it reads only the start.
+/// Returns whether a stored session of any release has no data. Like [`Head::decode`], it reads only the
+/// start.
 pub(super) fn has_no_data(bytes: &[u8]) -> bool {
     // The data is the first object inside the value.
     let data = bytes.iter().skip(1).skip_while(|byte| **byte != b'{');

@@ -113,8 +113,8 @@ impl tower_sessions_core::SessionStore for SessionStore {
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
         let keys = Keys::of(id);
         let Some(current) = self.read_when_caught_up(&keys).await? else { return Ok(None) };
-        // An emptied session keeps its key only for a save without a load. A tombstone in its place would have to
-        // refuse that save, because it might be that of a logout.
+        // An emptied session keeps its key only for a save without a load. A tombstone in its place would
+        // have to refuse that save, because it might be that of a logout.
         if current.stored.data().is_empty() {
             return Ok(None);
         }
@@ -248,8 +248,8 @@ impl SessionStore {
         created.await.map_err(|error| backend_error("create", error))
     }
 
-    /// Handles the save of a session that has no value. It is stored only if the store has issued its id for an
-    /// empty session. Returns `false` if a change was not stored.
+    /// Handles the save of a session that has no value. It is stored only if the store has issued its id for
+    /// an empty session. Returns `false` if a change was not stored.
     async fn save_missing(
         &self,
         id: Id,
@@ -317,8 +317,8 @@ impl SessionStore {
         Ok(listed)
     }
 
-    /// Returns whether one of `endings` has ended a session since it was loaded. `cycle_id` must not carry the
-    /// login of such a session into a new one.
+    /// Returns whether one of `endings` has ended a session since it was loaded. `cycle_id` must not carry
+    /// the login of such a session into a new one.
     async fn has_ended_since(&self, previous: &Baseline, endings: &[Ending]) -> Result<bool> {
         let applies =
             |ending: &Ending| ending.ends(&previous.key, &previous.endings) && endings.contains(ending);

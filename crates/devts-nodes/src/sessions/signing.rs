@@ -1,8 +1,8 @@
 //! Signs the ids of empty sessions, which reach a client although nothing is stored.
 //!
 //! `Session::clear` skips the load, so a login that starts with it saves under the id from the cookie, and a
-//! save cannot change that id. The signature tells an id that the store has issued from one that the client has
-//! chosen. It is valid for as long as its secret is in the map. A secret grants no access to any session.
+//! save cannot change that id. The signature tells an id that the store has issued from one that the client
+//! has chosen. It is valid for as long as its secret is in the map. A secret grants no access to any session.
 
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;

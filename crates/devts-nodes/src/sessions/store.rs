@@ -36,7 +36,8 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
 ///   partition. Saving a session that has ended succeeds and stores nothing.
 /// - A login, change or logout is visible on every reachable instance before the call returns.
-/// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted first.
+/// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted
+///   first.
 /// - A login succeeds even if the sessions have reached their [capacity](SessionStore::capacity).
 /// - Loading a session sends nothing, except for one renewal when it is first used again. Saving an unchanged
 ///   session renews its TTL about once a minute, or after a tenth of the TTL if that is shorter. A renewal
@@ -58,8 +59,8 @@ use tower_sessions_core::session_store::{Error, Result};
 /// Operations fail with `Error::Backend` if the node is stopping, the session exceeds 1 MiB, or the disk is
 /// full. On a full disk, a request that leaves its session unchanged succeeds without extending the TTL.
 ///
-/// A save after `Session::clear` fails if the id in the cookie has expired or is unknown, because a save cannot
-/// replace the id. Start a login with `flush` or `cycle_id`.
+/// A save after `Session::clear` fails if the id in the cookie has expired or is unknown, because a save
+/// cannot replace the id. Start a login with `flush` or `cycle_id`.
 ///
 /// Writes also fail if a live instance has not confirmed them within 10 s. The write is not rolled back in
 /// that case, and still reaches that instance.
@@ -79,8 +80,8 @@ impl SessionStore {
     /// The field in which `axum-login` keeps the id of the user, for [`end_all`](SessionStore::end_all).
     pub const AXUM_LOGIN_USER: &str = "/axum-login.data/user_id";
 
-    /// Creates a store that keeps its sessions in `kv`. The map can hold other keys as well, unless they start
-    /// with `session/` or `sessions/`.
+    /// Creates a store that keeps its sessions in `kv`. The map can hold other keys as well, unless they
+    /// start with `session/` or `sessions/`.
     pub fn new(kv: KvHandle) -> SessionStore {
         SessionStore { shared: Shared::of(&kv), kv, id_source: None }
     }
@@ -89,7 +90,8 @@ impl SessionStore {
     /// [limits of the map](crate::KvConfig::limits), which sessions do not count against.
     ///
     /// At the capacity, a new session evicts another one. Sessions that were never used again go first, and
-    /// among them the oldest of the most common kind. Sessions are of one kind if their data has the same keys.
+    /// among them the oldest of the most common kind. Sessions are of one kind if their data has the same
+    /// keys.
     ///
     /// The setting applies to all stores of this node. Use the same on every instance.
     ///
@@ -156,8 +158,8 @@ impl SessionStore {
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
     /// reads every session, so limit how often a user can trigger it.
     ///
-    /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is cut
-    /// off, or in a request that outlasts the call.
+    /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is
+    /// cut off, or in a request that outlasts the call.
     ///
     /// To keep the user logged in on the current device, use [`end_others`](SessionStore::end_others).
     ///
@@ -172,8 +174,8 @@ impl SessionStore {
     ///
     /// # Errors
     ///
-    /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails. Some
-    /// sessions may have ended by then, and the call can be repeated.
+    /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails.
+    /// Some sessions may have ended by then, and the call can be repeated.
     ///
     /// # Cancel safety
     ///

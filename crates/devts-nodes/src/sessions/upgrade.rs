@@ -2,11 +2,11 @@
 //!
 //! While such an instance is a member, the key [`MARKER`] is renewed, so it expires one rollback window after
 //! the last of them has gone. Until then, new sessions get plain keys. Afterwards they get hashed keys, and
-//! the remaining plain keys are renamed. If all instances were replaced at once, none has seen the last release,
-//! so a process that starts with only plain keys creates the marker too.
+//! the remaining plain keys are renamed. If all instances were replaced at once, none has seen the last
+//! release, so a process that starts with only plain keys creates the marker too.
 //!
-//! The value of the marker is the window in seconds. An instance without the setting, such as a worker, thereby
-//! follows the others.
+//! The value of the marker is the window in seconds. An instance without the setting, such as a worker,
+//! thereby follows the others.
 
 use super::keys::{HASHED_PREFIX, Keys, PREFIX};
 use crate::kv::entry::Entry;

@@ -5,8 +5,8 @@
 //! endings of its user that existed when it was written, and is invalid if there is any other. No clock is
 //! involved.
 //!
-//! A new ending leaves the previous ones in place. A replica can receive a later login before the delete of an
-//! ending, and would then find that the session does not list it.
+//! A new ending leaves the previous ones in place. A replica can receive a later login before the delete of
+//! an ending, and would then find that the session does not list it.
 //!
 //! | key | value |
 //! |---|---|
@@ -43,7 +43,8 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    /// Returns whether this ends the session with this hashed key, which was written after the endings `seen`.
+    /// Returns whether this ends the session with this hashed key, which was written after the endings
+    /// `seen`.
     pub(super) fn ends(&self, key: &str, seen: &[u64]) -> bool {
         self.applies && !seen.contains(&self.number) && self.kept != key.as_bytes()
     }

@@ -52,9 +52,12 @@ async fn work(runs: &Shared<Runs>, node: &Cluster, job: u32, seconds: u32) {
 #[test]
 fn retry_and_successor_with_one_key_run_in_turn_and_block_no_other_job() {
     Instances::run(1, 3, async |instances| {
-        let (keyed, others) = (Shared::<Runs>::default(), Shared::<Runs>::default());
+        let keyed = Shared::<Runs>::default();
+        let others = Shared::<Runs>::default();
         for at in 0..3 {
-            let (keyed, others, node) = (keyed.clone(), others.clone(), node(instances, at));
+            let keyed = keyed.clone();
+            let others = others.clone();
+            let node = node(instances, at);
             let queue = jobs(instances, at).await?.backoff(SECOND, SECOND);
             queue.workers_with(2, async move |job, attempt| {
                 work(if job < 10 { &keyed } else { &others }, &node, job, 3).await;
@@ -83,7 +86,8 @@ fn retry_and_successor_with_one_key_run_in_turn_and_block_no_other_job() {
 #[test]
 fn deleting_a_job_frees_its_key() {
     Instances::run(1, 3, async |instances| {
-        let (queue, operator) = (jobs(instances, 0).await?, instances.services(1).await?);
+        let queue = jobs(instances, 0).await?;
+        let operator = instances.services(1).await?;
         let push = || queue.push(1).dedup_key("report");
         let ready = push().await?;
         assert!(push().await?.is_duplicate);
@@ -107,7 +111,8 @@ fn deleting_a_job_frees_its_key() {
 fn postponements_do_not_lengthen_the_backoff_of_a_later_failure() {
     Instances::run(1, 3, async |instances| {
         let starts = Shared::<Vec<_>>::default();
-        let (recorded, node) = (starts.clone(), node(instances, 0));
+        let recorded = starts.clone();
+        let node = node(instances, 0);
         let queue = jobs(instances, 0).await?.max_attempts(2).backoff(4 * SECOND, 3600 * SECOND);
         queue.workers(1, async move |_| -> Result {
             recorded.with(|starts| starts.push(node.now()));
@@ -130,15 +135,18 @@ fn postponements_do_not_lengthen_the_backoff_of_a_later_failure() {
 #[test]
 fn backlog_of_a_key_is_released_when_a_deployment_removes_its_limit() {
     Instances::run(1, 3, async |instances| {
-        let (limited, unlimited) = (Shared::<Runs>::default(), Shared::<Runs>::default());
-        let (runs, old) = (limited.clone(), node(instances, 0));
+        let limited = Shared::<Runs>::default();
+        let unlimited = Shared::<Runs>::default();
+        let runs = limited.clone();
+        let old = node(instances, 0);
         let queue = jobs(instances, 0).await?.concurrency_per_key(1);
         queue.workers(8, async move |job| work(&runs, &old, job, 1).await);
         queue.push_all(0..40).concurrency_key(|_| "tenant".into()).await?;
         instances.world.sleep(3 * SECOND).await;
         assert_eq!(limited.get().peak, 1);
 
-        let (runs, new) = (unlimited.clone(), node(instances, 1));
+        let runs = unlimited.clone();
+        let new = node(instances, 1);
         instances.cluster.process(0).unwrap().stop().await?;
         let queue = jobs(instances, 1).await?;
         queue.workers(8, async move |job| work(&runs, &new, job, 1).await);
@@ -162,7 +170,8 @@ fn key_of_a_job_on_a_killed_instance_is_released_and_keeps_its_limit() {
         instances.world.sleep(SECOND).await;
         let runs = Shared::<Runs>::default();
         for at in 1..3 {
-            let (runs, node) = (runs.clone(), node(instances, at));
+            let runs = runs.clone();
+            let node = node(instances, at);
             let queue = jobs(instances, at).await?.concurrency_per_key(1);
             queue.workers(4, async move |job| work(&runs, &node, job, 1).await);
         }
@@ -321,7 +330,8 @@ fn late_completion_does_not_free_the_key_while_the_next_attempt_runs() {
         // Only the runs on the instances that stay connected are counted.
         let runs = Shared::<Runs>::default();
         for at in 1..3 {
-            let (runs, node) = (runs.clone(), node(instances, at));
+            let runs = runs.clone();
+            let node = node(instances, at);
             let queue = jobs(instances, at).await?.concurrency_per_key(1);
             queue.workers(4, async move |job| work(&runs, &node, job, if job == 1 { 40 } else { 1 }).await);
         }

@@ -2,8 +2,8 @@
 //!
 //! The instances use sessions, rate limits, presence, topics and job queues all the time. One after another
 //! they are replaced by this version, which also has a named map, and then again by the old binary. A last
-//! upgrade outlasts the rollback window of the sessions. The exit code is 0 if all [`checks`] pass after every
-//! step.
+//! upgrade outlasts the rollback window of the sessions. The exit code is 0 if all [`checks`] pass after
+//! every step.
 //!
 //! ```sh
 //! cargo run -p devts-rigs --example services   # this version stands in for the old binary

@@ -1,8 +1,8 @@
 //! Keeps a busy topic from crowding out the others while a peer is behind.
 //!
-//! All topics share the queue of calls to a peer. A turn may exceed that queue's size by 1 MiB, and the second
-//! half of this allowance is reserved for quiet topics and heartbeats. Only the events of busy topics are
-//! then lost, unless the quiet ones fill the reserve too.
+//! All topics share the queue of calls to a peer. A turn may exceed that queue's size by 1 MiB, and the
+//! second half of this allowance is reserved for quiet topics and heartbeats. Only the events of busy topics
+//! are then lost, unless the quiet ones fill the reserve too.
 
 use super::handle::{LOG_TARGET, PartHandle};
 use crate::toolkit::warn_throttled;

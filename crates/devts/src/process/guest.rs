@@ -30,9 +30,9 @@ impl Process {
     ///
     /// The guest uses the seed addresses, the cluster name and the key or certificates of the process. It
     /// ignores all other settings and listens on a free port, so a script can run next to an instance, with
-    /// that instance's environment. [`Process::stop`] stops the guest too, but a guest that
-    /// stops does not end [`Process::run_until`]. Guests do not count for [`Process::can_serve`], so a process
-    /// that has no other node is not ready.
+    /// that instance's environment. [`Process::stop`] stops the guest too, but a guest that stops does not
+    /// end [`Process::run_until`]. Guests do not count for [`Process::can_serve`], so a process that has no
+    /// other node is not ready.
     ///
     /// ```no_run
     /// # struct Script;

@@ -230,8 +230,8 @@ fn key_required(address: impl std::fmt::Display) -> JoinError {
     JoinError::Config(ConfigError { field: KEY_FILE.into(), must })
 }
 
-/// Reads `DEVTS_SEEDS` the way [`Process::from_env`](crate::Process::from_env) does, and returns the addresses
-/// as `host:port`. The list is empty if the variable is unset.
+/// Reads `DEVTS_SEEDS` the way [`Process::from_env`](crate::Process::from_env) does, and returns the
+/// addresses as `host:port`. The list is empty if the variable is unset.
 ///
 /// # Errors
 ///

@@ -1,7 +1,7 @@
 //! Encodes the TTL of an entry as a *marker* in the list of versions of its causal context.
 //!
-//! A marker has the timestamp of the entry's version, no node, and the TTL in milliseconds as its `boot`. On a
-//! tombstone, it holds the retention instead.
+//! A marker has the timestamp of the entry's version, no node, and the TTL in milliseconds as its `boot`. On
+//! a tombstone, it holds the retention instead.
 
 use crate::kv::version::{NO_NODE, Version};
 use std::time::Duration;

@@ -177,7 +177,8 @@ pub(crate) enum Response {
     Count(u64),
 }
 
-/// The reply to a push. It travels between releases as CBOR with named fields, so a new field needs a default.
+/// The reply to a push. It travels between releases as CBOR with named fields, so a new field needs a
+/// default.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PushReply {
     /// A result for each job before the refused one.

@@ -52,7 +52,8 @@ pub(super) struct Job {
     /// Whether the job waits while another one with its key is running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_exclusive: bool,
-    /// Whether the job ends with its current attempt, because it was replaced or an earlier run has completed it.
+    /// Whether the job ends with its current attempt, because it was replaced or an earlier run has completed
+    /// it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_replaced: bool,
     #[serde(default, skip_serializing_if = "is_default")]

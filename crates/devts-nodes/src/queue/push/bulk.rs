@@ -17,7 +17,8 @@ use std::time::Duration;
 const DEFAULT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A batch ends once it has reached this weight. With one more job, it still fits into a command.
 const BATCH_BYTES: u64 = 512 << 10;
-/// The limits for the number of jobs in a batch. It shrinks while the queue accepts only a part of each batch.
+/// The limits for the number of jobs in a batch. It shrinks while the queue accepts only a part of each
+/// batch.
 const MIN_BATCH: usize = 16;
 const MAX_BATCH: usize = 1024;
 

@@ -50,8 +50,8 @@ impl Draft {
         Ok(BatchJob { job, on_conflict, mark })
     }
 
-    /// Returns whether a handler is scheduling the next run of a recurring job. If each run continued the trace
-    /// of the previous one, all runs would share one endless trace and one sampling decision.
+    /// Returns whether a handler is scheduling the next run of a recurring job. If each run continued the
+    /// trace of the previous one, all runs would share one endless trace and one sampling decision.
     fn is_successor(&self, target: &Target) -> bool {
         !self.delay.is_zero()
             && Parent::current(target.node()).is_some_and(|parent| parent.queue == target.queue)
@@ -88,8 +88,8 @@ fn check_length(what: &str, text: Option<&str>, max: usize) -> Result<(), String
     }
 }
 
-/// Returns a number that no other cluster is using now: two nodes would need the same id, and push in the same
-/// nanosecond.
+/// Returns a number that no other cluster is using now: two nodes would need the same id, and push in the
+/// same nanosecond.
 fn nonce(node: &Cluster) -> u64 {
     let wall = node.wall();
     hash_words(&[node.id().get(), wall.as_secs(), wall.subsec_nanos().into()])

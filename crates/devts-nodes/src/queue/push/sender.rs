@@ -22,7 +22,8 @@ use std::time::Duration;
 const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// How long idle workers may take to claim a job.
 const CLAIM_TIME: Duration = Duration::from_secs(1);
-/// How often a push is repeated after its deadline, while it is refused although the queue seems to have space.
+/// How often a push is repeated after its deadline, while it is refused although the queue seems to have
+/// space.
 const LATE_RETRIES: u32 = 3;
 /// Longer than the steps of a replacement take, so that its copy does not run as well.
 const COPY_DELAY_MILLIS: u64 = 60_000;

@@ -79,8 +79,8 @@ impl Push {
     /// Replaces the job with the same key, of 1 to 256 bytes, so that the latest push always takes effect.
     ///
     /// A waiting job is removed, so the content and the delay of this push count. A running job is not
-    /// interrupted, but does not run again if it fails or loses its worker, and the new job starts after it. The key is the same one that
-    /// [`Push::dedup_key`] sets.
+    /// interrupted, but does not run again if it fails or loses its worker, and the new job starts after it.
+    /// The key is the same one that [`Push::dedup_key`] sets.
     ///
     /// ```no_run
     /// # async fn example(indexing: devts_nodes::queue::Queue<u64>) -> devts::Result {

@@ -23,7 +23,8 @@ pub struct Attempt {
     /// A globally unique key that is the same in every attempt of the job.
     pub idempotency_key: IdempotencyKey,
     /// One more than the number of attempts in which the handler has failed. A run that was interrupted by a
-    /// crash or a stop, or that was [postponed](crate::queue::Retry::after), is repeated with the same number.
+    /// crash or a stop, or that was [postponed](crate::queue::Retry::after), is repeated with the same
+    /// number.
     pub number: u32,
 }
 

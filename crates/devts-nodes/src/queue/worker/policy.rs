@@ -10,15 +10,15 @@ use crate::queue::settings::QueueSettings;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Without `max_attempts`, a job is retried until its delays add up to this. That outlasts an outage, and a bug
-/// that is deployed before a holiday.
+/// Without `max_attempts`, a job is retried until its delays add up to this. That outlasts an outage, and a
+/// bug that is deployed before a holiday.
 const RETRY_PERIOD: Duration = Duration::from_secs(21 * 24 * 3600);
 /// Without `max_attempts`, a job gets this many attempts however long its delays are.
 const MIN_ATTEMPTS: u32 = 20;
 /// Keeps a job that is postponed indefinitely from running in a tight loop.
 const MIN_DELAY: Duration = Duration::from_secs(1);
-/// Applies after [`MIN_ATTEMPTS`] where its delay is the longer one. With a backoff of milliseconds, a job that
-/// always fails would otherwise run millions of times in the [`RETRY_PERIOD`].
+/// Applies after [`MIN_ATTEMPTS`] where its delay is the longer one. With a backoff of milliseconds, a job
+/// that always fails would otherwise run millions of times in the [`RETRY_PERIOD`].
 const LATE_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
 const REJECTION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(600) };
 
@@ -105,8 +105,9 @@ pub(super) fn failed_permanently(error: String) -> Outcome {
     Outcome::Failed { error: truncate(error), retry: None }
 }
 
-/// Returns the delay of a job that is postponed at this time of the store, or `None` if it is too long. Such a
-/// delay is probably a timestamp, or in the wrong unit, and shortening it would still lose the job for a year.
+/// Returns the delay of a job that is postponed at this time of the store, or `None` if it is too long. Such
+/// a delay is probably a timestamp, or in the wrong unit, and shortening it would still lose the job for a
+/// year.
 pub(super) fn postponement(when: When, time: Duration) -> Option<Duration> {
     let delay = match when {
         When::After(delay) => delay,

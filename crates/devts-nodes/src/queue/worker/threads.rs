@@ -9,8 +9,8 @@ use crate::queue::report::JobId;
 use crate::store::StoreHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the alerts
-/// and can become a dead letter.
+/// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the
+/// alerts and can become a dead letter.
 const STILL_RUNNING: &str = "an earlier call for this job has not returned, and such calls occupy at least half \
                              of the worker's threads";
 
@@ -40,8 +40,8 @@ impl Threads {
         self.calls().open.iter().filter(|call| call.is_abandoned).map(|call| call.job).collect()
     }
 
-    /// Calls `handler` on one of `limit` threads. The claim loop starts an attempt only if one of them is free.
-    /// Dropping the future abandons the call.
+    /// Calls `handler` on one of `limit` threads. The claim loop starts an attempt only if one of them is
+    /// free. Dropping the future abandons the call.
     pub(crate) async fn call(
         self: Arc<Threads>,
         store: StoreHandle<Queues>,

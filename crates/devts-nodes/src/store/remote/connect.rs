@@ -45,8 +45,9 @@ impl RemoteStore {
     ///
     /// # Errors
     ///
-    /// Fails at once if the process has no seed addresses, or if the instances refuse its key or cluster name.
-    /// Fails after 5 s if no instance responds, or if no member has this kind. It never founds a cluster.
+    /// Fails at once if the process has no seed addresses, or if the instances refuse its key or cluster
+    /// name. Fails after 5 s if no instance responds, or if no member has this kind. It never founds a
+    /// cluster.
     ///
     /// # Cancel safety
     ///

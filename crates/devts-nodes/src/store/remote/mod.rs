@@ -79,8 +79,8 @@ impl RemoteStore {
     ///
     /// The client prefers the leader, and stays with a node until a request to it fails. It then retries on
     /// the other nodes, and starts no further attempt after the [timeout](RemoteStore::within). A write is
-    /// retried only if it was definitely not applied, so a write that is in flight when its node crashes still
-    /// fails, and [may have happened](RemoteStore::may_have_happened).
+    /// retried only if it was definitely not applied, so a write that is in flight when its node crashes
+    /// still fails, and [may have happened](RemoteStore::may_have_happened).
     ///
     /// ```no_run
     /// use devts_nodes::store::{RemoteStore, Store};

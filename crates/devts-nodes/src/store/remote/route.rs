@@ -149,8 +149,9 @@ impl RemoteStore {
         }
     }
 
-    /// A node without a quorum holds a read until its timeout, so a read leaves time for another node. A write
-    /// is refused earlier, and must not get so little time that it expires in flight, with an unknown outcome.
+    /// A node without a quorum holds a read until its timeout, so a read leaves time for another node. A
+    /// write is refused earlier, and must not get so little time that it expires in flight, with an unknown
+    /// outcome.
     fn time_for_attempt(&self, effect: Effect, deadline: Duration) -> Duration {
         let remaining = deadline.saturating_sub(self.cluster.now()).max(self.timeout / 4);
         match effect {

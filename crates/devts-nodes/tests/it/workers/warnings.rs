@@ -86,7 +86,8 @@ async fn handler_and_scheduled_run_are_logged_while_they_block_their_threads() -
         Ok(())
     });
     services.queue::<u64>("stuck").push(0).await?;
-    // The blocked thread may be the one that drives tokio's timers. A new task wakes another, as a request would.
+    // The blocked thread may be the one that drives tokio's timers. A new task wakes another, as a request
+    // would.
     assert!(block_until(|| {
         tokio::spawn(async {});
         flags.iter().all(|flag| flag.load(SeqCst))

@@ -96,7 +96,8 @@ impl<T> fmt::Debug for Subscriptions<T> {
 ///
 /// * 4 MiB of messages were queued for this subscriber, and the oldest were dropped.
 /// * A message could not be decoded as a `T`. This is also logged.
-/// * This member fell behind a publisher, which skipped messages of this topic. Busy topics are skipped first.
+/// * This member fell behind a publisher, which skipped messages of this topic. Busy topics are skipped
+///   first.
 /// * This member missed messages of unknown topics, for example during a partition.
 /// * Another member failed, so its last messages may be lost, or a failed member returned or was replaced.
 ///

@@ -59,8 +59,8 @@ impl<T: Value> Owned<T> {
     ///
     /// * [`PartError::TooLarge`] if the topic or the key exceeds 1 KiB, or the encoded value 256 KiB.
     /// * [`PartError::Encode`] if the value cannot be encoded.
-    /// * [`PartError::Full`] if the entries of this member would exceed 12 MiB. Small topics can use a reserve
-    ///   of 3 MiB beyond that, so that a huge topic does not make them fail.
+    /// * [`PartError::Full`] if the entries of this member would exceed 12 MiB. Small topics can use a
+    ///   reserve of 3 MiB beyond that, so that a huge topic does not make them fail.
     /// * [`PartError::NotStarted`] if the part is not registered, or the node has not joined.
     pub fn insert(&mut self, topic: &str, key: &str, value: &T) -> Result<EntryGuard<T>, PartError> {
         let handle = self.entries.handle()?.clone();
