@@ -236,5 +236,7 @@ fn logout_with_an_unknown_session_id_stores_nothing() {
     let files = std::fs::read_dir(directory.path().join("devts-data/kv")).unwrap();
     let stored: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
     let stored = String::from_utf8_lossy(&stored);
-    assert!(stored.contains(known) && !stored.contains(UNKNOWN));
+    let has_key = |id: &str| stored.contains(&devts_nodes::sessions::SessionStore::key(&id.parse().unwrap()));
+    assert!(has_key(known) && !has_key(UNKNOWN));
+    assert!(!stored.contains(known) && !stored.contains(UNKNOWN), "no id is stored in plain text");
 }

@@ -262,8 +262,9 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let (store_rows, listed): (Vec<&str>, Vec<&str>) = listed
         .into_iter()
         .partition(|line| line.starts_with("| `devts_kv_") || line.starts_with("| `devts_store_"));
-    // So are those of `Hub`.
-    let listed: Vec<&str> = listed.into_iter().filter(|line| !line.starts_with("| `devts_hub_")).collect();
+    // `Hub` and the session store are in that crate too.
+    let is_ours = |line: &&str| !line.starts_with("| `devts_hub_") && !line.starts_with("| `devts_sessions`");
+    let listed: Vec<&str> = listed.into_iter().filter(is_ours).collect();
     for (name, text) in &texts {
         let row = format!("| `{name}` | {text} |");
         assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");
