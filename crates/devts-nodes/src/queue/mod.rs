@@ -72,6 +72,7 @@ mod handle;
 mod header;
 mod idempotency;
 mod limits;
+mod logging;
 mod machine;
 mod parent;
 mod push;

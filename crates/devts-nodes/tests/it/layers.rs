@@ -61,6 +61,7 @@ const LAYERS: &[&str] = &[
     // The public API of the store.
     "store",
     "queue::limits",
+    "queue::logging",
     "queue::error",
     "queue::report",
     "queue::idempotency",

@@ -2,6 +2,7 @@
 
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::error::QueueError;
+use crate::queue::logging;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, PushReply, Response};
 use crate::queue::machine::inspect::Query;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::errors::RequestError;
-use devts::toolkit::{to_cbor_unchecked, warn_throttled};
+use devts::toolkit::to_cbor_unchecked;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
@@ -76,8 +77,7 @@ impl Target {
 
     /// Logs a warning about this queue, throttled separately for each `topic`.
     pub(super) fn warn(&self, topic: &str, text: impl Display) {
-        let key = format!("{topic} {}", self.queue);
-        warn_throttled(self.node(), module_path!(), &key, format_args!("queue {:?}: {text}", self.queue));
+        logging::warn(self.node(), module_path!(), &self.queue, topic, text);
     }
 }
 

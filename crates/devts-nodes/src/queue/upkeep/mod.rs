@@ -9,11 +9,12 @@ mod unattended;
 
 pub(super) use claim_expiry::LocalWorker;
 
+use super::logging;
 use super::machine::Queues;
 use crate::attempt::first;
 use crate::store::StoreHandle;
 use devts::Cluster;
-use devts::toolkit::{extension, warn_throttled};
+use devts::toolkit::extension;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -36,10 +37,5 @@ pub(super) fn start(store: &StoreHandle<Queues>) {
 
 /// Logs a warning about a queue, throttled separately for each `topic`.
 fn warn(node: &Cluster, queue: &str, topic: &str, text: impl Display) {
-    warn_throttled(
-        node,
-        module_path!(),
-        &format!("{topic} {queue}"),
-        format_args!("queue {queue:?}: {text}"),
-    );
+    logging::warn(node, module_path!(), queue, topic, text);
 }

@@ -5,10 +5,10 @@ use super::postponed::Postponed;
 use super::running::Running;
 use super::threads::Threads;
 use crate::attempt::first;
+use crate::queue::logging;
 use crate::queue::machine::Queues;
 use crate::store::StoreHandle;
 use devts::Cluster;
-use devts::toolkit::warn_throttled;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -59,7 +59,6 @@ impl Context {
 
     /// Logs a warning about this queue, throttled separately for each `topic`.
     pub(super) fn warn(&self, topic: &str, text: impl Display) {
-        let key = format!("{topic} {}", self.queue);
-        warn_throttled(self.node(), module_path!(), &key, format_args!("queue {:?}: {text}", self.queue));
+        logging::warn(self.node(), module_path!(), &self.queue, topic, text);
     }
 }

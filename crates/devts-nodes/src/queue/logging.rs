@@ -1,0 +1,11 @@
+//! Warnings about a queue.
+
+use devts::Cluster;
+use devts::toolkit::warn_throttled;
+use std::fmt::Display;
+
+/// Logs a warning that names its queue. It is throttled separately for each queue and `topic`, so that one
+/// problem does not hide another.
+pub(super) fn warn(node: &Cluster, target: &'static str, queue: &str, topic: &str, text: impl Display) {
+    warn_throttled(node, target, &format!("{topic} {queue}"), format_args!("queue {queue:?}: {text}"));
+}
