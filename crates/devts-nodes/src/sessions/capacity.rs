@@ -56,7 +56,7 @@ impl Capacity {
 }
 
 /// A session is in use once a later request has loaded it, which renews it. A session of the last release
-/// does not say whether that has happened, and gets the benefit of the doubt unless it is empty.
+/// does not record that, so it counts as in use unless it is empty.
 fn classify(entry: &Entry) -> EvictionClass {
     let head = entry.value.as_deref().and_then(Head::decode);
     let is_empty = entry.value.as_deref().is_some_and(has_no_data);

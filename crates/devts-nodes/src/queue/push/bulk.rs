@@ -81,7 +81,8 @@ impl<'a, T> PushAll<'a, T> {
     /// the content can differ between attempts, for example because it has a timestamp.
     ///
     /// ```no_run
-    /// # async fn example(mails: devts_nodes::queue::Queue<(u64, String)>, readers: Vec<(u64, String)>) -> devts::Result {
+    /// # use devts_nodes::queue::Queue;
+    /// # async fn example(mails: Queue<(u64, String)>, readers: Vec<(u64, String)>) -> devts::Result {
     /// mails.push_all(readers).dedup_key(|(id, _address)| format!("issue-7/{id}")).await?;
     /// # Ok(()) }
     /// ```
