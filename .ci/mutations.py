@@ -97,8 +97,8 @@ MUTATIONS = [
 # Found by a test, given as arguments of `cargo test`: random runs seldom meet the moment in which these matter.
 TESTED = [
     ("session-saved-with-put", "crates/devts-nodes/src/sessions/operations.rs",
-     "self.kv.update(key, new.encode()?).ttl(ttl).everywhere().await;",
-     "self.kv.put(key, new.encode()?).ttl(ttl).everywhere().await.map(|()| true);",
+     "update.await.map_err(",
+     "{ drop(update); self.kv.put(&current.found.key, new.encode()?).ttl(ttl).everywhere().await.map(|()| true) }.map_err(",
      "a save that races with a logout brings the session back",
      "DEVTS_SIM_RUNS=20 -p devts-nodes --test it no_logout_is_undone_by_partitions_without_data_directories"),
     ("create-not-backdated", "crates/devts-nodes/src/kv/conditional.rs",

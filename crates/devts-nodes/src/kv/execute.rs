@@ -42,6 +42,14 @@ impl Kv {
         Ok((result?, Replication { writes, confirmation }))
     }
 
+    /// Runs an operation. With `is_forced`, all of its writes wait for their fsync.
+    pub(super) fn forcing_fsync<T>(&mut self, is_forced: bool, operation: impl FnOnce(&mut Kv) -> T) -> T {
+        self.fsync.is_forced = is_forced;
+        let output = operation(self);
+        self.fsync.is_forced = false;
+        output
+    }
+
     /// Performs the write of a remote client, after those that are already queued.
     pub(super) fn execute_remote(&mut self, operation: Operation, cx: &mut Context<Self>) -> Deferred<bool> {
         let (reply, deferred) = cx.defer();

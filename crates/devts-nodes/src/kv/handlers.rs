@@ -40,14 +40,14 @@ impl Node for Kv {
     #[on]
     fn written(&mut self, event: Written, cx: &mut Context<Self>) {
         if map_name(cx).is_none() {
-            self.apply_remote(event.writes, cx);
+            self.receive(event.writes, cx);
         }
     }
 
     #[on]
     fn named_written(&mut self, event: NamedWritten, cx: &mut Context<Self>) {
         if map_name(cx) == Some(&event.map) {
-            self.apply_remote(event.writes, cx);
+            self.receive(event.writes, cx);
         }
     }
 
@@ -142,6 +142,13 @@ impl Node for Kv {
 }
 
 impl Kv {
+    fn receive(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) {
+        match self.fsync.defers(&writes) {
+            true => cx.without_fsync(|cx| self.apply_remote(writes, cx)),
+            false => self.apply_remote(writes, cx),
+        }
+    }
+
     fn apply_remote(&mut self, writes: Vec<Write>, cx: &Context<Self>) {
         // If the writer has exited since, the event may have sat on its disk for any length of time, so its
         // arrival says nothing about when the TTL started.

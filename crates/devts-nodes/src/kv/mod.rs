@@ -29,6 +29,7 @@ pub(crate) mod event;
 mod everywhere;
 mod eviction;
 mod execute;
+mod fsync;
 pub(crate) mod handle;
 mod handlers;
 pub(crate) mod map;

@@ -5,6 +5,7 @@ use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::event::{NamedWritten, Written};
 use super::everywhere::Emitter;
+use super::fsync::FsyncRule;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
 use super::name::map_name;
@@ -15,6 +16,7 @@ use super::version::Version;
 use crate::compat::kv::pending::PendingConfirmations;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
+use devts::errors::EmitError;
 use devts::handlers::Reply;
 use devts::toolkit::SharedState;
 use devts::{Context, Feed};
@@ -85,6 +87,7 @@ pub struct Kv {
     pub(super) boot: u64,
     pub(super) published: Option<KvInfo>,
     pub(super) emitter: Emitter,
+    pub(super) fsync: FsyncRule,
     /// The confirmations that nodes of the last release wait for.
     pub(super) confirmations: PendingConfirmations,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
@@ -131,6 +134,7 @@ impl Kv {
             boot: 0,
             published: None,
             emitter: Emitter::default(),
+            fsync: FsyncRule::default(),
             confirmations: PendingConfirmations::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
@@ -229,12 +233,9 @@ impl Kv {
         writes: Vec<Write>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        match map_name(cx).map(str::to_owned) {
-            None => self.emitter.emit(Written { writes: writes.clone() }, cx)?,
-            Some(map) => self
-                .emitter
-                .emit(NamedWritten { map, writes: writes.clone() }, cx)
-                .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes }))?,
+        match self.fsync.defers(&writes) {
+            true => cx.without_fsync(|cx| self.emit(writes.clone(), cx))?,
+            false => self.emit(writes.clone(), cx)?,
         }
         let may_evict = |write: &&Write| write.entry.value.is_some() && self.map.has_quota_for(&write.key);
         let under_quota: Vec<String> =
@@ -242,6 +243,43 @@ impl Kv {
         writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));
         under_quota.iter().for_each(|key| self.evict_for(key, cx));
         Ok(())
+    }
+
+    fn emit(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), EmitError<Written>> {
+        match map_name(cx).map(str::to_owned) {
+            None => self.emitter.emit(Written { writes }, cx),
+            Some(map) => self
+                .emitter
+                .emit(NamedWritten { map, writes }, cx)
+                .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes })),
+        }
+    }
+
+    /// Sets whether the writes to the keys with a prefix are confirmed before their fsync, which makes them
+    /// several times as fast. By default, no write is.
+    ///
+    /// This applies to [`create`](crate::KvHandle::create), [`update`](crate::KvHandle::update), renewals,
+    /// expiries and evictions. They are in the journal when they return, so they survive a crash of all
+    /// processes. A power loss within a second can lose them: see [`devts::Context::without_fsync`]. Puts and
+    /// deletes always wait for their fsync.
+    ///
+    /// The setting is not replicated or stored, so set it on every node after it has started.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// kv.node().with(|kv, _| kv.set_deferred_fsync("cart/", true)).await?;
+    /// kv.create("cart/7", "tea").everywhere().await?;
+    /// kv.update("cart/7", "tea, paid").with_fsync().everywhere().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn set_deferred_fsync(&mut self, prefix: &str, is_deferred: bool) {
+        if is_deferred {
+            self.fsync.deferred_prefixes.insert(prefix.to_owned());
+        } else {
+            self.fsync.deferred_prefixes.remove(prefix);
+        }
     }
 
     /// Streams all later changes of keys that start with `prefix`.

@@ -31,10 +31,16 @@ use std::time::Duration;
 pub struct Writing<'a, T = ()> {
     node: &'a NodeHandle<Kv>,
     operation: Arc<Operation>,
-    is_everywhere: bool,
+    options: Options,
     output: fn(bool) -> T,
     /// Set at the first poll.
     running: Option<Running<'a>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Options {
+    is_everywhere: bool,
+    forces_fsync: bool,
 }
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + 'a>>;
@@ -45,7 +51,7 @@ impl<'a, T> Writing<'a, T> {
         operation: Operation,
         output: fn(bool) -> T,
     ) -> Writing<'a, T> {
-        Writing { node, operation: Arc::new(operation), is_everywhere: false, output, running: None }
+        Writing { node, operation: Arc::new(operation), options: Options::default(), output, running: None }
     }
 
     /// Makes the write wait until every current replica of the map has applied it. A read on any of them then
@@ -59,7 +65,7 @@ impl<'a, T> Writing<'a, T> {
     /// The future returns [`KvError::Unconfirmed`] if a member has not confirmed the write within 10 s. The
     /// write is not rolled back, and reaches that member eventually.
     pub fn everywhere(mut self) -> Writing<'a, T> {
-        self.is_everywhere = true;
+        self.options.is_everywhere = true;
         self
     }
 }
@@ -101,6 +107,13 @@ impl<'a> WritingIf<'a> {
     pub fn everywhere(self) -> WritingIf<'a> {
         WritingIf(self.0.everywhere())
     }
+
+    /// Makes the write wait for its fsync on this node, even if its key has a prefix for which that is
+    /// [deferred](Kv::set_deferred_fsync).
+    pub fn with_fsync(mut self) -> WritingIf<'a> {
+        self.0.options.forces_fsync = true;
+        self
+    }
 }
 
 impl Future for WritingIf<'_> {
@@ -118,7 +131,7 @@ impl<T> Future for Writing<'_, T> {
         let this = &mut *self;
         let running = this
             .running
-            .get_or_insert_with(|| Box::pin(write(this.node, this.operation.clone(), this.is_everywhere)));
+            .get_or_insert_with(|| Box::pin(write(this.node, this.operation.clone(), this.options)));
         running.as_mut().poll(cx).map_ok(this.output)
     }
 }
@@ -129,16 +142,16 @@ impl<T> fmt::Debug for Writing<'_, T> {
     }
 }
 
-async fn write(
-    node: &NodeHandle<Kv>,
-    operation: Arc<Operation>,
-    is_everywhere: bool,
-) -> Result<bool, KvError> {
+async fn write(node: &NodeHandle<Kv>, operation: Arc<Operation>, options: Options) -> Result<bool, KvError> {
     loop {
         let operation = operation.clone();
-        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| match is_everywhere {
-            true => kv.execute_everywhere(&operation, cx).map(|(had_value, wait)| (had_value, Some(wait))),
-            false => kv.execute(&operation, cx).map(|had_value| (had_value, None)),
+        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
+            kv.forcing_fsync(options.forces_fsync, |kv| match options.is_everywhere {
+                true => {
+                    kv.execute_everywhere(&operation, cx).map(|(had_value, wait)| (had_value, Some(wait)))
+                }
+                false => kv.execute(&operation, cx).map(|had_value| (had_value, None)),
+            })
         };
         match node.with(turn).await? {
             Ok((had_value, None)) => return Ok(had_value),

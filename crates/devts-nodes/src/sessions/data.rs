@@ -153,6 +153,12 @@ impl StoredSession {
             && baseline.is_some_and(|baseline| !baseline.data.is_empty())
     }
 
+    /// Returns whether this value clears a field of `current`. Many applications log out that way.
+    pub(super) fn may_log_out(&self, current: &StoredSession) -> bool {
+        let is_cleared = |name| self.data.get(name).is_none_or(Value::is_null);
+        current.data.iter().any(|(name, value)| !value.is_null() && is_cleared(name))
+    }
+
     /// Returns whether this value must be written over `current`.
     pub(super) fn must_overwrite(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
         // A request can save a change, revert it and save again. Its data then equals the baseline, but the

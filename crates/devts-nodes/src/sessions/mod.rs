@@ -4,6 +4,7 @@
 
 mod capacity;
 mod data;
+mod durability;
 mod expiry;
 mod keys;
 mod lookup;

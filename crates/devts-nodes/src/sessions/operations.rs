@@ -96,11 +96,12 @@ impl tower_sessions_core::SessionStore for SessionStore {
             }
             new.is_new = current.is_unused() && baseline.as_ref().is_none_or(|loaded| loaded.data.is_empty());
             new.endings = self.endings_for_update(&new, &current).await?;
-            self.shared.capacity.apply(&self.kv).await.map_err(|error| backend_error("save", error))?;
+            self.shared.apply_settings(&self.kv).await.map_err(|error| backend_error("save", error))?;
             // The session may have been deleted since it was read, here or on another instance. An update
             // loses against that delete: `kv::order` explains why.
-            let updated = self.kv.update(key, new.encode()?).ttl(ttl).everywhere().await;
-            if updated.map_err(|error| backend_error("save", error))? {
+            let update = self.kv.update(key, new.encode()?).ttl(ttl).everywhere();
+            let update = if new.may_log_out(&current.stored) { update.with_fsync() } else { update };
+            if update.await.map_err(|error| backend_error("save", error))? {
                 return Ok(());
             }
         }
@@ -240,7 +241,7 @@ impl SessionStore {
     async fn insert(&self, keys: Keys, new: &StoredSession, ttl: Duration) -> Result<bool> {
         let value = new.encode()?;
         let created = async {
-            self.shared.capacity.apply(&self.kv).await?;
+            self.shared.apply_settings(&self.kv).await?;
             let key =
                 if self.shared.upgrade.needs_plain_ids(&self.kv).await? { keys.plain } else { keys.hashed };
             self.kv.create(key, value).ttl(ttl).everywhere().await

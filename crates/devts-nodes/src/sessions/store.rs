@@ -36,6 +36,9 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
 ///   partition. Saving a session that has ended succeeds and stores nothing.
 /// - A login, change or logout is visible on every reachable instance before the call returns.
+/// - With a data directory, they also survive a crash of all processes. A logout, and a change that removes a
+///   field, survives a power loss of all instances too. Other writes of the last second can be lost in that
+///   case, unless you set [`always_fsync`](SessionStore::always_fsync).
 /// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted
 ///   first.
 /// - A login succeeds even if the sessions have reached their [capacity](SessionStore::capacity).
@@ -108,6 +111,16 @@ impl SessionStore {
     #[must_use]
     pub fn capacity(self, limits: Limits) -> SessionStore {
         self.shared.capacity.set(limits);
+        self
+    }
+
+    /// Makes every login, change and renewal wait for an fsync on this instance, as logouts do. They then
+    /// survive a power loss of all instances at once, and take several times as long.
+    ///
+    /// The setting applies to all stores of this node. Use the same on every instance.
+    #[must_use]
+    pub fn always_fsync(self) -> SessionStore {
+        self.shared.durability.always_fsync();
         self
     }
 
@@ -219,7 +232,7 @@ impl SessionStore {
     async fn end(&self, user: User<'_>, kept: Option<String>) -> Result<usize> {
         let number = self.shared.unique_number(self.kv.node());
         let ended = async {
-            self.shared.capacity.apply(&self.kv).await?;
+            self.shared.apply_settings(&self.kv).await?;
             let is_upgrading = self.shared.upgrade.needs_plain_ids(&self.kv).await?;
             end_sessions(&self.kv, &user, kept, number, is_upgrading).await
         };

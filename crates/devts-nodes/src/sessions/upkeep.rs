@@ -1,6 +1,7 @@
 //! The state that all session stores of one node share, and its background task.
 
 use super::capacity::{self, Capacity};
+use super::durability::Durability;
 use super::upgrade::{Upgrade, migrate};
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
@@ -19,6 +20,7 @@ const MIGRATION_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) capacity: Arc<Capacity>,
+    pub(super) durability: Arc<Durability>,
     pub(super) upgrade: Upgrade,
     numbers: AtomicU64,
     is_started: AtomicBool,
@@ -32,6 +34,12 @@ impl Shared {
             untraced(|| kv.node().spawn(shared.clone().keep_up(kv.clone())));
         }
         shared
+    }
+
+    /// Gives the node the settings that it does not have yet. Call this before a write.
+    pub(super) async fn apply_settings(&self, kv: &KvHandle) -> Result<(), KvError> {
+        self.capacity.apply(kv).await?;
+        self.durability.apply(kv).await
     }
 
     /// Returns a number that differs from every other one on any node. It uses no randomness, so that
@@ -63,7 +71,7 @@ impl Shared {
     /// `migrated` is the time of the last complete migration. Plain keys can arrive after it, from a replica
     /// that was cut off or from a backup.
     async fn run_once(&self, kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), KvError> {
-        self.capacity.apply(kv).await?;
+        self.apply_settings(kv).await?;
         capacity::report(kv).await?;
         self.upgrade.renew_marker(kv).await?;
         let now = kv.node().now();

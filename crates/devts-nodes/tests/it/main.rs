@@ -47,6 +47,7 @@ mod services_maps;
 mod sessions;
 mod sessions_axum;
 mod sessions_bounds;
+mod sessions_durability;
 mod sessions_faults;
 mod sessions_logouts;
 mod sessions_public_api;

@@ -168,6 +168,46 @@ impl<N> Context<N> {
         }
     }
 
+    /// Runs `work`, and lets the events that it emits be sent and acknowledged before their fsync.
+    ///
+    /// With a [data directory](crate::Builder::data), such an event is still written to the journal first, so
+    /// it survives a crash of the process. The fsync starts within half a second. After a power loss in that
+    /// time, the node gets the event back from any member that has it. If none has, the event is lost without
+    /// a gap being reported.
+    ///
+    /// In the handler of a peer's event, the call defers the fsync of that event too, and its write by up to
+    /// 5 ms. The next event that is not deferred makes all earlier ones durable.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use devts::{Context, Event, Node, Result};
+    /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
+    /// # #[event("pages.viewed")]
+    /// # struct Viewed;
+    /// struct Views(u64);
+    ///
+    /// #[devts::node("views")]
+    /// impl Node for Views {
+    ///     #[on]
+    ///     fn viewed(&mut self, _: Viewed, cx: &mut Context<Self>) {
+    ///         cx.without_fsync(|_| self.0 += 1);
+    ///     }
+    /// }
+    ///
+    /// fn count_view(views: &mut Views, cx: &mut Context<Views>) -> Result {
+    ///     cx.without_fsync(|cx| cx.emit(Viewed))?;
+    ///     views.0 += 1;
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn without_fsync<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        match self.core().log.clone() {
+            Some(log) => log.without_fsync(self.core().turn_counter.current(), || work(self)),
+            None => work(self),
+        }
+    }
+
     /// Sends an event to one node without waiting. See [`Cluster::send`] for the delivery guarantees.
     ///
     /// # Errors

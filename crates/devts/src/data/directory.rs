@@ -3,7 +3,7 @@
 use super::format::{self, Content, Header, Identity, Owner};
 use super::manifest::{MANIFEST, Manifest};
 use super::names::{
-    LOCK, NEW, README, README_TITLE, RESERVE, TAKE_OVER, is_unfinished, number, numbers, segment_name,
+    LOCK, NEW, README, README_TITLE, RESERVE, TAIL, TAKE_OVER, is_unfinished, number, numbers, segment_name,
     state_name,
 };
 use super::{DataError, Found, first_start};
@@ -112,7 +112,7 @@ impl Chain {
 /// start.
 fn make_private(disk: &dyn Disk, names: &[String]) {
     let is_own =
-        |name: &&String| number(name).is_some() || [LOCK, MANIFEST, RESERVE].contains(&name.as_str());
+        |name: &&String| number(name).is_some() || [LOCK, MANIFEST, RESERVE, TAIL].contains(&name.as_str());
     names.iter().filter(is_own).for_each(|name| _ = disk.make_private(name));
 }
 

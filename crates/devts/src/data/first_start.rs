@@ -8,7 +8,7 @@
 use super::DataError;
 use super::format;
 use super::manifest::{MANIFEST, Manifest};
-use super::names::{NEW, README, README_TITLE, RESERVE, is_unfinished, segment_name};
+use super::names::{NEW, README, README_TITLE, RESERVE, TAIL, is_unfinished, segment_name};
 use devts_rt::Disk;
 
 /// Checks that a directory without segments has never held a log.
@@ -22,7 +22,7 @@ pub(super) fn check_is_new(disk: &dyn Disk, names: &[String]) -> Result<(), Data
 
 fn proves_earlier_log(disk: &dyn Disk, name: &str) -> bool {
     match name {
-        MANIFEST | RESERVE => true,
+        MANIFEST | RESERVE | TAIL => true,
         // The user may keep a README of their own here.
         README => disk.read(name).is_ok_and(|text| text.starts_with(README_TITLE.as_bytes())),
         // `log-0.new` can be left by a first start, or by a restart, which rewrites the last segment under

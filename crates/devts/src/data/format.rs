@@ -129,6 +129,16 @@ fn frame(number: u64, file: &[u8], offset: usize) -> Option<Range<usize>> {
     (sum == file[offset + 8..offset + FRAME]).then_some(payload)
 }
 
+/// Returns the payloads of the consecutive intact frames from `start` on, and the offset after the last.
+pub(super) fn intact_frames(number: u64, file: &Bytes, start: usize) -> (Vec<Bytes>, usize) {
+    let (mut frames, mut end) = (Vec::new(), start);
+    while let Some(payload) = frame(number, file, end) {
+        end = payload.end;
+        frames.push(file.slice(payload));
+    }
+    (frames, end)
+}
+
 /// Returns whether the bytes from `offset` on look like a torn write: the file is too short, or a sector was
 /// never written and reads as zeros.
 ///
@@ -167,12 +177,8 @@ pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, Data
     }
     let first = frame(number, &file, MAGIC.len()).filter(|_| file.starts_with(MAGIC));
     let header = first.and_then(|at| Some((Header::decode(&file[at.clone()])?, at.end)));
-    let (header, mut end) = header.ok_or_else(|| damaged(0))?;
-    let mut frames = Vec::new();
-    while let Some(payload) = frame(number, &file, end) {
-        end = payload.end;
-        frames.push(file.slice(payload));
-    }
+    let (header, start) = header.ok_or_else(|| damaged(0))?;
+    let (frames, end) = intact_frames(number, &file, start);
     // Each frame is fsynced before the next is written, so only the last frame can be torn. An intact frame
     // after a bad one therefore proves corruption.
     let complete = end == file.len();

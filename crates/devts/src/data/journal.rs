@@ -2,12 +2,13 @@
 //! all segments before `log-N`.
 
 mod set_aside;
+mod tail;
 
 use super::directory::{Chain, create, end_take_over, explain, in_use, rewrite};
 use super::error::emfile_as_disk_full;
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
-use super::names::{LOCK, TAKE_OVER, segment_name};
+use super::names::{LOCK, TAIL, TAKE_OVER, segment_name};
 use super::reserve::Reserve;
 use super::{Checkpoint, DataError, first_start};
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use devts_rt::{Disk, File, Lock, is_full};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
+use tail::{Position, Tail};
 
 /// The size at which the journal rotates to a new segment. It limits the work at startup, when the last
 /// segment is rewritten.
@@ -57,6 +59,7 @@ pub struct Journal {
     end: u64,
     /// The next commit: space for the frame header, followed by the buffered records.
     buffer: Vec<u8>,
+    tail: Tail,
     reserve: Reserve,
     /// The error of a failed write or fsync. The contents of the disk are unknown after such an error, so the
     /// journal refuses all writes until it is reopened.
@@ -116,7 +119,11 @@ impl Journal {
             _ => DataError::io("`lock`")(error),
         })?;
         set_aside::finish(&*disk).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
-        let Chain { found, header, last, end, unused } = Chain::find(&*disk, owner, new)?;
+        let Chain { mut found, header, last, end, unused } = Chain::find(&*disk, owner, new)?;
+        let position = end.map(|end| Position { disk: header.identity.disk, segment: last, end: end as u64 });
+        let uncommitted = position.map_or(Ok(Vec::new()), |position| tail::read(&*disk, position));
+        let uncommitted = uncommitted.map_err(DataError::io(TAIL))?;
+        found.commits.extend(uncommitted.iter().cloned());
         let found = read(found)?;
         let leftovers = if end.is_none() { first_start::leftovers(names) } else { Vec::new() };
         let (file, end) = match end {
@@ -136,10 +143,12 @@ impl Journal {
             number: last,
             end: end as u64,
             buffer: vec![0; FRAME],
+            tail: Tail::default(),
             failed: None,
             lock: Arc::new(Locked(lock)),
             leftovers,
         };
+        uncommitted.iter().for_each(|records| journal.push(records));
         Manifest::write(&*journal.disk, journal.number, &journal.header);
         journal.take_over(owner)?;
         explain(&*journal.disk);
@@ -151,6 +160,7 @@ impl Journal {
     fn take_over(&mut self, owner: &Owner) -> Result<(), DataError> {
         let new_header = Header { before: self.header.before, ..Header::of(owner, self.header.identity) };
         if new_header != self.header {
+            self.commit().map_err(DataError::io(segment_name(self.number)))?; // the tail ends with its segment
             self.header = new_header;
             self.rotate().map_err(DataError::io(segment_name(self.number + 1)))?;
         }
@@ -216,12 +226,26 @@ impl Journal {
         })?;
         self.end += self.buffer.len() as u64;
         self.buffer.truncate(FRAME);
+        self.tail.clear();
         self.buffer.shrink_to(SEGMENT as usize);
         // The commit is already durable. If there is no space for a new segment, keep appending to this one.
         match self.end >= SEGMENT {
             true => self.rotate().or_else(|error| if self.is_failed() { Err(error) } else { Ok(()) }),
             false => Ok(()),
         }
+    }
+
+    /// Writes the buffered records without an fsync, so that they survive the end of this process. They stay
+    /// buffered until the next commit, which may still succeed if this call fails.
+    pub(super) fn write_tail(&mut self) -> io::Result<()> {
+        self.check()?;
+        let position = Position { disk: self.header.identity.disk, segment: self.number, end: self.end };
+        self.tail.extend(&*self.disk, position, &self.buffer[FRAME..])
+    }
+
+    /// Returns the size of the buffered records.
+    pub(super) fn uncommitted(&self) -> usize {
+        self.buffer.len() - FRAME
     }
 
     /// Writes and fsyncs the buffer.

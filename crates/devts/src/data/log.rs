@@ -4,6 +4,8 @@
 //!
 //! - An event of this node is sent to peers only once it is durable ([`Log::is_durable`]). A crash therefore
 //!   cannot leave peers with an event that its origin does not remember.
+//! - An event whose fsync is *deferred* counts as durable once it is written. After a power loss, its origin
+//!   gets it back from a peer like any event that it has missed.
 //! - An event of a peer is recorded after its handler has run, so a handler that crashes the process does not
 //!   crash the replay as well.
 //! - A *reaction* is an event that a handler emits, to peers only, while it handles another event. Replaying
@@ -15,16 +17,18 @@
 //!   either covered by the state or recorded after the cut.
 
 mod buffer;
+mod deferral;
 mod durability;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use buffer::{Mode, Step, TurnKind};
+pub(crate) use buffer::{Batch, Mode, Step, TurnKind, Urgency};
 
 use super::record::{Records, StoredState};
 use super::recovered::Recovered;
 use crate::sync::lock;
 use buffer::Buffer;
+use deferral::DeferringTurns;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use futures_util::task::AtomicWaker;
@@ -76,8 +80,12 @@ impl Log {
         self.add(|buffer| {
             let Some(me) = buffer.me else { return };
             buffer.write_own_types(me);
-            buffer.records.emitted(me, number, event);
+            let is_deferred = self.is_deferring();
+            buffer.append(is_deferred, |records| records.emitted(me, number, event));
             buffer.emitted = number;
+            if !is_deferred {
+                buffer.undeferred = number;
+            }
             buffer.has_emitted |= turn == Some(true);
             self.has_reactions.fetch_or(turn.is_some() && buffer.turn_kind == TurnKind::PeerEvents, Relaxed);
             match buffer.turn_kind {
@@ -101,6 +109,7 @@ impl Log {
     pub(crate) fn handled(&self, (origin, first, count): (Life, u64, u32), events: &[u8]) {
         self.add(|buffer| {
             let reactions = std::mem::take(&mut buffer.reactions);
+            let is_deferred = std::mem::take(&mut buffer.deferring_turns).count >= count;
             self.has_reactions.store(false, Relaxed);
             if let (Some(me), Mode::Open) = (buffer.me, buffer.mode()) {
                 buffer.write_own_types(me);
@@ -108,7 +117,7 @@ impl Log {
                 reactions
                     .into_iter()
                     .for_each(|range| buffer.records.reactions(me, range, Some((origin, first))));
-                buffer.records.events(origin, first, count, events);
+                buffer.append(is_deferred, |records| records.events(origin, first, count, events));
             } else if buffer.me.is_some() {
                 buffer.skipped += 1;
             }
@@ -181,6 +190,7 @@ impl Log {
     pub(crate) fn hold(&self, turn_kind: TurnKind) {
         let mut buffer = lock(&self.buffer);
         (buffer.is_held, buffer.turn_kind, buffer.has_emitted) = (true, turn_kind, false);
+        buffer.deferring_turns = DeferringTurns::default();
     }
 
     /// Returns whether the code that has run since the last `hold` handled an event, or emitted one to peers
@@ -198,11 +208,11 @@ impl Log {
         self.add(|buffer| buffer.is_held = false);
     }
 
-    /// Applies `change` and wakes the journal writer if it has work.
+    /// Applies `change` and wakes the journal writer if it is waiting for such work.
     fn add(&self, change: impl FnOnce(&mut Buffer)) {
         let mut buffer = lock(&self.buffer);
         change(&mut buffer);
-        let wake = buffer.has_steps();
+        let wake = buffer.urgency() >= Some(buffer.awaited);
         drop(buffer);
         if wake {
             self.writer.wake();

@@ -11,7 +11,9 @@ pub(super) const README_TITLE: &str = "A node of devts keeps its data here.";
 /// The suffix of a file that is still being written.
 pub(super) const NEW: &str = ".new";
 
-/// The name of the file.
+/// Holds the newest records until they are fsynced in a segment.
+pub(super) const TAIL: &str = "log-tail";
+/// Holds disk space for the commits on a full disk.
 pub(super) const RESERVE: &str = "reserve";
 
 pub(super) fn segment_name(number: u64) -> String {

@@ -2,12 +2,15 @@
 //!
 //! Only one write is in flight at a time. Records that arrive in the meantime share the next fsync (group
 //! commit). Checkpoints are written by separate tasks, so they do not delay commits.
+//!
+//! Records whose fsync is deferred are written to the tail of the journal first, and committed later.
 
-use crate::data::log::{Log, Step};
+use crate::data::log::{Batch, Log, Step, Urgency};
 use crate::data::{Checkpoint, Journal};
 use crate::sync::{on_disk, within};
 use devts_rt::{Runtime, is_full};
 use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +18,11 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(1);
 /// The disk space reserved for records that were accepted before the disk filled up.
 const RESERVE: u64 = 4 << 20;
+/// A deferred fsync starts after this time, or once more than this many bytes are waiting for it.
+const FSYNC_DELAY: Duration = Duration::from_millis(500);
+const MAX_DEFERRED: usize = 512 << 10;
+/// How long records that no task waits for are collected before they are written. Each write wakes two threads.
+const LINGER: Duration = Duration::from_millis(5);
 
 /// The node for which the journal writer works.
 pub(crate) trait WriterHost: Send + Sync + 'static {
@@ -56,16 +64,17 @@ impl Drop for CloseOnDrop {
 pub(crate) async fn run(host: Arc<impl WriterHost>, log: Arc<Log>, mut journal: Journal) {
     let _close = CloseOnDrop(log.clone());
     journal.set_reserve(RESERVE);
-    let mut steps = Vec::new(); // the first iteration only allocates the reserve
-    // The sequence number of this node's last event taken from the log. On a full disk the event stays in the
-    // journal's buffer, and a later iteration commits it.
-    let mut emitted = 0;
+    // The first iteration allocates the reserve, and commits what the previous process has left in the tail.
+    let mut batch = Batch { steps: Vec::new(), emitted: 0, needs_fsync: true };
     // A checkpoint that has been started, and whose state arrives in a later iteration.
     let mut checkpoint = None;
     let mut full = false;
+    // The time at which the records that are still in the journal's buffer must be committed.
+    let mut commit_at = None;
     loop {
+        let emitted = batch.emitted;
         let (kept, written) = on_disk(host.runtime().clone(), move || {
-            let written = write(&mut journal, checkpoint, steps);
+            let written = write(&mut journal, checkpoint, batch);
             (journal, written)
         })
         .await;
@@ -79,61 +88,104 @@ pub(crate) async fn run(host: Arc<impl WriterHost>, log: Arc<Log>, mut journal: 
                 return;
             }
         };
-        log.written(written.synced.then_some(emitted), written.full);
+        match written.progress {
+            Progress::InTail => log.written_without_fsync(emitted),
+            Progress::Committed => log.written(Some(emitted), written.full),
+            Progress::NoSpace => log.written(None, written.full),
+        }
         // The driver holds back this node's events until they are durable.
         host.log_changed();
         checkpoint = written.checkpoint;
         for (started, state) in written.states {
             // A checkpoint deletes the older segments, so the records that must survive it have to be durable
             // first.
-            let started = if written.synced { started } else { Err(ErrorKind::StorageFull.into()) };
+            let is_committed = written.progress == Progress::Committed;
+            let started = if is_committed { started } else { Err(ErrorKind::StorageFull.into()) };
             host.spawn_task(write_checkpoint(host.clone(), log.clone(), started, state));
         }
         if std::mem::replace(&mut full, written.full) != full {
             host.disk_full_changed(full);
         }
-        let next = match full {
-            true => within(&**host.runtime(), RETRY, Box::pin(log.next())).await,
-            false => Some(log.next().await),
+        let runtime = &**host.runtime();
+        commit_at = match written.progress {
+            Progress::InTail => commit_at.or_else(|| Some(runtime.now() + FSYNC_DELAY)),
+            Progress::Committed | Progress::NoSpace => None,
         };
-        (steps, emitted) = next.unwrap_or((Vec::new(), emitted));
+        let wait_until = commit_at.or_else(|| full.then(|| runtime.now() + RETRY));
+        batch = next_batch(runtime, &log, wait_until).await;
+        batch.needs_fsync |= full;
+    }
+}
+
+/// Waits for work. From `deadline` on, it returns a batch that needs an fsync, even an empty one.
+async fn next_batch(runtime: &dyn Runtime, log: &Log, deadline: Option<Duration>) -> Batch {
+    loop {
+        let work = pin!(async {
+            if log.wait_for_work(Urgency::Background).await == Urgency::Background {
+                within(runtime, LINGER, pin!(log.wait_for_work(Urgency::Write))).await;
+            }
+        });
+        match deadline {
+            Some(deadline) => _ = within(runtime, deadline.saturating_sub(runtime.now()), work).await,
+            None => work.await,
+        }
+        let mut batch = log.take();
+        batch.needs_fsync |= deadline.is_some_and(|deadline| runtime.now() >= deadline);
+        // A handler may have started in the meantime, which holds the records back again.
+        if batch.needs_fsync || !batch.steps.is_empty() {
+            return batch;
+        }
     }
 }
 
 /// The result of one iteration of the journal writer.
-#[derive(Default)]
 struct Written {
-    /// Whether all records are durable.
-    synced: bool,
+    progress: Progress,
     full: bool,
     /// A started checkpoint that is still waiting for its state.
     checkpoint: Option<Started>,
     states: Vec<(Started, Vec<u8>)>,
 }
 
+/// How far the records have got.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The disk is full. They stay in the journal's buffer, and a later iteration commits them.
+    NoSpace,
+    /// They are written, and their fsync is deferred.
+    InTail,
+    Committed,
+}
+
 /// A started checkpoint, or the disk-full error that prevented it.
 type Started = io::Result<Checkpoint>;
 
-fn write(journal: &mut Journal, checkpoint: Option<Started>, steps: Vec<Step>) -> io::Result<Written> {
-    let mut written = Written { full: !had_space(journal.fill_reserve())?, checkpoint, ..Written::default() };
-    for step in steps {
+fn write(journal: &mut Journal, mut checkpoint: Option<Started>, batch: Batch) -> io::Result<Written> {
+    let has_reserve = had_space(journal.fill_reserve())?;
+    let mut states = Vec::new();
+    for step in batch.steps {
         match step {
             Step::Records(records) => journal.push(&records),
             Step::Cut => {
-                written.checkpoint = match journal.checkpoint() {
+                checkpoint = match journal.checkpoint() {
                     Err(error) if !is_full(&error) => return Err(error),
                     started => Some(started),
                 }
             }
-            Step::State(state) => {
-                let started = written.checkpoint.take().expect("a cut precedes the state");
-                written.states.push((started, state));
-            }
+            Step::State(state) => states.push((checkpoint.take().expect("a cut precedes the state"), state)),
         }
     }
-    written.synced = had_space(journal.commit())?;
-    written.full |= !written.synced || journal.is_low();
-    Ok(written)
+    let may_defer = !batch.needs_fsync && (1..=MAX_DEFERRED).contains(&journal.uncommitted());
+    // If the tail cannot be written, the commit either does its job or reports the cause.
+    let progress = if may_defer && journal.write_tail().is_ok() {
+        Progress::InTail
+    } else if had_space(journal.commit())? {
+        Progress::Committed
+    } else {
+        Progress::NoSpace
+    };
+    let full = !has_reserve || progress == Progress::NoSpace || journal.is_low();
+    Ok(Written { progress, full, checkpoint, states })
 }
 
 /// Maps a disk-full error to `Ok(false)` and success to `Ok(true)`.

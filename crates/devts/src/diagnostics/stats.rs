@@ -208,6 +208,11 @@ impl TurnCounter {
         self.turns.store(self.turns.load(Relaxed).wrapping_add(1), Relaxed);
     }
 
+    /// Returns a number that identifies the running execution.
+    pub(crate) fn current(&self) -> u64 {
+        self.turns.load(Relaxed)
+    }
+
     pub(crate) fn set(&self, name: Option<Cow<'static, str>>) {
         *lock(&self.name) = name;
     }

@@ -322,6 +322,14 @@ impl Core {
         }
     }
 
+    /// Like [`Core::synced`], but does not wait for events whose fsync is deferred.
+    pub(crate) async fn undeferred_synced(&self) -> bool {
+        match &self.log {
+            Some(log) => log.undeferred_synced().await,
+            None => true,
+        }
+    }
+
     /// Queues a command.
     pub(crate) fn command(&self, command: Command) {
         let is_first = self.outbox().push(command);

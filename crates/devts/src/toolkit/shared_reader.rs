@@ -60,7 +60,8 @@ impl<T: Send + Sync + 'static> SharedReader<T> {
     ///
     /// This normally runs in the caller's task. While a turn is changing the value, or the node is waiting
     /// for a snapshot, the read waits and runs as a turn. Either way it sees the changes of all turns that
-    /// have completed, and returns only once the node's events are [persisted](crate::Builder::data).
+    /// have completed, and returns only once the node's events are [persisted](crate::Builder::data). It does
+    /// not wait for events that were emitted [without an fsync](crate::Context::without_fsync).
     ///
     /// Keep `read` short. The node's next change blocks its thread until `read` has returned.
     ///
@@ -110,7 +111,7 @@ impl<T: Send + Sync + 'static> SharedReader<T> {
         let core = &self.cluster.core;
         self.slot.yield_sometimes(core).await;
         let read = match self.slot.read(core, read, |value, read| read(value, key, &self.cluster)) {
-            Ok(result) => return core.synced().await.then_some(result).ok_or(TurnError::Stopped),
+            Ok(result) => return core.undeferred_synced().await.then_some(result).ok_or(TurnError::Stopped),
             Err(read) => read,
         };
         let key = key.to_owned();

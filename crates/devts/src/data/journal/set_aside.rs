@@ -5,7 +5,7 @@
 
 use crate::data::directory::create;
 use crate::data::manifest::MANIFEST;
-use crate::data::names::{README, README_TITLE, RESERVE, is_unfinished, number};
+use crate::data::names::{README, README_TITLE, RESERVE, TAIL, is_unfinished, number};
 use devts_rt::Disk;
 use std::io;
 
@@ -26,7 +26,7 @@ pub(super) fn finish(disk: &dyn Disk) -> io::Result<()> {
     let prefix = String::from_utf8_lossy(&disk.read(MARKER)?).into_owned();
     for name in &names {
         let is_our_readme = name == README && disk.read(name)?.starts_with(README_TITLE.as_bytes());
-        if number(name).is_some() || name == MANIFEST {
+        if number(name).is_some() || name == MANIFEST || name == TAIL {
             disk.rename(name, &format!("{prefix}{name}"))?;
         } else if is_our_readme || name == RESERVE || is_unfinished(name) {
             disk.remove(name)?;

@@ -1,5 +1,6 @@
 //! The state behind the mutex of the [`Log`](super::Log).
 
+use super::deferral::DeferringTurns;
 use crate::data::record::{Records, TypeTables};
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
@@ -7,8 +8,8 @@ use devts_proto::claim::TypeEntry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// No handler starts while this many bytes are buffered. This limit plus the most that one handler can emit
-/// fits into the journal's reserved disk space.
+/// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and the
+/// records whose fsync is deferred together fit into the journal's reserved disk space.
 pub(super) const MAX_BUFFERED: usize = 1 << 20;
 
 /// A unit of work for the journal writer.
@@ -18,6 +19,26 @@ pub(crate) enum Step {
     /// Starts a checkpoint. The next [`Step::State`] replaces all records before this point.
     Cut,
     State(Vec<u8>),
+}
+
+/// What the buffered records need from the journal writer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    /// Their fsync is deferred, and no task waits for them.
+    #[default]
+    Background,
+    /// Their fsync is deferred, and a task waits until they are written.
+    Write,
+    Fsync,
+}
+
+/// The steps that the journal writer takes at once.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    pub(crate) steps: Vec<Step>,
+    /// The sequence number of this node's last event in these steps or earlier ones.
+    pub(crate) emitted: u64,
+    pub(crate) needs_fsync: bool,
 }
 
 /// Determines what happens to the events that the node emits.
@@ -70,6 +91,14 @@ pub(super) struct Buffer {
     pub(super) emitted: u64,
     pub(super) passed: u64,
     pub(super) durable: u64,
+    /// The sequence number of this node's last event whose fsync is not deferred.
+    pub(super) undeferred: u64,
+    /// How many bytes of `records` may wait for their fsync.
+    pub(super) deferred_bytes: usize,
+    /// The handlers that have deferred the fsync of a peer's event which has not been recorded yet.
+    pub(super) deferring_turns: DeferringTurns,
+    /// The least urgency for which the journal writer wants to be woken.
+    pub(super) awaited: Urgency,
     /// Whether a handler is running and has not suspended yet. Its records are held back, so that the events
     /// it emits are committed together with the event that it is handling.
     pub(super) is_held: bool,
@@ -83,7 +112,7 @@ pub(super) struct Buffer {
     /// The size of the records since the last checkpoint. `state` is the size of that checkpoint.
     pub(super) since_state: usize,
     pub(super) state: usize,
-    /// Whether the journal writer has taken steps that are not durable yet.
+    /// Whether the journal writer has taken steps that are not fsynced yet.
     pub(super) busy: bool,
     /// The number of checkpoints in progress.
     pub(super) storing: usize,
@@ -118,9 +147,28 @@ impl Buffer {
         self.buffered() < MAX_BUFFERED
     }
 
-    /// Returns whether the journal writer has work.
-    pub(super) fn has_steps(&self) -> bool {
-        !self.steps.is_empty() || (!self.is_held && !self.records.bytes.is_empty())
+    /// Returns `None` if the journal writer has no work.
+    pub(super) fn urgency(&self) -> Option<Urgency> {
+        if !self.steps.is_empty() {
+            Some(Urgency::Fsync)
+        } else if self.is_held || self.records.bytes.is_empty() {
+            None
+        } else if self.buffered() > self.deferred_bytes {
+            Some(Urgency::Fsync)
+        } else if self.emitted > self.passed || !self.has_capacity() {
+            Some(Urgency::Write)
+        } else {
+            Some(Urgency::Background)
+        }
+    }
+
+    /// Appends a record. Unless `is_deferred` is set, the next write includes an fsync.
+    pub(super) fn append(&mut self, is_deferred: bool, write: impl FnOnce(&mut Records)) {
+        let before = self.buffered();
+        write(&mut self.records);
+        if is_deferred {
+            self.deferred_bytes += self.buffered() - before;
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -149,7 +197,7 @@ impl Buffer {
 
     /// Moves the buffered records into a step.
     pub(super) fn end_records(&mut self) {
-        self.passed = self.emitted;
+        (self.passed, self.deferred_bytes) = (self.emitted, 0);
         if !self.records.bytes.is_empty() {
             let records = std::mem::take(&mut self.records);
             self.since_state += records.bytes.len();

@@ -2,7 +2,7 @@
 //! other tasks wait for them.
 
 use super::Log;
-use super::buffer::{Buffer, Step};
+use super::buffer::{Batch, Buffer, Step, Urgency};
 use crate::sync::lock;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -55,6 +55,18 @@ impl Log {
         self.until(|buffer| buffer.durable >= last).await
     }
 
+    /// Like [`Log::synced`], but does not wait for events whose fsync is deferred.
+    pub(crate) async fn undeferred_synced(&self) -> bool {
+        let last = {
+            let buffer = lock(&self.buffer);
+            if buffer.durable >= buffer.undeferred {
+                return true;
+            }
+            buffer.undeferred
+        };
+        self.until(|buffer| buffer.durable >= last).await
+    }
+
     /// Waits until the buffer is below its limit.
     pub(crate) async fn wait_for_capacity(&self) {
         self.until(Buffer::has_capacity).await;
@@ -82,22 +94,32 @@ impl Log {
 
     // ---- Called by the journal writer ----
 
-    /// Waits for work. Returns the steps, and the sequence number of this node's last event in them.
-    pub(crate) async fn next(&self) -> (Vec<Step>, u64) {
+    /// Waits until there is work of at least this urgency, and returns its urgency.
+    pub(crate) async fn wait_for_work(&self, least: Urgency) -> Urgency {
         poll_fn(|cx| {
             // Register before checking, so that a record added in between cannot be missed.
             self.writer.register(cx.waker());
             let mut buffer = lock(&self.buffer);
-            if !buffer.is_held {
-                buffer.end_records();
-            }
-            if buffer.steps.is_empty() {
-                return Poll::Pending;
-            }
-            buffer.busy = true;
-            Poll::Ready((std::mem::take(&mut buffer.steps), buffer.passed))
+            buffer.awaited = least;
+            buffer.urgency().filter(|urgency| *urgency >= least).map_or(Poll::Pending, Poll::Ready)
         })
         .await
+    }
+
+    /// Takes the work, which may be none.
+    pub(crate) fn take(&self) -> Batch {
+        let mut buffer = lock(&self.buffer);
+        let needs_fsync = buffer.urgency() == Some(Urgency::Fsync);
+        if !buffer.is_held {
+            buffer.end_records();
+        }
+        buffer.busy |= !buffer.steps.is_empty();
+        Batch { steps: std::mem::take(&mut buffer.steps), emitted: buffer.passed, needs_fsync }
+    }
+
+    /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is left.
+    pub(crate) fn written_without_fsync(&self, emitted: u64) {
+        self.change(|buffer| buffer.durable = emitted);
     }
 
     /// Reports the result of a write and wakes all waiters.

@@ -7,7 +7,6 @@ use crate::data::{Found, Recovered};
 use bytes::Bytes;
 use devts_proto::claim::TypeEntry;
 use devts_proto::{Life, NodeId};
-use futures_util::FutureExt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,7 +23,7 @@ fn log_is_idle_only_after_all_checkpoints_complete() {
     for _ in 0..2 {
         log.cut(Records::default());
         log.store(StoredState::default(), true);
-        log.next().now_or_never().expect("a checkpoint should be pending");
+        assert!(log.take().needs_fsync, "a checkpoint should be pending");
         log.written(Some(0), false);
     }
     log.stored(true);
@@ -54,7 +53,7 @@ fn dispatch_is_woken_after_each_write_to_a_full_disk() {
     // Dispatch rechecks the buffer before the journal writer has taken the records.
     log.written(None, true);
     assert!(woken.0.swap(false, Relaxed) && !is_ready());
-    log.next().now_or_never().expect("records should be pending");
+    assert!(log.take().needs_fsync, "records should be pending");
     log.written(None, true);
     assert!(woken.0.load(Relaxed) && is_ready());
 }
@@ -70,7 +69,7 @@ fn checkpoint_omits_types_of_peers_without_events() {
     log.cut(Records::default());
     log.store(StoredState::default(), true);
     log.handled((life(7), 1, 1), b"event");
-    let (steps, _) = log.next().now_or_never().expect("records should be pending");
+    let steps = log.take().steps;
     let [Step::Cut, Step::Records(_), Step::State(state), Step::Records(records)] = &steps[..] else {
         panic!("{steps:?}")
     };
@@ -91,7 +90,7 @@ fn types_learned_on_a_full_disk_are_recorded_later() {
     log.written(Some(0), false);
     log.types(life(2), 2, &[entry("c")]);
     log.handled((life(2), 1, 1), b"event");
-    let (steps, _) = log.next().now_or_never().expect("records should be pending");
+    let steps = log.take().steps;
     let [Step::Records(bytes)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(read(bytes).types, [(life(2), ["a", "b", "c"].map(entry).to_vec())].into());
 }
