@@ -317,7 +317,9 @@ impl<N: Send + 'static> NodeHandle<N> {
                 let _slot = slot;
                 let Some(job) = lock(&queued).take() else { return };
                 match AssertUnwindSafe(job(node, cx)).catch_unwind().await {
-                    Ok(()) => tx.send(Ok(())),
+                    Ok(()) => cx.core().after_sync(|is_synced| {
+                        tx.send(if is_synced { Ok(()) } else { Err(TurnError::Unacknowledged) });
+                    }),
                     Err(panic) => {
                         tx.send(Err(TurnError::Panicked { text: turn::text(&*panic) }));
                         resume_unwind(panic); // the dispatch task applies `OnPanic`
@@ -326,8 +328,11 @@ impl<N: Send + 'static> NodeHandle<N> {
             })
         }));
         let result = rx.await.unwrap_or(Err(TurnError::Stopped));
-        let is_synced = self.cluster.core.synced().await;
-        if is_synced || result.is_err() { result } else { Err(TurnError::Unacknowledged) }
+        if result.is_err() {
+            // A closure that panicked may have emitted events before.
+            self.cluster.core.synced().await;
+        }
+        result
     }
 
     fn check_can_wait(&self) -> std::result::Result<(), TurnError> {

@@ -7,7 +7,7 @@
 
 use crate::data::log::{Batch, Log, Step, Urgency};
 use crate::data::{Checkpoint, Journal};
-use crate::sync::{on_disk, within};
+use crate::sync::{on_disk, within, yield_once};
 use devts_rt::{Runtime, is_full};
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -129,6 +129,8 @@ async fn next_batch(runtime: &dyn Runtime, log: &Log, deadline: Option<Duration>
             Some(deadline) => _ = within(runtime, deadline.saturating_sub(runtime.now()), work).await,
             None => work.await,
         }
+        // Tasks that are ready to run go first, so that their events share this write and its frames.
+        yield_once().await;
         let mut batch = log.take();
         batch.needs_fsync |= deadline.is_some_and(|deadline| runtime.now() >= deadline);
         // A handler may have started in the meantime, which holds the records back again.

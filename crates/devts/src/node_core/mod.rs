@@ -322,6 +322,14 @@ impl Core {
         }
     }
 
+    /// Calls `run` with the result that [`Core::synced`] would have.
+    pub(crate) fn after_sync(&self, run: impl FnOnce(bool) + Send + 'static) {
+        match &self.log {
+            Some(log) => log.after_sync(run),
+            None => run(true),
+        }
+    }
+
     /// Like [`Core::synced`], but does not wait for events whose fsync is deferred.
     pub(crate) async fn undeferred_synced(&self) -> bool {
         match &self.log {

@@ -32,6 +32,19 @@ pub(crate) async fn within<T>(
     }
 }
 
+/// Moves the current task to the back of its run queue.
+pub(crate) async fn yield_once() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
+}
+
 /// Runs a closure on the runtime's blocking pool, in the caller's tracing span.
 pub(crate) async fn unblock<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,

@@ -5,7 +5,8 @@ use crate::data::record::{Records, TypeTables};
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::time::Duration;
 
 /// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and the
@@ -128,6 +129,20 @@ pub(super) struct Buffer {
     pub(super) skipped_in_state: u64,
     pub(super) closed: bool,
     pub(super) waiters: Waiters,
+    /// Sorted by the events that they wait for.
+    pub(super) callbacks: VecDeque<Callback>,
+}
+
+/// Code that runs once this node's events up to `last` are durable, or the log is closed.
+pub(super) struct Callback {
+    pub(super) last: u64,
+    pub(super) run: Box<dyn FnOnce(bool) + Send>,
+}
+
+impl fmt::Debug for Callback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Callback").field("last", &self.last).finish_non_exhaustive()
+    }
 }
 
 impl Buffer {
@@ -201,6 +216,8 @@ impl Buffer {
         if !self.records.bytes.is_empty() {
             let records = std::mem::take(&mut self.records);
             self.since_state += records.bytes.len();
+            // The next batch is probably as large, and would otherwise grow to that size in many steps.
+            self.records.bytes.reserve(records.bytes.len().min(MAX_BUFFERED));
             self.steps.push(Step::Records(records.bytes));
         }
     }

@@ -2,7 +2,7 @@
 //! other tasks wait for them.
 
 use super::Log;
-use super::buffer::{Batch, Buffer, Step, Urgency};
+use super::buffer::{Batch, Buffer, Callback, Step, Urgency};
 use crate::sync::lock;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -53,6 +53,18 @@ impl Log {
     pub(crate) async fn synced(&self) -> bool {
         let last = lock(&self.buffer).emitted;
         self.until(|buffer| buffer.durable >= last).await
+    }
+
+    /// Calls `run` with the result that [`Log::synced`] would have. This spares a task from being woken only to
+    /// start that wait.
+    pub(crate) fn after_sync(&self, run: impl FnOnce(bool) + Send + 'static) {
+        let mut buffer = lock(&self.buffer);
+        let (last, is_durable) = (buffer.emitted, buffer.durable >= buffer.emitted);
+        if is_durable || buffer.closed {
+            drop(buffer);
+            return run(is_durable);
+        }
+        buffer.callbacks.push_back(Callback { last, run: Box::new(run) });
     }
 
     /// Like [`Log::synced`], but does not wait for events whose fsync is deferred.
@@ -164,7 +176,11 @@ impl Log {
         let mut buffer = lock(&self.buffer);
         change(&mut buffer);
         let woken = buffer.waiters.take();
+        let durable = buffer.durable;
+        let due = buffer.callbacks.partition_point(|callback| callback.last <= durable || buffer.closed);
+        let callbacks: Vec<Callback> = buffer.callbacks.drain(..due).collect();
         drop(buffer);
+        callbacks.into_iter().for_each(|Callback { last, run }| run(last <= durable));
         woken.wake();
     }
 }
