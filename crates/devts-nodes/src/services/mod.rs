@@ -63,10 +63,16 @@ const STORE_DIRECTORY: &str = "queues";
 /// [`RemoteQueues::connect`](crate::queue::RemoteQueues::connect) instead.
 #[derive(Clone, Debug)]
 pub struct Services {
+    /// Shared, because web frameworks clone their state several times for each request.
+    handles: Arc<Handles>,
+    settings: Arc<Settings>,
+}
+
+#[derive(Debug)]
+struct Handles {
     kv: KvHandle,
     hub: HubHandle,
     queues: QueuesHandle,
-    settings: Arc<Settings>,
 }
 
 impl Services {
@@ -121,7 +127,7 @@ impl Services {
         // An instance that serves no requests needs the store too, or it counts sessions against its map.
         #[cfg(feature = "sessions")]
         drop(SessionStore::new(kv.clone()));
-        Services { kv, hub, queues, settings: Arc::default() }
+        Services { handles: Arc::new(Handles { kv, hub, queues }), settings: Arc::default() }
     }
 
     /// Joins a further eventually consistent map, which is independent of [`kv`](Services::kv) and of the
@@ -187,20 +193,20 @@ impl Services {
     #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
     #[must_use]
     pub fn sessions(&self) -> SessionStore {
-        SessionStore::new(self.kv.clone())
+        SessionStore::new(self.handles.kv.clone())
     }
 
     /// Returns a limiter that allows each key a burst of `limit` checks, and then `limit` per `period`, on
     /// all instances together. See [`RateLimiter`] for the guarantees and an example.
     #[must_use]
     pub fn rate_limiter(&self, name: impl Into<String>, limit: u32, period: Duration) -> RateLimiter {
-        self.hub.rate_limiter(name, limit, period)
+        self.handles.hub.rate_limiter(name, limit, period)
     }
 
     /// Returns who is present in a topic, on all instances. See [`Presence`] for an example.
     #[must_use]
     pub fn presence(&self, topic: impl AsRef<str>) -> Presence {
-        self.hub.presence(topic)
+        self.handles.hub.presence(topic)
     }
 
     /// Subscribes to the messages that are published to `topic` from now on, on any instance. See
@@ -209,7 +215,7 @@ impl Services {
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        self.hub.subscribe(topic)
+        self.handles.hub.subscribe(topic)
     }
 
     /// Like [`subscribe`](Services::subscribe), but returns the error for an invalid topic.
@@ -221,7 +227,7 @@ impl Services {
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        self.hub.try_subscribe(topic)
+        self.handles.hub.try_subscribe(topic)
     }
 
     /// Publishes a message to the subscribers of `topic` on all instances, including this one.
@@ -243,13 +249,13 @@ impl Services {
     where
         T: Serialize + DeserializeOwned,
     {
-        self.hub.publish(topic, message).await
+        self.handles.hub.publish(topic, message).await
     }
 
     /// Returns the durable job queue with this name. See [`Queue`] for an example.
     #[must_use]
     pub fn queue<T>(&self, name: impl Into<String>) -> Queue<T> {
-        self.queues.queue(name)
+        self.handles.queues.queue(name)
     }
 
     /// Returns a lease, for work or a schedule that must run on one instance at a time.
@@ -271,7 +277,7 @@ impl Services {
     /// [`Backups`] for an example.
     #[must_use]
     pub fn backups(&self) -> Backups {
-        Backups::new(self.kv.node())
+        Backups::new(self.handles.kv.node())
     }
 
     /// Returns the eventually consistent map.
@@ -279,21 +285,21 @@ impl Services {
     /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix,
     /// and never let a client choose a whole key or list the whole map.
     pub fn kv(&self) -> &KvHandle {
-        &self.kv
+        &self.handles.kv
     }
 
     /// Returns the hub, which runs the rate limits, presence and topics.
     pub fn hub(&self) -> &HubHandle {
-        &self.hub
+        &self.handles.hub
     }
 
     /// Returns the handle to all queues, for their statistics and dead letters.
     pub fn queues(&self) -> &QueuesHandle {
-        &self.queues
+        &self.handles.queues
     }
 
     /// Returns the store, whose linearizable map is free for your own keys.
     pub fn store(&self) -> &StoreHandle<Queues> {
-        self.queues.store()
+        self.handles.queues.store()
     }
 }

@@ -10,11 +10,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use tower_sessions_core::session::Record;
 use tower_sessions_core::session_store::{Error, Result};
 
 /// The key of the [`Baseline`] in the data of a loaded record. It is never stored.
 pub(super) const BASELINE_KEY: &str = "devts.loaded";
+
+/// The value of a session without data.
+pub(super) const EMPTY: &str = r#"{"data":{}}"#;
+/// How deeply a value in a session may be nested. `serde_json` decodes 127 levels, of which the session needs two.
+const MAX_DEPTH: usize = 125;
+/// The buffer for encoding a session starts with this many bytes.
+const USUAL_SIZE: usize = 512;
 
 /// The data of a session. It is sorted, so that equal data has equal bytes.
 pub(super) type Data = BTreeMap<String, Value>;
@@ -68,41 +76,49 @@ pub(super) fn has_no_data(bytes: &[u8]) -> bool {
     data.take(2).eq(b"{}")
 }
 
-/// What a request saw when it loaded its session.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Baseline {
+/// What a request saw when it loaded its session. Every request has one, so it is not decoded unless needed.
+#[derive(Clone, Debug)]
+pub(super) struct Baseline<'a> {
     /// A number that identifies the load.
     pub(super) load_id: u64,
     /// The hashed key of the session.
-    pub(super) key: String,
-    /// Empty if the request has created an empty session, which was not stored.
-    pub(super) data: Data,
+    pub(super) key: &'a str,
+    /// The encoded [`StoredSession`]. It is [`EMPTY`] if the request has created an empty session, which was not
+    /// stored.
+    pub(super) value: &'a str,
     /// The numbers of the endings of its user, all of which the session has survived.
     pub(super) endings: Vec<u64>,
 }
 
-impl Baseline {
+impl<'a> Baseline<'a> {
     /// Returns `None` if the record was not loaded from the store, or has been cleared since.
-    pub(super) fn from_record(record: &Record) -> Option<Baseline> {
-        Baseline::deserialize(record.data.get(BASELINE_KEY)?).ok()
+    pub(super) fn from_record(record: &'a Record) -> Option<Baseline<'a>> {
+        Baseline::from_json(record.data.get(BASELINE_KEY)?)
     }
 
-    pub(super) fn remove(record: &mut Record) {
-        record.data.remove(BASELINE_KEY);
+    pub(super) fn from_json(json: &'a Value) -> Option<Baseline<'a>> {
+        let (load_id, key, value, endings) = Deserialize::deserialize(json).ok()?;
+        Some(Baseline { load_id, key, value, endings })
     }
 
-    /// Returns the data for a loaded record, including this baseline.
-    pub(super) fn into_loaded(self) -> impl Iterator<Item = (String, Value)> {
-        let baseline = serde_json::to_value(&self).expect("JSON values can be encoded as JSON");
-        self.data.into_iter().chain([(BASELINE_KEY.to_owned(), baseline)])
+    pub(super) fn add_to(self, record: &mut Record) {
+        let json = vec![self.load_id.into(), self.key.into(), self.value.into(), self.endings.into()];
+        record.data.insert(BASELINE_KEY.to_owned(), Value::Array(json));
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        !has_no_data(self.value.as_bytes())
+    }
+
+    pub(super) fn data(&self) -> Result<Data> {
+        StoredSession::decode(self.value.as_bytes()).map(StoredSession::into_data)
     }
 }
 
 impl StoredSession {
     /// Returns the value that saving `record` would store.
     pub(super) fn from_record(record: &Record, baseline: Option<&Baseline>) -> StoredSession {
-        let data = record.data.iter().filter(|(key, _)| *key != BASELINE_KEY);
-        let data: Data = data.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let data: Data = user_data(record).map(|(key, value)| (key.clone(), value.clone())).collect();
         let names = data.keys().fold(Sha256::new(), |names, name| names.chain_update(name).chain_update([0]));
         StoredSession {
             group: Some(names.finalize()[0]),
@@ -133,24 +149,32 @@ impl StoredSession {
     }
 
     pub(super) fn encode(&self) -> Result<Bytes> {
-        let failed = |error| Error::Encode(format!("cannot store the session as JSON: {error}"));
-        let bytes = serde_json::to_vec(self).map_err(failed)?;
+        let failed = |why: &dyn Display| Error::Encode(format!("cannot store the session as JSON: {why}"));
         // Only the decoder limits nesting. A session beyond that limit would fail every later request.
-        serde_json::from_slice::<StoredSession>(&bytes).map_err(failed)?;
-        Ok(bytes.into())
+        if self.data.values().any(|value| is_deeper_than(value, MAX_DEPTH)) {
+            return Err(failed(&format_args!("a value exceeds the recursion limit of {MAX_DEPTH} levels")));
+        }
+        let mut bytes = Vec::with_capacity(USUAL_SIZE);
+        serde_json::to_writer(&mut bytes, self).map_err(|error| failed(&error))?;
+        // The map keeps this allocation, so it must have no spare capacity.
+        Ok(Bytes::copy_from_slice(&bytes))
+    }
+
+    /// Returns whether saving `record` would leave the data as it is.
+    pub(super) fn has_data_of(&self, record: &Record) -> bool {
+        user_data(record).count() == self.data.len()
+            && user_data(record).all(|(name, value)| self.data.get(name) == Some(value))
     }
 
     /// Returns whether the data is still what the request loaded.
     pub(super) fn matches_baseline(&self, baseline: Option<&Baseline>) -> bool {
-        baseline.is_some_and(|baseline| baseline.data == self.data)
+        baseline.is_some_and(|baseline| baseline.data().is_ok_and(|data| data == self.data))
     }
 
     /// Returns whether another request has emptied the session since this one loaded it. That may have been a
     /// logout, which a write of this value would undo.
     pub(super) fn was_emptied(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
-        current.data.is_empty()
-            && self.writer != current.writer
-            && baseline.is_some_and(|baseline| !baseline.data.is_empty())
+        current.data.is_empty() && self.writer != current.writer && baseline.is_some_and(Baseline::has_data)
     }
 
     /// Returns whether this value clears a field of `current`. Many applications log out that way.
@@ -159,12 +183,26 @@ impl StoredSession {
         current.data.iter().any(|(name, value)| !value.is_null() && is_cleared(name))
     }
 
-    /// Returns whether this value must be written over `current`.
-    pub(super) fn must_overwrite(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
+    /// Returns whether this value differs from `current` only because another request has changed the session
+    /// since this one loaded it.
+    pub(super) fn is_outdated(&self, baseline: Option<&Baseline>, current: &StoredSession) -> bool {
         // A request can save a change, revert it and save again. Its data then equals the baseline, but the
         // value that it replaces is its own.
         let replaces_own_write = self.writer == current.writer;
-        self.data != current.data && (replaces_own_write || !self.matches_baseline(baseline))
+        !replaces_own_write && self.matches_baseline(baseline)
+    }
+}
+
+fn user_data(record: &Record) -> impl Iterator<Item = (&String, &Value)> {
+    record.data.iter().filter(|(name, _)| *name != BASELINE_KEY)
+}
+
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    let is_too_deep = |inner| is_deeper_than(inner, levels - 1);
+    match value {
+        Value::Array(items) => levels == 0 || items.iter().any(is_too_deep),
+        Value::Object(fields) => levels == 0 || fields.values().any(is_too_deep),
+        _ => false,
     }
 }
 
@@ -191,5 +229,17 @@ mod tests {
         assert_eq!(StoredSession::decode(sample).unwrap(), stored);
         assert_eq!(stored.encode().unwrap(), &sample[..]);
         assert_eq!(Head::decode(sample), Some(Head { group: 17, is_new: true }));
+    }
+
+    #[test]
+    fn exactly_the_sessions_that_can_be_decoded_are_stored() {
+        for depth in [MAX_DEPTH, MAX_DEPTH + 1] {
+            let nested = (0..depth).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+            let data = Data::from([("nested".into(), nested)]);
+            let stored =
+                StoredSession { group: None, is_new: false, data, writer: None, endings: Vec::new() };
+            let is_readable = StoredSession::decode(&serde_json::to_vec(&stored).unwrap()).is_ok();
+            assert_eq!((stored.encode().is_ok(), is_readable), (depth == MAX_DEPTH, depth == MAX_DEPTH));
+        }
     }
 }

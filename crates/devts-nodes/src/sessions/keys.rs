@@ -1,6 +1,7 @@
 //! Session ids, and the keys under which their sessions are stored.
 
 use sha2::{Digest, Sha256};
+use std::fmt::Write;
 use tower_sessions_core::session::Id;
 
 /// The prefix of all sessions.
@@ -8,6 +9,8 @@ pub(super) const PREFIX: &str = "session/";
 /// The prefix of the keys that hold a hash. `~` sorts after every character of an id, so a scan finds the
 /// keys with plain ids first.
 pub(super) const HASHED_PREFIX: &str = "session/~";
+/// The length of an id as text.
+const ID_LEN: usize = 22;
 /// How many of the 16 bytes of an id are random. The rest is a checksum.
 const RANDOM_BYTES: usize = 13;
 
@@ -21,10 +24,10 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn of(id: &Id) -> Keys {
-        Keys {
-            hashed: format!("{HASHED_PREFIX}{}", hash(&id.0.to_le_bytes())),
-            plain: format!("{PREFIX}{id}"),
-        }
+        // Every request computes its keys, and `format!` would grow each of them several times.
+        let mut plain = String::with_capacity(PREFIX.len() + ID_LEN);
+        write!(plain, "{PREFIX}{id}").expect("a string accepts all text");
+        Keys { hashed: [HASHED_PREFIX, &hash(&id.0.to_le_bytes())].concat(), plain }
     }
 
     /// Returns `None` unless `key` contains a plain id.
@@ -36,7 +39,10 @@ impl Keys {
 /// Returns the first 128 bits of SHA-256 in hex. An id is random, so it needs no salt.
 pub(super) fn hash(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);
-    format!("{:032x}", u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes")))
+    let mut hex = String::with_capacity(32);
+    let digits = digest[..16].iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    hex.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+    hex
 }
 
 /// Replaces the last bytes of a random id with a checksum of the others.

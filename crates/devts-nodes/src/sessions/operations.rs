@@ -1,6 +1,6 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
-use super::data::{Baseline, Data, StoredSession};
+use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
@@ -10,6 +10,8 @@ use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use async_trait::async_trait;
 use devts::toolkit::warn_throttled;
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{Error, Result};
@@ -26,6 +28,8 @@ struct LiveSession {
     stored: StoredSession,
     /// The numbers of the current endings of its user.
     endings: Vec<u64>,
+    /// The fields by which any sessions have been ended.
+    fields: Vec<String>,
 }
 
 impl LiveSession {
@@ -42,14 +46,14 @@ impl tower_sessions_core::SessionStore for SessionStore {
         record.id = self.new_id()?;
         let Some(ttl) = ttl_until(record.expiry_date) else { return Ok(()) };
         // After `cycle_id`, the record still has the baseline of the old session.
-        let previous = Baseline::from_record(record).filter(|baseline| !baseline.data.is_empty());
-        Baseline::remove(record);
+        let previous = record.data.remove(BASELINE_KEY);
+        let previous = previous.as_ref().and_then(Baseline::from_json).filter(Baseline::has_data);
         let mut new = StoredSession::from_record(record, None);
         if new.data().is_empty() {
             let signed = sign(&self.kv, self.random_id()?, self.random_id()?).await;
             record.id = signed.map_err(|error| backend_error("create", error))?.unwrap_or(record.id);
             // If the request adds data and saves again, the baseline says that the id is ours.
-            record.data.extend(self.baseline(&Keys::of(&record.id), Data::new(), Vec::new()).into_loaded());
+            self.baseline(&Keys::of(&record.id), EMPTY, Vec::new()).add_to(record);
             return Ok(());
         }
         let endings = self.endings(new.data()).await?;
@@ -72,59 +76,45 @@ impl tower_sessions_core::SessionStore for SessionStore {
 
     async fn save(&self, record: &Record) -> Result<()> {
         let Some(ttl) = ttl_until(record.expiry_date) else { return self.delete(&record.id).await };
-        let keys = Keys::of(&record.id);
+        let keys = Arc::new(Keys::of(&record.id));
         let baseline = Baseline::from_record(record);
-        let mut new = StoredSession::from_record(record, baseline.as_ref());
+        let baseline = baseline.as_ref();
         // The second attempt is for a session that was renamed or created since it was read.
         for _ in 0..2 {
-            let Some(current) = self.read(&keys).await? else {
-                if self.save_missing(record.id, &mut new, baseline.as_ref(), ttl).await? {
-                    return Ok(());
-                }
-                continue;
+            let is_saved = match self.read(&keys).await? {
+                Some(current) if current.stored.has_data_of(record) => self.renew(&current, ttl).await?,
+                // These futures are large, and most saves do not need them.
+                Some(current) => Box::pin(self.save_change(record, baseline, &current, ttl)).await?,
+                None => Box::pin(self.save_missing(record, baseline, ttl)).await?,
             };
-            if new.was_emptied(baseline.as_ref(), &current.stored) {
-                break;
-            }
-            let key = &current.found.key;
-            if !new.must_overwrite(baseline.as_ref(), &current.stored) {
-                // This renews the value that the replica has by now, which may be newer than `current`.
-                if self.kv.renew(key, ttl).await.map_err(|error| backend_error("renew", error))? {
-                    return Ok(());
-                }
-                continue;
-            }
-            new.is_new = current.is_unused() && baseline.as_ref().is_none_or(|loaded| loaded.data.is_empty());
-            new.endings = self.endings_for_update(&new, &current).await?;
-            self.shared.apply_settings(&self.kv).await.map_err(|error| backend_error("save", error))?;
-            // The session may have been deleted since it was read, here or on another instance. An update
-            // loses against that delete: `kv::order` explains why.
-            let update = self.kv.update(key, new.encode()?).ttl(ttl).everywhere();
-            let update = if new.may_log_out(&current.stored) { update.with_fsync() } else { update };
-            if update.await.map_err(|error| backend_error("save", error))? {
+            if is_saved {
                 return Ok(());
             }
         }
-        if !new.data().is_empty() && !new.matches_baseline(baseline.as_ref()) {
-            self.report_discarded_change();
-        }
+        self.discard(&StoredSession::from_record(record, baseline), baseline);
         Ok(())
     }
 
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
-        let keys = Keys::of(id);
-        let Some(current) = self.read_when_caught_up(&keys).await? else { return Ok(None) };
+        let keys = Arc::new(Keys::of(id));
+        let current = match self.read(&keys).await? {
+            Some(current) => Some(current),
+            None => Box::pin(self.read_when_caught_up(&keys)).await?,
+        };
         // An emptied session keeps its key only for a save without a load. A tombstone in its place would
         // have to refuse that save, because it might be that of a logout.
-        if current.stored.data().is_empty() {
+        let Some(current) = current.filter(|current| !current.stored.data().is_empty()) else {
             return Ok(None);
-        }
+        };
         if current.is_unused() {
-            self.mark_as_used(current.found.key).await;
+            Box::pin(self.mark_as_used(current.found.key)).await;
         }
-        let baseline = self.baseline(&keys, current.stored.into_data(), current.endings);
-        let expiry_date = date_after(current.found.remaining);
-        Ok(Some(Record { id: *id, data: baseline.into_loaded().collect(), expiry_date }))
+        let mut data = HashMap::with_capacity(current.stored.data().len() + 1);
+        data.extend(current.stored.into_data());
+        let mut record = Record { id: *id, data, expiry_date: date_after(current.found.remaining) };
+        let value = String::from_utf8_lossy(&current.found.value);
+        self.baseline(&keys, &value, current.endings).add_to(&mut record);
+        Ok(Some(record))
     }
 
     async fn delete(&self, id: &Id) -> Result<()> {
@@ -152,28 +142,23 @@ impl SessionStore {
         Ok(Id(i128::from_le_bytes(bytes)))
     }
 
-    fn baseline(&self, keys: &Keys, data: Data, endings: Vec<u64>) -> Baseline {
-        Baseline {
-            load_id: self.shared.unique_number(self.kv.node()),
-            key: keys.hashed.clone(),
-            data,
-            endings,
-        }
+    fn baseline<'a>(&self, keys: &'a Keys, value: &'a str, endings: Vec<u64>) -> Baseline<'a> {
+        Baseline { load_id: self.shared.unique_number(self.kv.node()), key: &keys.hashed, value, endings }
     }
 
     /// Returns the state of a session, and the fields by which sessions have been ended.
-    async fn look_up(&self, keys: &Keys) -> Result<(Lookup, Vec<String>)> {
+    async fn look_up(&self, keys: &Arc<Keys>) -> Result<(Lookup, Vec<String>)> {
         let keys = keys.clone();
         let found = self.kv.inspect(move |map, node| (look_up(map, &keys, node), fields(map))).await;
         found.map_err(|error| backend_error("read", error))
     }
 
-    async fn read(&self, keys: &Keys) -> Result<Option<LiveSession>> {
+    async fn read(&self, keys: &Arc<Keys>) -> Result<Option<LiveSession>> {
         let (found, fields) = match self.look_up(keys).await? {
             (Lookup::Live(found), fields) => (found, fields),
             (Lookup::Unknown | Lookup::Expired | Lookup::LoggedOut, _) => return Ok(None),
             (Lookup::HalfDeleted, _) => {
-                self.remove_ended([&keys.plain, &keys.hashed]).await;
+                Box::pin(self.remove_ended([&keys.plain, &keys.hashed])).await;
                 return Ok(None);
             }
         };
@@ -181,20 +166,17 @@ impl SessionStore {
         let endings = endings(&self.kv, &fields, stored.data()).await;
         let endings = endings.map_err(|error| backend_error("read", error))?;
         if stored.lists_endings() && endings.iter().any(|ending| ending.ends(&keys.hashed, &stored.endings)) {
-            self.remove_ended([&found.key, &keys.hashed]).await;
+            Box::pin(self.remove_ended([&found.key, &keys.hashed])).await;
             return Ok(None);
         }
-        Ok(Some(LiveSession { found, stored, endings: numbers(&endings) }))
+        Ok(Some(LiveSession { found, stored, endings: numbers(&endings), fields }))
     }
 
     /// Reads a session, and reports it as missing only if the node is not known to be behind.
     ///
     /// `tower-sessions` deletes the cookie of a missing session, which would log out a user whose session is
     /// still on its way. After an error it keeps the cookie.
-    async fn read_when_caught_up(&self, keys: &Keys) -> Result<Option<LiveSession>> {
-        if let Some(current) = self.read(keys).await? {
-            return Ok(Some(current));
-        }
+    async fn read_when_caught_up(&self, keys: &Arc<Keys>) -> Result<Option<LiveSession>> {
         let node = self.kv.node();
         let deadline = node.now() + CATCH_UP_TIMEOUT;
         loop {
@@ -249,22 +231,56 @@ impl SessionStore {
         created.await.map_err(|error| backend_error("create", error))
     }
 
+    /// Renews the value that the replica has by now, which may be newer than `current`. Returns `false` if there
+    /// is none.
+    async fn renew(&self, current: &LiveSession, ttl: Duration) -> Result<bool> {
+        self.kv.renew(&current.found.key, ttl).await.map_err(|error| backend_error("renew", error))
+    }
+
+    /// Handles the save of a record whose data differs from `current`. Returns `false` if the key has lost its
+    /// value since.
+    async fn save_change(
+        &self,
+        record: &Record,
+        baseline: Option<&Baseline<'_>>,
+        current: &LiveSession,
+        ttl: Duration,
+    ) -> Result<bool> {
+        let mut new = StoredSession::from_record(record, baseline);
+        if new.was_emptied(baseline, &current.stored) {
+            self.discard(&new, baseline);
+            return Ok(true);
+        }
+        let is_as_loaded = baseline.is_some_and(|loaded| loaded.value == current.found.value);
+        if !is_as_loaded && new.is_outdated(baseline, &current.stored) {
+            return self.renew(current, ttl).await;
+        }
+        new.is_new = current.is_unused() && !baseline.is_some_and(Baseline::has_data);
+        new.endings = self.endings_for_update(&new, current).await?;
+        self.shared.apply_settings(&self.kv).await.map_err(|error| backend_error("save", error))?;
+        // The session may have been deleted since it was read, here or on another instance. An update loses
+        // against that delete: `kv::order` explains why.
+        let update = self.kv.update(&current.found.key, new.encode()?).ttl(ttl).everywhere();
+        let update = if new.may_log_out(&current.stored) { update.with_fsync() } else { update };
+        update.await.map_err(|error| backend_error("save", error))
+    }
+
     /// Handles the save of a session that has no value. It is stored only if the store has issued its id for
     /// an empty session. Returns `false` if a change was not stored.
     async fn save_missing(
         &self,
-        id: Id,
-        new: &mut StoredSession,
-        baseline: Option<&Baseline>,
+        record: &Record,
+        baseline: Option<&Baseline<'_>>,
         ttl: Duration,
     ) -> Result<bool> {
+        let mut new = StoredSession::from_record(record, baseline);
         if new.data().is_empty() || new.matches_baseline(baseline) {
             return Ok(true);
         }
-        let keys = Keys::of(&id);
+        let keys = Arc::new(Keys::of(&record.id));
         let is_issued = match (self.look_up(&keys).await?.0, baseline) {
-            (Lookup::Unknown, Some(baseline)) => baseline.data.is_empty() && baseline.key == keys.hashed,
-            (Lookup::Unknown, None) if self.is_signed(id).await? => true,
+            (Lookup::Unknown, Some(baseline)) => !baseline.has_data() && baseline.key == keys.hashed,
+            (Lookup::Unknown, None) if self.is_signed(record.id).await? => true,
             (Lookup::Unknown | Lookup::Expired, None) => {
                 let text = "cannot save the session: its id has expired or is unknown, and `clear` keeps the id \
                             from the cookie. To start a new session in a handler, call `flush` instead";
@@ -277,7 +293,7 @@ impl SessionStore {
         }
         new.is_new = true;
         new.endings = numbers(&self.endings(new.data()).await?);
-        self.insert(keys, new, ttl).await
+        self.insert(Arc::unwrap_or_clone(keys), &new, ttl).await
     }
 
     async fn is_signed(&self, id: Id) -> Result<bool> {
@@ -310,7 +326,8 @@ impl SessionStore {
     /// An ending of the current user may have arrived since `current` was checked. Listing it would let the
     /// session survive it.
     async fn endings_for_update(&self, new: &StoredSession, current: &LiveSession) -> Result<Vec<u64>> {
-        let mut listed = numbers(&self.endings(new.data()).await?);
+        let listed = endings(&self.kv, &current.fields, new.data()).await;
+        let mut listed = numbers(&listed.map_err(|error| backend_error("read", error))?);
         if listed.iter().any(|number| !current.endings.contains(number)) {
             let of_current = numbers(&self.endings(current.stored.data()).await?);
             listed.retain(|number| current.endings.contains(number) || !of_current.contains(number));
@@ -320,10 +337,17 @@ impl SessionStore {
 
     /// Returns whether one of `endings` has ended a session since it was loaded. `cycle_id` must not carry
     /// the login of such a session into a new one.
-    async fn has_ended_since(&self, previous: &Baseline, endings: &[Ending]) -> Result<bool> {
+    async fn has_ended_since(&self, previous: &Baseline<'_>, endings: &[Ending]) -> Result<bool> {
         let applies =
-            |ending: &Ending| ending.ends(&previous.key, &previous.endings) && endings.contains(ending);
-        Ok(!endings.is_empty() && self.endings(&previous.data).await?.iter().any(applies))
+            |ending: &Ending| ending.ends(previous.key, &previous.endings) && endings.contains(ending);
+        Ok(!endings.is_empty() && self.endings(&previous.data()?).await?.iter().any(applies))
+    }
+
+    /// Reports a save that stores nothing, if its request has changed the session.
+    fn discard(&self, new: &StoredSession, baseline: Option<&Baseline>) {
+        if !new.data().is_empty() && !new.matches_baseline(baseline) {
+            self.report_discarded_change();
+        }
     }
 
     /// An error would turn every request that races with a logout into a server error, so this only logs.

@@ -221,11 +221,15 @@ impl SessionStore {
     /// The same as [`SessionStore::end_all`].
     pub async fn end_others(&self, field: &str, user: impl Serialize, current: &Session) -> Result<usize> {
         let user = parse_user(field, user)?;
-        let baseline = current.get::<Baseline>(BASELINE_KEY).await;
+        let baseline = current.get_value(BASELINE_KEY).await;
         let baseline =
             baseline.map_err(|error| Error::Backend(format!("cannot load the session: {error}")))?;
+        let baseline = baseline.as_ref().and_then(Baseline::from_json);
         // Between `cycle_id` and the save, only the baseline says which session this was.
-        let kept = current.id().map(|id| SessionStore::key(&id)).or(baseline.map(|baseline| baseline.key));
+        let kept = current
+            .id()
+            .map(|id| SessionStore::key(&id))
+            .or(baseline.map(|baseline| baseline.key.to_owned()));
         self.end(user, kept).await
     }
 
