@@ -97,7 +97,9 @@ impl Engine {
         self.events.update_window(&mut self.env);
         if now >= self.clock.housekeeping_at {
             self.clock.housekeeping_at = now + HOUSEKEEPING_INTERVAL;
-            self.events.sync_with_random_neighbour(&mut self.env);
+            if let Some(link) = self.events.sync_with_random_neighbour(&mut self.env) {
+                self.relay_shapes_on(link);
+            }
             self.clear_view_if_isolated_guest();
             if self.env.stage == Member {
                 let unscheduled = self.detector.unscheduled_accused(&self.env);

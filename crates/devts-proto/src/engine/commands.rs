@@ -3,6 +3,7 @@
 
 use super::env::peer::Backoff;
 use super::env::{gossip, infos};
+use super::events::bystanders::Ignored;
 use super::events::credit;
 use super::join::Seed;
 use super::rpc::RequestArgs;
@@ -109,7 +110,15 @@ impl Engine {
     /// are still delivered, such as those of a broadcast tree. The setting is cleared whenever the origin
     /// adds event types, so that none of them is skipped before the caller has seen them.
     pub fn ignore(&mut self, origin: Life, ignores: bool) {
-        self.events.ignore(&mut self.env, origin, ignores);
+        self.events.ignore(&mut self.env, origin, ignores.then_some(Ignored::AllEvents));
+    }
+
+    /// Like [`Engine::ignore`], for an origin that has no needed type so far, but may add one.
+    ///
+    /// Events that the origin itself has not replaced with a position, for example because it has failed, are
+    /// fetched from other members as usual.
+    pub fn ignore_known_types(&mut self, origin: Life) {
+        self.events.ignore(&mut self.env, origin, Some(Ignored::KnownTypes));
     }
 
     /// Appends event types to this node's type table, which holds at most 65 535 entries.
@@ -144,6 +153,7 @@ impl Engine {
     /// Stops announcing a schema on new links. Peers that have received it keep it.
     pub fn remove_shape(&mut self, of: &str) {
         self.rpc.shapes.remove(of);
+        self.relayed_shapes.remove(of);
     }
 
     /// Emits a batch of encoded events, and returns the sequence number of the last event. `marks` divides

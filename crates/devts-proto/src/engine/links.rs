@@ -371,6 +371,7 @@ impl Engine {
         for (of, shape) in &self.rpc.shapes {
             link.push_hint(&Hint::Shape { of: of.clone(), shape: shape.clone() });
         }
+        link.relayed_changes = self.relayed_shapes.changes;
         let persistent: Vec<NodeId> = self.env.members.persistent_nodes().collect();
         if !persistent.is_empty() {
             link.push_hint(&Hint::KeepData(persistent));

@@ -113,6 +113,7 @@ impl Engine {
 
     fn learn_claim(&mut self, via: Option<LinkId>, claim: &Claim, is_initial_view: bool) {
         let now = self.env.now;
+        let previous = self.env.members.alive(claim.life.node).map(|known| (known.address, known.ready));
         match self.env.members.merge(claim, now) {
             ClaimEffect::Unchanged => {}
             ClaimEffect::ClusterFull => self.env.counters.refused += 1,
@@ -138,9 +139,13 @@ impl Engine {
                         self.detector.schedule_evaluation(claim.life.node, now);
                     }
                 }
-                match refuted || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
-                    true => gossip::add_claim(&mut self.env, via, claim),
-                    false => self.forward_to_disconnected(claim),
+                let changes_only_info = !refuted && previous == Some((claim.address, claim.ready));
+                match self.env.is_mesh() {
+                    true if !refuted && self.is_from_its_subject(via, claim) => {
+                        self.forward_to_disconnected(claim)
+                    }
+                    false if changes_only_info => gossip::add_info_update(&mut self.env, via, claim),
+                    _ => gossip::add_claim(&mut self.env, via, claim),
                 }
             }
             ClaimEffect::Left => {
@@ -306,6 +311,7 @@ impl Engine {
         for node in new {
             neighbours::on_added(&mut self.env, node);
         }
+        self.relay_shapes_to_successors();
         self.detector.reschedule_accused(&mut self.env);
         for node in self.env.neighbours.subjects.clone() {
             self.env.expect_heartbeats(node);

@@ -20,6 +20,7 @@ mod members;
 mod output;
 mod receive;
 mod relay;
+mod relayed_shapes;
 mod restore;
 mod rpc;
 mod stats;
@@ -47,6 +48,7 @@ use events::EventDelivery;
 use join::Join;
 use join::identity::AdmissionHook;
 use relay::Relay;
+use relayed_shapes::RelayedShapes;
 use rpc::Rpc;
 
 /// The identity that a node advertises when it starts.
@@ -86,6 +88,7 @@ pub struct Engine {
     events: EventDelivery,
     rpc: Rpc,
     relay: Relay,
+    relayed_shapes: RelayedShapes,
 }
 
 impl Engine {
@@ -109,6 +112,7 @@ impl Engine {
             join: Join::new(),
             rpc: Rpc::default(),
             relay: Relay::default(),
+            relayed_shapes: RelayedShapes::default(),
         }
     }
 

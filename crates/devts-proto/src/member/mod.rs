@@ -214,6 +214,11 @@ impl Members {
         self.rings.subjects(node)
     }
 
+    /// Returns the member that follows this node on each ring.
+    pub(crate) fn successors(&self) -> impl Iterator<Item = NodeId> {
+        self.rings.successors(self.me.life.node)
+    }
+
     /// Returns the membership claims to send to a peer whose `claim` describes a process that has since left
     /// or been replaced.
     ///

@@ -85,6 +85,14 @@ impl Rings {
         observers
     }
 
+    /// Returns the member that follows `node` on each ring. A member observes all its successors.
+    pub(crate) fn successors(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        self.rings.iter().enumerate().filter_map(move |(number, ring)| {
+            let at = ring.partition_point(|known| *known <= (place(number, node), node));
+            ring.get(at).or(ring.first()).map(|(_, successor)| *successor)
+        })
+    }
+
     /// Returns the members that `node` observes.
     pub fn subjects(&self, node: NodeId) -> BTreeSet<NodeId> {
         let observes = |subject: &NodeId| self.observers(*subject, |_| false).contains(&node);

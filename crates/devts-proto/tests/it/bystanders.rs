@@ -220,3 +220,24 @@ fn recipients_get_every_event_while_the_cluster_becomes_a_tree_and_a_mesh_again(
     assert!(world.hosts[0].engine.is_flushed());
     assert_no_gaps(&world);
 }
+
+/// The origin may have added a type that the bystander needs, and only a repair would reveal that.
+#[test]
+fn bystander_of_the_known_types_fetches_the_last_events_of_a_failed_origin() {
+    let mut world = cluster(3);
+    world.run(SECOND);
+    let origin = world.life(0);
+    world.hosts[1].engine.ignore_known_types(origin);
+    world.drive(1);
+    world.run(SECOND);
+    emit(&mut world, 5);
+    world.run(2 * SECOND);
+    assert_eq!((world.events(1, 0), position(&world, 1)), (vec![], 5));
+    block(&mut world, 0, 1);
+    emit(&mut world, 5);
+    world.run(SECOND / 2);
+    world.kill(0);
+    world.run(20 * SECOND);
+    assert_eq!(world.events(1, 0), (6..=10).collect::<Vec<_>>());
+    assert_no_gaps(&world);
+}

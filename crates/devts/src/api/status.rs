@@ -13,6 +13,9 @@ use std::time::Duration;
 /// The minimum time between two announcements. It bounds the traffic and the queues, however often the status
 /// is set.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum time between two announcements, per member. If all members set their status all the time, each
+/// therefore receives at most 200 new statuses per second, at any cluster size.
+const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 
 impl Cluster {
     /// Publishes a small value that changes often, such as a load or a digest. All members can read it with
@@ -20,7 +23,7 @@ impl Cluster {
     ///
     /// Unlike [`set_info`](Cluster::set_info), this is not a membership change: no `peer` hook runs, and
     /// [`membership`](Cluster::membership) reports nothing. It is cheap to call often, because only the
-    /// latest value is sent, at most ten times a second.
+    /// latest value is sent, at most ten times a second, and less often among more than 20 members.
     ///
     /// # Errors
     ///
@@ -55,6 +58,7 @@ impl Cluster {
 async fn announce(core: Arc<Core>) {
     while let Some(value) = core.infos.statuses.next_announcement() {
         core.command(Command::Announce { key: STATUS.into(), value });
-        core.runtime.sleep(ANNOUNCE_INTERVAL).await;
+        let members = core.views.view().len() as u32;
+        core.runtime.sleep(ANNOUNCE_INTERVAL.max(INTERVAL_PER_MEMBER * members)).await;
     }
 }

@@ -37,7 +37,7 @@ impl Driver {
 
     fn relay_status(&mut self, (key, value): Relay) {
         match value {
-            Some(value) => self.engine.set_shape(&key, &value),
+            Some(value) => self.engine.relay_shape(&key, &value),
             None => self.engine.remove_shape(&key),
         }
         // After a view change, the engine's outputs have already been polled in this iteration.

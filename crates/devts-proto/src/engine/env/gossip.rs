@@ -1,4 +1,6 @@
 //! Gossips new membership records (*claims*) and failure detector reports to all neighbours, in batches.
+//!
+//! A claim that changes only a member's info is forwarded only to the [successors](super::neighbours).
 
 use super::Env;
 use super::link::Link;
@@ -19,6 +21,8 @@ const MAX_BATCH: usize = 512;
 #[derive(Debug)]
 pub(crate) struct Batch {
     claims: Vec<Claim>,
+    /// Claims of other members that change only their info.
+    info_updates: Vec<Claim>,
     reports: Vec<Report>,
     /// The link on which the whole batch arrived, which is skipped when sending. `None` if the batch has
     /// several sources or originates here.
@@ -31,7 +35,14 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn new() -> Batch {
-        Batch { claims: Vec::new(), reports: Vec::new(), via: None, since: None, flushed_at: None }
+        Batch {
+            claims: Vec::new(),
+            info_updates: Vec::new(),
+            reports: Vec::new(),
+            via: None,
+            since: None,
+            flushed_at: None,
+        }
     }
 
     fn begin(&mut self, now: Instant, via: Option<LinkId>) {
@@ -42,7 +53,7 @@ impl Batch {
     /// Returns the time at which the batch is due to be sent.
     pub(crate) fn next_flush(&self) -> Instant {
         let Some(since) = self.since else { return Instant::NEVER };
-        let waits = self.claims.len() + self.reports.len() < MAX_BATCH;
+        let waits = self.claims.len() + self.info_updates.len() + self.reports.len() < MAX_BATCH;
         self.flushed_at.filter(|_| waits).map_or(since, |at| since.max(at + MIN_INTERVAL))
     }
 }
@@ -67,6 +78,12 @@ pub(crate) fn add_claim(env: &mut Env, via: Option<LinkId>, claim: &Claim) {
     env.gossip.batch.claims.push(claim.clone());
 }
 
+/// Queues a claim that changes only a member's info for the successors, except the one that has sent it.
+pub(crate) fn add_info_update(env: &mut Env, via: Option<LinkId>, claim: &Claim) {
+    env.gossip.batch.begin(env.now, via);
+    env.gossip.batch.info_updates.push(claim.clone());
+}
+
 /// Queues reports for all neighbours except `via`, on which they arrived.
 pub(crate) fn add_reports(env: &mut Env, via: Option<LinkId>, reports: &[Report]) {
     if !reports.is_empty() {
@@ -83,6 +100,11 @@ pub(crate) fn flush(env: &mut Env) {
     let claims = core::mem::take(&mut env.gossip.batch.claims);
     if !claims.is_empty() {
         env.broadcast(via, &Frame::Members(claims));
+    }
+    let updates = core::mem::take(&mut env.gossip.batch.info_updates);
+    if !updates.is_empty() {
+        let links = env.news_links();
+        env.send_where(|link| Some(link.id) != via && links.contains(&link.id), &Frame::Members(updates));
     }
     let mut reports = core::mem::take(&mut env.gossip.batch.reports);
     if !reports.is_empty() {

@@ -102,6 +102,8 @@ pub(crate) struct Link {
     pub(crate) control: Vec<u8>,
     /// The arrival time of the oldest suppressed report, while reports are suppressed.
     suppressed_since: Option<Instant>,
+    /// The number of changes of relayed announcements up to which the peer has been sent them.
+    pub(crate) relayed_changes: u64,
     /// Tunnel frames waiting to be forwarded to this peer.
     pub(crate) forward_queue: ForwardQueue,
     pub(crate) write_requested: bool,
@@ -270,6 +272,7 @@ impl Link {
             decoder: Decoder::new(checksum),
             control: Vec::new(),
             suppressed_since: None,
+            relayed_changes: 0,
             forward_queue: ForwardQueue::default(),
             write_requested: false,
             has_payload: false,

@@ -236,7 +236,7 @@ impl Env {
     }
 
     /// Sends a frame on the active links selected by `is_for`.
-    fn send_where(&mut self, is_for: impl Fn(&mut Link) -> bool, frame: &Frame) {
+    pub(super) fn send_where(&mut self, is_for: impl Fn(&mut Link) -> bool, frame: &Frame) {
         let mut bytes = Vec::new();
         self.infos.encode(self.config.checksum, frame, &mut bytes);
         for link in self.links.values_mut() {

@@ -2,14 +2,20 @@
 //!
 //! In a full mesh these are all members. In a larger cluster they are the members that monitor this node (its
 //! *observers*) and those that it monitors (its *subjects*). Other links are opened on demand.
+//!
+//! News that anti-entropy repairs, and that failure detection does not depend on, is forwarded only to the
+//! *successors*: the members that follow this node on the first two rings. Each ring passes through all
+//! members, so the news reaches every member twice, however many links the member has.
 
 use super::Env;
+use super::link::Link;
 use super::peer::{Backoff, Peer};
 use crate::claim::Claim;
 use crate::engine::CloseReason;
 use crate::history::Cursor;
-use crate::id::NodeId;
+use crate::id::{LinkId, NodeId};
 use crate::member::Members;
+use crate::member::rings::OBSERVERS;
 use crate::session::Session;
 use crate::time::Instant;
 use alloc::collections::BTreeSet;
@@ -26,6 +32,9 @@ const TEMPORARY_LINK_LIFETIME: Duration = Duration::from_secs(30);
 /// When two nodes become neighbours, the one with the higher id waits this long for the other to dial. This
 /// avoids simultaneous connections.
 pub(crate) const HIGHER_ID_DIAL_DELAY: Duration = Duration::from_millis(500);
+/// The number of rings along which news is forwarded. With one ring, news would need a hop for each member,
+/// and a single broken link would stop it. With two, the number of hops is logarithmic.
+const FORWARDING_RINGS: usize = 2;
 
 /// The members to which this node keeps permanent links.
 #[derive(Debug)]
@@ -36,6 +45,8 @@ pub(crate) struct Neighbours {
     mesh: bool,
     /// The members that this node observes or is observed by.
     nodes: BTreeSet<NodeId>,
+    /// The members to which this node forwards news. All members, if each observes all others.
+    successors: BTreeSet<NodeId>,
     /// The members that this node observes.
     pub(crate) subjects: BTreeSet<NodeId>,
     /// The members that this node observes as a substitute.
@@ -48,6 +59,7 @@ impl Neighbours {
             computed_at_change: None,
             mesh: true,
             nodes: BTreeSet::new(),
+            successors: BTreeSet::new(),
             subjects: BTreeSet::new(),
             substitute_for: BTreeSet::new(),
         }
@@ -58,10 +70,15 @@ impl Neighbours {
         let me = members.me().life.node;
         let subjects = members.subjects(me);
         let observers = members.observers(me, |_| false).into_iter();
+        let successors = match members.count() <= OBSERVERS + 1 {
+            true => subjects.clone(),
+            false => members.successors().take(FORWARDING_RINGS).collect(),
+        };
         Neighbours {
             computed_at_change: Some(members.changes()),
             mesh: members.count() <= full_mesh,
             nodes: observers.chain(subjects.iter().copied()).collect(),
+            successors,
             subjects,
             substitute_for: BTreeSet::new(),
         }
@@ -112,6 +129,18 @@ impl Env {
     /// Returns whether this node keeps a permanent link to `node`.
     pub(crate) fn is_neighbour(&self, node: NodeId) -> bool {
         self.neighbours.contains(node)
+    }
+
+    /// Returns the links on which news is forwarded: those to the successors, and to guests, which are on no
+    /// ring. While a successor has no link, its ring is broken, and all links make up for it.
+    pub(crate) fn news_links(&self) -> Vec<LinkId> {
+        let successors = &self.neighbours.successors;
+        let is_broken = successors.iter().any(|node| self.link_to(*node).is_none());
+        let carries_news = |link: &&Link| {
+            link.active_peer()
+                .is_some_and(|peer| is_broken || link.is_guest || successors.contains(&peer.node))
+        };
+        self.links.values().filter(carries_news).map(|link| link.id).collect()
     }
 
     /// Returns whether the view has changed since the neighbours were computed.

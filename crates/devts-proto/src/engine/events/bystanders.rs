@@ -31,6 +31,19 @@ use alloc::vec::Vec;
 
 /// The number of emitted bytes after which a skip is due. Capped at a quarter of the send window.
 const SKIP_BYTES: u64 = 256 * 1024;
+/// The number of heartbeat intervals after which a skip is due. Most members of a service are bystanders, so
+/// frequent skips and their acknowledgements would cost as much as the events.
+const SKIP_HEARTBEATS: u32 = 2;
+
+/// What a bystander knows about the events of an origin that it ignores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ignored {
+    /// It needs none of them.
+    AllEvents,
+    /// It needs none with the types in its copy of the origin's type table. Only the origin's own skips are
+    /// certain to follow the newest types, so events that are missing for any other reason are repaired.
+    KnownTypes,
+}
 
 /// How far the bystanders of this node may skip its events.
 #[derive(Debug, Default)]
@@ -94,7 +107,7 @@ impl EventDelivery {
         let skips = &mut self.skips;
         let last = self.window.last;
         let is_large = self.window.emitted() - skips.due_after_bytes >= SKIP_BYTES.min(self.window.bound / 4);
-        if is_large || env.now >= skips.due_at + env.config.heartbeat / 2 {
+        if is_large || env.now >= skips.due_at + env.config.heartbeat * SKIP_HEARTBEATS {
             skips.due = last;
             skips.due_at = env.now;
             skips.due_after_bytes = self.window.emitted();
@@ -141,13 +154,21 @@ pub(super) fn is_awaited_recipient(env: &Env, peer: &Peer) -> bool {
 
 impl EventDelivery {
     pub(crate) fn is_ignored(&self, origin: Life) -> bool {
-        self.ignored.contains(&origin)
+        self.ignored.contains_key(&origin)
+    }
+
+    pub(super) fn ignores_all_events(&self, origin: Life) -> bool {
+        self.ignored.get(&origin) == Some(&Ignored::AllEvents)
     }
 
     /// Starts or stops ignoring an origin, and notifies the origin.
-    pub(crate) fn ignore(&mut self, env: &mut Env, origin: Life, ignores: bool) {
-        let has_changed = if ignores { self.ignored.insert(origin) } else { self.ignored.remove(&origin) };
-        if !has_changed {
+    pub(crate) fn ignore(&mut self, env: &mut Env, origin: Life, ignored: Option<Ignored>) {
+        let previous = match ignored {
+            Some(ignored) => self.ignored.insert(origin, ignored),
+            None => self.ignored.remove(&origin),
+        };
+        let ignores = ignored.is_some();
+        if previous.is_some() == ignores {
             return;
         }
         let is_to_origin = |link: &&Link| link.flow.synced && link.active_peer() == Some(origin);

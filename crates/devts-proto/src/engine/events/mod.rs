@@ -6,7 +6,7 @@
 
 pub(super) mod acks;
 pub(super) mod ages;
-mod bystanders;
+pub(super) mod bystanders;
 pub(super) mod checksums;
 pub(super) mod credit;
 pub(super) mod expired;
@@ -33,9 +33,9 @@ use crate::time::Instant;
 use crate::wire::Frame;
 use acks::{ACK_BYTES, MAX_ORIGINS};
 use ages::ReceivedAge;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use bystanders::Skips;
+use bystanders::{Ignored, Skips};
 use bytes::Bytes;
 use checksums::ChecksumCache;
 use open_streams::OpenStreams;
@@ -62,7 +62,7 @@ pub(super) struct EventDelivery {
     /// membership claim of its process arrives.
     pub(super) received_ages: BTreeMap<Life, ReceivedAge>,
     /// The origins of which this node needs only the position.
-    ignored: BTreeSet<Life>,
+    ignored: BTreeMap<Life, Ignored>,
     skips: Skips,
     pub(super) open_streams: OpenStreams,
     pub(super) window: SendWindow,
@@ -86,7 +86,7 @@ impl EventDelivery {
             forgotten: Forgotten::default(),
             takes_states: false,
             received_ages: BTreeMap::new(),
-            ignored: BTreeSet::new(),
+            ignored: BTreeMap::new(),
             skips: Skips::default(),
             open_streams: OpenStreams::default(),
             window: SendWindow::default(),
@@ -263,7 +263,7 @@ impl EventDelivery {
             let first = known.len() as u16;
             known.extend(new.iter().cloned());
             env.out.push_back(Output::Types { origin, first, entries: new });
-            self.ignore(env, origin, false);
+            self.ignore(env, origin, None);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::engine::Output;
 use crate::engine::detector::view_sync;
 use crate::engine::env::Env;
 use crate::history::Cursor;
-use crate::id::Life;
+use crate::id::{Life, LinkId};
 use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::vec::Vec;
@@ -28,17 +28,18 @@ impl EventDelivery {
     }
 
     /// Sends the version vector and the view digest to a random neighbour. This periodic exchange makes up
-    /// for lost frames.
-    pub(crate) fn sync_with_random_neighbour(&mut self, env: &mut Env) {
+    /// for lost frames. Returns the link to that neighbour.
+    pub(crate) fn sync_with_random_neighbour(&mut self, env: &mut Env) -> Option<LinkId> {
         self.retry_stale_repairs(env);
         let links = env.active_links();
         if links.is_empty() {
-            return;
+            return None;
         }
         let chosen = links[env.rng.below(links.len() as u64) as usize];
         let have = self.advertised(env).collect();
         env.send_frame(chosen, &Frame::Have(have));
         view_sync::send_digest(env, chosen, false);
+        Some(chosen)
     }
 
     /// Returns the positions to announce to peers.

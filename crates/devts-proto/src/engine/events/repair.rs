@@ -92,7 +92,7 @@ impl EventDelivery {
             None if origin == env.own_life() || self.is_arriving(env, origin) => return,
             _ => {}
         }
-        if self.is_ignored(origin) && topology(env).may_skip_events() {
+        if self.ignores_all_events(origin) && topology(env).may_skip_events() {
             return self.skip_departed(env, origin);
         }
         if let Some(link) = self.peer_ahead(env, origin) {

@@ -262,7 +262,7 @@ impl EventDelivery {
         share(env, active.count() + 1)
     }
 
-    /// Broadcasts the stable position if it has changed.
+    /// Broadcasts the stable position if it has changed. Bystanders retain no events, so they do not need it.
     pub(crate) fn announce_stable(&mut self, env: &mut Env) {
         if env.stable == self.window.announced {
             return;
@@ -270,7 +270,7 @@ impl EventDelivery {
         self.window.announced = env.stable;
         self.window.acked_at_announcement = self.window.acked;
         let frame = Frame::Stable { origin: env.own_life(), upto: env.stable };
-        env.broadcast(None, &frame);
+        env.send_where(|link| !link.flow.is_bystander, &frame);
     }
 }
 

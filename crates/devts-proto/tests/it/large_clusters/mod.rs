@@ -6,6 +6,7 @@ mod events;
 mod gossip;
 mod links;
 mod members;
+mod traffic;
 
 use crate::world::{World, id};
 use core::time::Duration;

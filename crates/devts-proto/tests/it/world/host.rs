@@ -71,6 +71,8 @@ pub struct Host {
     pub(super) next_body: u64,
     /// The number of non-empty writes.
     pub writes: usize,
+    /// The number of bytes in those writes.
+    pub bytes_written: usize,
 }
 
 impl Host {

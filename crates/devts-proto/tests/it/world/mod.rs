@@ -132,6 +132,7 @@ impl World {
             ahead: 0,
             next_body: 0,
             writes: 0,
+            bytes_written: 0,
         });
         self.drive(host);
         host
@@ -225,6 +226,7 @@ impl World {
         let mut out = Outgoing::default();
         while self.hosts[host].engine.transmit(self.now, link, &mut out, 64 * 1024) {}
         self.hosts[host].writes += usize::from(!out.is_empty());
+        self.hosts[host].bytes_written += out.len();
         self.send_bytes(End { host, link }, out.copy_rest(0));
     }
 

@@ -2,7 +2,7 @@
 //! to which this node forwards them. It is unused in a [full mesh](super::topology).
 //!
 //! A node first forwards to all neighbours. A neighbour that receives an event twice prunes the slower link,
-//! and from then on only receives positions over it. This is the eager push of Plumtree (Leitao, Pereira,
+//! and from then on receives at most positions over it. This is the eager push of Plumtree (Leitao, Pereira,
 //! Rodrigues 2007), with cursors instead of payloads: missing events come from the event history, not from a
 //! message cache. The tree is not computed from the view, because such a tree would still need a repair
 //! mechanism for partitions and slow parents, and that mechanism alone is enough.
@@ -231,16 +231,24 @@ impl BroadcastTree {
 
     /// Announces new positions to the neighbours outside the tree (Plumtree's lazy push), once per heartbeat
     /// interval.
+    ///
+    /// The positions of a live origin go only to the [successors](crate::engine::env::neighbours). Each ring
+    /// passes through all members, so if some members are missing events, at least one of them follows a
+    /// member that has the events. The last events of a departed origin are announced on all links,
+    /// because nodes wait only briefly for them.
     pub(super) fn announce_positions(&mut self, env: &mut Env, history: &History) {
         self.announce_at = Instant::NEVER;
         let news = origins_where(&self.parents, |parent| parent.unannounced);
         self.parents.values_mut().for_each(|parent| parent.unannounced = false);
-        if env.members.me().is_guest() {
-            // Guests forward nothing, so they must not attract requests.
+        // Guests forward nothing, so they must not attract requests.
+        if news.is_empty() || env.members.me().is_guest() {
             return;
         }
+        let news_links = env.news_links();
         for id in env.active_links() {
             let link = &env.links[&id];
+            let is_successor = news_links.contains(&id);
+            let is_due = |origin: &&Life| is_successor || !env.members.is_alive(**origin);
             // The parent gets acknowledgements and children get the events themselves, so neither needs an
             // announcement.
             let unfed = |origin: &&Life| {
@@ -248,8 +256,12 @@ impl BroadcastTree {
                     && link.peer() != Some(**origin)
                     && !link.flow.cursors.contains_key(origin)
             };
-            let have: Vec<_> =
-                news.iter().filter(unfed).map(|origin| (*origin, history.position(*origin))).collect();
+            let have: Vec<_> = news
+                .iter()
+                .filter(is_due)
+                .filter(unfed)
+                .map(|origin| (*origin, history.position(*origin)))
+                .collect();
             if !have.is_empty() && link.flow.synced {
                 env.send_frame(id, &Frame::Have(have));
             }
