@@ -9,6 +9,7 @@ use crate::message::event::Event;
 use crate::message::rejected::Rejected;
 use log::Level;
 use std::future::Future;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The state and behaviour of a cluster member.
 ///
@@ -75,6 +76,7 @@ pub trait Node: Sized + Send + 'static {
     /// stays silent about an unknown broadcast event unless the node handles another event with the same
     /// prefix, such as `chat` in `chat.said`.
     fn rejected(&mut self, rejected: Rejected, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
+        cx.core().has_default_rejected_hook.store(true, Relaxed);
         // The driver has already logged undeliverable calls.
         if !cx.turn.is_expected_rejection && !matches!(rejected, Rejected::Undeliverable { .. }) {
             cx.core().log_problem(Level::Warn, "devts::node", &rejected.kind(), &rejected);

@@ -8,6 +8,7 @@ use crate::api::turn::Turn;
 use crate::config::OnPanic;
 use crate::data::record::skip;
 use crate::event_set::EventSet;
+use crate::message::definitions::namespace;
 use crate::message::rejected::Rejected;
 use crate::node_core::turn::{Guarded, TurnMarker};
 use crate::queues::command::{Command, Replied};
@@ -349,9 +350,4 @@ impl Dispatch {
         self.rejected(rejected, is_expected_rejection).await;
         *self.node.turn() = turn;
     }
-}
-
-/// Returns the part of an event name before the first dot.
-fn namespace(name: &str) -> &str {
-    name.split_once('.').map_or("", |(namespace, _)| namespace)
 }

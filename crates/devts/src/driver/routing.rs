@@ -7,13 +7,14 @@
 use super::Driver;
 use crate::members::kind::KindTag;
 use crate::members::origins::Route;
-use crate::message::definitions;
+use crate::message::definitions::{self, namespace};
 use crate::queues::mailbox::Item;
 use crate::queues::skipped::{QueuedSkip, Skip};
 use bytes::Bytes;
 use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Debug, Default)]
 pub(super) struct Routing {
@@ -23,6 +24,9 @@ pub(super) struct Routing {
     skipped: BTreeMap<Life, QueuedSkip>,
     /// The use that this node has for each origin with [`Route::OtherKind`] that has emitted events.
     usage: BTreeMap<Life, Usage>,
+    /// Whether an event that this node neither handles nor follows has no effect on it, so that other kinds
+    /// need not send such events.
+    skips_unhandled: bool,
 }
 
 /// The use that a node has had for the events of another kind. It only ever moves down this list, so an
@@ -75,7 +79,32 @@ impl Driver {
             self.routing.usage.insert(origin, Usage::Needed);
             return Usage::Needed;
         }
+        if usage != Usage::Needed && !self.routing.skips_unhandled && self.may_skip_unhandled() {
+            self.routing.skips_unhandled = true;
+            self.review_origins();
+        }
         usage
+    }
+
+    /// Returns whether unhandled events have no effect on this node.
+    ///
+    /// They have one if the node has a `rejected` hook of its own. They also count as part of a state or a
+    /// journal, where a position that is behind would cause a snapshot transfer, or a gap after a crash.
+    fn may_skip_unhandled(&self) -> bool {
+        let core = &self.core;
+        !core.accepts_snapshots && core.log.is_none() && core.has_default_rejected_hook.load(Relaxed)
+    }
+
+    /// Returns whether this node has no use for any type that `origin` has announced so far. A type in the
+    /// namespace of a handled or followed one counts as used, because its arrival is logged as a mistake.
+    fn has_only_unused_types(&self, origin: Life) -> bool {
+        let is_used = |name: &str| {
+            let is_related = |other: &str| namespace(other) == namespace(name);
+            self.core.handled.iter().any(|handled| is_related(&handled.name))
+                || self.core.subscribers.follows(is_related)
+        };
+        let table = self.engine.types_of(origin);
+        !table.is_empty() && !definitions::types_in(table).any(|(ty, _)| is_used(&ty.name))
     }
 
     /// Returns whether this node handles or follows one of these events.
@@ -135,15 +164,24 @@ impl Driver {
     pub(super) fn review_subscriptions(&mut self) {
         let followed_types = self.core.subscribers.types();
         if std::mem::replace(&mut self.routing.followed_types, followed_types) != followed_types {
-            self.core.origins.all().into_iter().for_each(|origin| _ = self.review_origin(origin));
+            self.review_origins();
         }
+    }
+
+    fn review_origins(&mut self) {
+        self.core.origins.all().into_iter().for_each(|origin| _ = self.review_origin(origin));
     }
 
     /// Decides where the events of `origin` go, from what is known about it now. Returns `None` if its kind
     /// is unknown.
     pub(super) fn review_origin(&mut self, origin: Life) -> Option<Route> {
         let route = self.core.origins.classify(origin, self.kind_of(origin)?, self.is_followed(origin));
-        self.engine.ignore(origin, route == Route::Nowhere);
+        match route {
+            Route::OtherKind if self.routing.skips_unhandled && self.has_only_unused_types(origin) => {
+                self.engine.ignore_known_types(origin)
+            }
+            _ => self.engine.ignore(origin, route == Route::Nowhere),
+        }
         Some(route)
     }
 

@@ -197,6 +197,11 @@ pub(crate) fn types_in(table: &[TypeEntry]) -> impl Iterator<Item = (&TypeEntry,
     table.iter().filter_map(move |entry| Some((entry, next_type(&mut reader, entry)?)))
 }
 
+/// Returns the part of an event name before the first dot.
+pub(crate) fn namespace(name: &str) -> &str {
+    name.split_once('.').map_or("", |(namespace, _)| namespace)
+}
+
 /// Returns the prefix of a node's own table that lists the handled types, or `None` if the table has no
 /// [`HANDLED`] marker.
 pub(crate) fn handled(types: &[TypeEntry]) -> Option<&[TypeEntry]> {

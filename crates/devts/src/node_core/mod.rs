@@ -135,6 +135,8 @@ pub(crate) struct Core {
     pub(crate) has_joined: AtomicBool,
     /// Whether all state changes come from events, so that replay fully rebuilds the state.
     pub(crate) event_sourced: AtomicBool,
+    /// Set once the default of `Node::rejected` has run, which shows that the node does not override it.
+    pub(crate) has_default_rejected_hook: AtomicBool,
     calls: AtomicU64,
     pub(crate) picks: Picks,
     /// The number of pending requests from this node to itself.
@@ -245,6 +247,7 @@ impl Core {
             dialled_back: Mutex::new(Some(parts.dialled_back)),
             has_joined: AtomicBool::new(false),
             event_sourced: AtomicBool::new(false),
+            has_default_rejected_hook: AtomicBool::new(false),
             calls: AtomicU64::new(0),
             picks: Picks::default(),
             own_requests: AtomicUsize::new(0),

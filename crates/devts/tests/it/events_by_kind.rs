@@ -21,6 +21,7 @@ in_virtual_time!(
     events_of_a_guest_are_not_ignored,
     default_of_a_type_applies_unless_the_option_is_set_or_the_node_is_a_guest,
     snapshots_pass_between_nodes_with_and_without_a_filter,
+    node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows,
     hanging_handler_does_not_delay_emitters_of_another_kind,
     hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
 );
@@ -199,6 +200,25 @@ async fn invalid_name_is_refused(runtime: ArcRuntime) {
         let error = ledger(&runtime, ()).name(name).await.unwrap_err().to_string();
         assert!(error.contains("`name`") && error.contains("1 to 64"), "{error}");
     }
+}
+
+async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows(runtime: ArcRuntime) {
+    let writer = ledger(&runtime, ()).await.unwrap();
+    let handler = chat(&runtime, writer.address()).await.unwrap();
+    let subscriber = chat(&runtime, writer.address()).await.unwrap();
+    let delivered = async || handler.stats().await.unwrap().counted.engine.events_delivered;
+    for number in 0..10 {
+        writer.emit(Note(number)).await.unwrap();
+        runtime.sleep(SECOND).await;
+    }
+    runtime.sleep(SECOND).await;
+    assert_eq!(delivered().await, 2, "the first events show that the node has no `rejected` hook");
+
+    let mut notes = subscriber.follow::<Note>();
+    writer.emit(Note(10)).await.unwrap();
+    assert_eq!(notes.next().await, Some(FeedItem::Item(Note(10))));
+    writer.emit(said("the first of its type")).await.unwrap();
+    until(&runtime, async || handler.with(|chat, _| chat.0).await.unwrap() == 1).await;
 }
 
 async fn events_of_a_guest_are_not_ignored(runtime: ArcRuntime) {
