@@ -18,8 +18,7 @@ use devts::{Context, Node};
 use log::Level;
 use std::time::Duration;
 
-/// The interval at which a node expires entries and publishes its digest. Only operators and tests read the
-/// digest, so publishing it after every write would be wasteful.
+/// The interval at which a node expires entries and samples its digest.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[devts::node("kv")]
@@ -193,14 +192,11 @@ impl Kv {
 
     fn publish_digest(&mut self, cx: &mut Context<Self>) {
         let info = KvInfo { entries: self.map.entries() as u64, digest: self.map.digest() };
-        if self.published == Some(info) {
-            return;
-        }
-        match cx.set_status(&info) {
-            Ok(()) => self.published = Some(info),
-            Err(error) => {
-                log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));
-            }
+        let members = cx.view().len() as u32;
+        if self.digests.is_due(info, cx.now(), TICK_INTERVAL, members)
+            && let Err(error) = cx.set_status(&info)
+        {
+            log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The state of a `Kv` node, and how it writes: it emits an event, and applies the write to its own map.
 
 use super::config::KvConfig;
+use super::digest::Publications;
 use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::event::{NamedWritten, Written};
@@ -24,8 +25,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The status that a `Kv` publishes, at most half a second after a change. Nodes with equal digests hold
-/// the same map.
+/// The status that a `Kv` publishes when its map has stopped changing. Nodes with equal digests held the same
+/// map then. It appears within a second in a small cluster, and within a few seconds in a large one.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
 // The last release recognises this type by the names and types of its fields, so they must not change.
@@ -85,7 +86,7 @@ pub struct Kv {
     pub(super) retention: RetentionState,
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
-    pub(super) published: Option<KvInfo>,
+    pub(super) digests: Publications<KvInfo>,
     pub(super) emitter: Emitter,
     pub(super) fsync: FsyncRule,
     /// The confirmations that nodes of the last release wait for.
@@ -132,7 +133,7 @@ impl Kv {
             expiry: ExpiryState::default(),
             retention: RetentionState::default(),
             boot: 0,
-            published: None,
+            digests: Publications::new(),
             emitter: Emitter::default(),
             fsync: FsyncRule::default(),
             confirmations: PendingConfirmations::default(),

@@ -82,5 +82,6 @@ mod store_traffic;
 mod store_upgrades;
 mod updates;
 mod workers;
+mod write_traffic;
 
 use sessions_public_api::{kv, limits};
