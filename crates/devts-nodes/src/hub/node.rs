@@ -1,13 +1,14 @@
 //! The `Hub` node. None of its handlers awaits, and it handles only the encoding of the user's values, so
 //! user code never runs in its turns.
 
-use super::rate_limit::events::{Apply, Check, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
-use super::rate_limit::state::{Host, RateLimits};
+use super::rate_limit::events::{Apply, Batch, Check, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
+use super::rate_limit::shortcut::Shortcut;
+use super::rate_limit::state::{Host, RateLimits, lock};
 use devts::handlers::{Deferred, Gap};
 use devts::parts::{Combined, Encoded, Subscription, Subscriptions};
 use devts::toolkit::extension;
 use devts::{Cluster, Context, Node, PeerEvent};
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 /// The interval of gauge updates.
@@ -33,7 +34,7 @@ const DEFAULT_RATE_LIMIT_CAPACITY: usize = 2_000_000;
 /// ```
 #[derive(Debug)]
 pub struct Hub {
-    rate_limits: RateLimits,
+    rate_limits: Arc<Mutex<RateLimits>>,
     /// The presence entries, and the messages of topics.
     pub(crate) topics: Combined<Encoded, Encoded>,
 }
@@ -47,40 +48,48 @@ impl Node for Hub {
     const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
 
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
-        self.rate_limits.joined(cx);
+        self.rate_limits().joined(cx);
         let subscriptions = self.topics.broadcast.subscriptions()?;
         extension::<SharedSubscriptions>(cx).0.get_or_init(|| subscriptions);
         self.tick(cx);
+        Shortcut::open(cx, &self.rate_limits);
         cx.every(TICK, Hub::tick);
         Ok(())
     }
 
     async fn peer(&mut self, _: PeerEvent, cx: &mut Context<Self>) {
-        self.rate_limits.advance(cx);
+        self.rate_limits().advance(cx);
+    }
+
+    #[on]
+    fn batch(&mut self, Batch(operations): Batch, cx: &mut Context<Self>) -> Vec<Option<Verdict>> {
+        let mut limits = self.rate_limits();
+        limits.advance(cx);
+        limits.serve_batch(&operations, cx)
     }
 
     #[on]
     fn apply(&mut self, apply: Apply, cx: &mut Context<Self>) -> Deferred<Outcome> {
         let (reply, deferred) = cx.defer();
-        self.rate_limits.serve(apply, reply, cx);
+        self.rate_limits().serve(apply, reply, cx);
         deferred
     }
 
     #[on]
     fn check(&mut self, check: Check, cx: &mut Context<Self>) -> Deferred<Verdict> {
         let (reply, deferred) = cx.defer();
-        self.rate_limits.serve_check(check, reply, cx);
+        self.rate_limits().serve_check(check, reply, cx);
         deferred
     }
 
     #[on]
     fn fetch(&mut self, fetch: Fetch, cx: &mut Context<Self>) -> Fetched {
-        self.rate_limits.serve_fetch(fetch, cx)
+        self.rate_limits().serve_fetch(fetch, cx)
     }
 
     #[on]
     fn hand_over(&mut self, hand_over: HandOver, cx: &mut Context<Self>) -> Progress {
-        self.rate_limits.receive(hand_over, cx)
+        self.rate_limits().receive(hand_over, cx)
     }
 
     /// Gaps concern emitted events. Hubs emit none and handle none, so there is nothing to warn about.
@@ -89,14 +98,14 @@ impl Node for Hub {
 
 impl Default for Hub {
     fn default() -> Hub {
-        let hub = Hub { rate_limits: RateLimits::default(), topics: Combined::default() };
+        let hub = Hub { rate_limits: Arc::default(), topics: Combined::default() };
         hub.rate_limit_capacity(DEFAULT_RATE_LIMIT_CAPACITY)
     }
 }
 
 impl Host for Hub {
-    fn rate_limits(&mut self) -> &mut RateLimits {
-        &mut self.rate_limits
+    fn rate_limits(&self) -> MutexGuard<'_, RateLimits> {
+        lock(&self.rate_limits)
     }
 }
 
@@ -115,8 +124,8 @@ impl Hub {
     /// let hub = devts_nodes::Hub::default().rate_limit_capacity(10_000_000);
     /// ```
     #[must_use]
-    pub fn rate_limit_capacity(mut self, keys: usize) -> Hub {
-        self.rate_limits.set_capacity(keys);
+    pub fn rate_limit_capacity(self, keys: usize) -> Hub {
+        self.rate_limits().set_capacity(keys);
         self
     }
 
@@ -126,7 +135,7 @@ impl Hub {
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
-        self.rate_limits.tick(cx);
+        self.rate_limits().tick(cx);
         let presence = self.topics.owned.stats();
         let messages = self.topics.broadcast.stats();
         let undecodable = presence.undecodable + messages.undecodable;

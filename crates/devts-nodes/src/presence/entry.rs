@@ -1,8 +1,7 @@
 //! Entries and their changes as the user sees them, with decoded metadata.
 
 use devts::errors::DecodeError;
-use devts::parts::{self, Change, Encoded};
-use serde::de::DeserializeOwned;
+use devts::parts::{self, Change};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -64,28 +63,20 @@ pub enum PresenceEvent<M> {
     },
 }
 
-pub(super) fn decode_roster<M>(roster: parts::Roster<Encoded>) -> Roster<M>
-where
-    M: DeserializeOwned + Clone + Send + Sync + 'static,
-{
-    roster.into_iter().map(|(key, entries)| (key, entries.into_iter().map(decode_entry).collect())).collect()
+pub(super) fn convert_roster<M>(roster: parts::Roster<M>) -> Roster<M> {
+    roster.into_iter().map(|(key, entries)| (key, entries.into_iter().map(convert_entry).collect())).collect()
 }
 
-pub(super) fn decode_change<M>(change: Change<Encoded>) -> PresenceEvent<M>
-where
-    M: DeserializeOwned + Clone + Send + Sync + 'static,
-{
+pub(super) fn convert_change<M>(change: Change<M>) -> PresenceEvent<M> {
     use PresenceEvent::{Joined, Left, Snapshot, Updated};
     match change {
-        Change::Snapshot(roster) => Snapshot(decode_roster(roster)),
-        Change::Added { key, entry, is_first } => Joined { key, entry: decode_entry(entry), is_first },
-        Change::Updated { key, entry } => Updated { key, entry: decode_entry(entry) },
-        Change::Removed { key, entry, is_last } => Left { key, entry: decode_entry(entry), is_last },
+        Change::Snapshot(roster) => Snapshot(convert_roster(roster)),
+        Change::Added { key, entry, is_first } => Joined { key, entry: convert_entry(entry), is_first },
+        Change::Updated { key, entry } => Updated { key, entry: convert_entry(entry) },
+        Change::Removed { key, entry, is_last } => Left { key, entry: convert_entry(entry), is_last },
     }
 }
 
-fn decode_entry<M: DeserializeOwned + Clone + Send + Sync + 'static>(
-    entry: parts::Entry<Encoded>,
-) -> Entry<M> {
-    Entry { id: EntryId(entry.id), meta: entry.value.and_then(|meta| meta.decode()) }
+fn convert_entry<M>(entry: parts::Entry<M>) -> Entry<M> {
+    Entry { id: EntryId(entry.id), meta: entry.value }
 }

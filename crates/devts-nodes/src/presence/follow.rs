@@ -1,16 +1,15 @@
 //! [`PresenceFeed`]: a snapshot of a topic, followed by its changes.
 
-use super::entry::{PresenceEvent, decode_change};
+use super::entry::{PresenceEvent, convert_change};
 use crate::hub::error::{NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use devts::NodeHandle;
-use devts::parts::{Change, Encoded};
+use devts::parts::Change;
 use devts::toolkit::warn_throttled;
 use futures_util::stream::{BoxStream, empty, iter, once};
 use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::fmt;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -40,26 +39,28 @@ use std::task::{Context, Poll};
 /// ```
 #[must_use = "a feed does nothing unless it is read"]
 pub struct PresenceFeed<M> {
-    changes: BoxStream<'static, Change<Encoded>>,
+    changes: BoxStream<'static, Change<M>>,
     topic: Arc<str>,
-    meta: PhantomData<fn() -> M>,
 }
 
 /// Follows a topic once the stream is first polled. The stream is empty if the hub is stopping by then.
-fn changes(node: NodeHandle<Hub>, topic: Arc<str>) -> BoxStream<'static, Change<Encoded>> {
+fn changes<M>(node: NodeHandle<Hub>, topic: Arc<str>) -> BoxStream<'static, Change<M>>
+where
+    M: DeserializeOwned + Clone + Send + Sync + 'static,
+{
     if let Err(error) = check_len("topic", &*topic, NAME_MAX) {
         let start: String = topic.chars().take(40).collect();
         let text = format!("cannot follow the presence of the topic that starts with {start:?}: {error}");
         warn_throttled(&node, module_path!(), "invalid topic", text);
         return empty().boxed();
     }
-    let followed = once(node.with(move |hub, _| hub.topics.owned.follow(&topic)));
+    let followed = once(node.with(move |hub, _| hub.topics.owned.follow_as(&topic)));
     followed.flat_map(|followed| iter(followed.ok().and_then(Result::ok))).flatten().fuse().boxed()
 }
 
 impl<M: DeserializeOwned + Clone + Send + Sync + 'static> PresenceFeed<M> {
     pub(super) fn new(node: NodeHandle<Hub>, topic: Arc<str>) -> PresenceFeed<M> {
-        PresenceFeed { changes: changes(node, topic.clone()), topic, meta: PhantomData }
+        PresenceFeed { changes: changes(node, topic.clone()), topic }
     }
 
     /// Waits for the next item. Returns `None` once the hub has stopped.
@@ -76,7 +77,7 @@ impl<M: DeserializeOwned + Clone + Send + Sync + 'static> Stream for PresenceFee
     type Item = PresenceEvent<M>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<PresenceEvent<M>>> {
-        self.changes.poll_next_unpin(cx).map(|next| next.map(decode_change))
+        self.changes.poll_next_unpin(cx).map(|next| next.map(convert_change))
     }
 }
 

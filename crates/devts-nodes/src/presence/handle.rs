@@ -1,11 +1,11 @@
 //! [`Presence`], the handle to one topic, and [`Tracked`], the guard of one entry.
 
-use super::entry::{EntryId, Roster, decode_roster};
+use super::entry::{EntryId, Roster, convert_roster};
 use super::follow::PresenceFeed;
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use devts::NodeHandle;
-use devts::parts::{self, Encoded, EntryGuard};
+use devts::parts::{Encoded, EntryGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -96,7 +96,9 @@ impl Presence {
     where
         M: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        Ok(decode_roster(self.list_encoded().await?))
+        let topic = self.topic.clone();
+        let listing = self.node.with(move |hub, _| hub.topics.owned.listing_as(&topic)).await?;
+        Ok(convert_roster(listing.map_err(HubError::of_part)?.decode().await))
     }
 
     /// Returns a stream of the current entries, followed by every change. See [`PresenceFeed`] for an
@@ -130,11 +132,6 @@ impl Presence {
         let topic = self.topic.clone();
         let turn = self.node.with(move |hub, _| hub.topics.owned.insert(&topic, &key, &meta));
         turn.await?.map(Tracked).map_err(HubError::of_part)
-    }
-
-    async fn list_encoded(&self) -> Result<parts::Roster<Encoded>, HubError> {
-        let topic = self.topic.clone();
-        self.node.with(move |hub, _| hub.topics.owned.list(&topic)).await?.map_err(HubError::of_part)
     }
 }
 

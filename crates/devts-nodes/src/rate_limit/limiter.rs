@@ -3,7 +3,8 @@
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Operation, Verdict};
-use crate::hub::rate_limit::route::{DEFAULT_TIMEOUT, Route};
+use crate::hub::rate_limit::route::DEFAULT_TIMEOUT;
+use crate::hub::rate_limit::shortcut::Shortcut;
 use crate::network::scale_timeout;
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
@@ -97,7 +98,7 @@ impl RateLimiter {
         RateLimiter { timeout, ..self }
     }
 
-    /// Takes one permit for `key` if it has one, in one round trip to the key's owner.
+    /// Takes one permit for `key` if it has one, in at most one round trip to the key's owner.
     ///
     /// `Ok` means that the owner has decided, not that the request is allowed. See the
     /// [example](RateLimiter#examples).
@@ -252,10 +253,9 @@ impl RateLimiter {
     ) -> impl Future<Output = Result<Verdict, RequestError>> + Sync {
         // A guest has no name, and owns no keys.
         let kind = Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind());
-        let cluster = self.cluster.clone();
-        let route = Route { cluster, kind: kind.into(), bucket, operation, timeout: self.timeout };
+        let apply = Shortcut::apply(&self.cluster, kind, (bucket, operation), self.timeout);
         // The mutex is never locked. It only makes the future `Sync`.
-        let mut sending = Mutex::new(Box::pin(route.send()));
+        let mut sending = Mutex::new(Box::pin(apply));
         poll_fn(move |cx| sending.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx))
     }
 }

@@ -1,21 +1,20 @@
 //! Keeps a busy topic from crowding out the others while a peer is behind.
 //!
-//! All topics share the queue of calls to a peer. A turn may exceed that queue's size by 1 MiB, and the
+//! All topics share the [backlog](super::pacing) for a peer. It may exceed its capacity by 1 MiB, and the
 //! second half of this allowance is reserved for quiet topics and heartbeats. Only the events of busy topics
 //! are then lost, unless the quiet ones fill the reserve too.
 
 use super::handle::{LOG_TARGET, PartHandle};
+use super::pacing::EVENT_OVERHEAD;
 use crate::toolkit::warn_throttled;
 use devts_proto::NodeId;
 use std::collections::BTreeMap;
 
-/// The excess of a peer's queue from which it is reserved. With one more value of the maximum size, a quarter
-/// of the allowance remains.
+/// The excess of a peer's backlog from which it is reserved. With one more value of the maximum size, a
+/// quarter of the allowance remains.
 const RESERVED_FROM: usize = 512 << 10;
 /// The recent bytes from which a topic is busy. That is a steady rate of 64 to 128 KiB per second.
 const BUSY_BYTES: usize = 128 << 10;
-/// What an event counts in addition to its content, so that a flood of empty events is busy too.
-const EVENT_OVERHEAD: usize = 128;
 
 /// The recent traffic of each topic. It is recorded only while a peer is behind.
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! [`PartHandle`], through which a part reaches its peers and its own later turns. It hides the type of the
 //! node and the name of the part, so that neither appears in the part's type.
 
+use super::pacing::Backlogs;
 use super::prefixed::{PartName, Prefixed};
 use crate::api::cluster::Cluster;
 use crate::api::emit::Unsent;
@@ -69,6 +70,7 @@ pub(super) struct Registration {
     /// The kind of the node's type.
     pub(super) node_kind: &'static str,
     pub(super) routes: Routes,
+    pub(super) backlogs: Backlogs,
 }
 
 /// The handle of a [`Part`](super::Part) `P`. It dereferences to the node's [`Cluster`], and is cheap to
@@ -148,38 +150,31 @@ impl<P: 'static> PartHandle<P> {
     ///
     /// Panics if the part has not registered a handler for `E`.
     pub fn send_to_peers<E: Event + Clone>(&self, event: E) {
-        let send = self.route().send;
-        self.for_each_peer(|peer| _ = self.is_sent(peer.node, send(self, peer.node, event.clone())));
+        self.for_each_peer(|peer| self.prepare_send(peer.node, event.clone())(self));
     }
 
     pub(super) fn for_each_peer(&self, visit: impl FnMut(Life)) {
         self.view().iter().filter(|member| self.has_peer(member)).map(Member::life).for_each(visit);
     }
 
-    /// Sends an event to one peer, and logs a failure. Returns whether the event was queued.
-    pub(super) fn send_or_warn<E: Event>(&self, to: NodeId, event: E) -> bool {
-        self.is_sent(to, self.send(to, event))
-    }
-
-    fn is_sent<E: Event>(&self, to: NodeId, result: Result<(), SendError<E>>) -> bool {
-        match &result {
+    /// Returns a closure that sends an event to one peer, and logs a failure. It does not keep the node
+    /// alive.
+    pub(super) fn prepare_send<E: Event>(
+        &self,
+        to: NodeId,
+        event: E,
+    ) -> impl FnOnce(&Cluster) + Send + use<P, E> {
+        let send = self.route().send;
+        let part = self.name();
+        move |cluster| match send(cluster, to, event) {
             // One of the two members has just departed, and the `peer` hook deals with that.
             Ok(()) | Err(SendError::NotMember { .. } | SendError::Stopped(_)) => {}
-            Err(error) => {
-                let name = format!("{}.{}", self.name(), E::NAME);
-                let text = format!("cannot send `{name}` to node {to}, which will miss it: {error}");
-                warn_throttled(self, LOG_TARGET, &name, text);
-            }
+            Err(error) => warn_unsent::<E>(cluster, part, to, error),
         }
-        result.is_ok()
     }
 
-    /// Returns the peers whose queue of calls exceeds its size, each with the excess in bytes.
-    pub(super) fn peers_behind(&self) -> Vec<(NodeId, usize)> {
-        let view = self.view();
-        let peers = view.iter().filter(|member| self.has_peer(member));
-        let outbox = self.core.outbox();
-        peers.map(|peer| (peer.id, outbox.excess(peer.id))).filter(|(_, excess)| *excess > 0).collect()
+    pub(super) fn backlogs(&self) -> &Backlogs {
+        &self.registration.backlogs
     }
 
     /// Sends a request to this part on one member, and waits up to `timeout` for the reply.
@@ -227,6 +222,12 @@ impl<P: 'static> PartHandle<P> {
             panic!("part `{}` cannot send `{}`: register a handler in `Part::events`", self.name(), E::NAME)
         })
     }
+}
+
+pub(super) fn warn_unsent<E: Event>(cluster: &Cluster, part: &str, to: NodeId, reason: impl fmt::Display) {
+    let name = format!("{part}.{}", E::NAME);
+    let text = format!("cannot send `{name}` to node {to}, which will miss it: {reason}");
+    warn_throttled(cluster, LOG_TARGET, &name, text);
 }
 
 impl<P> Clone for PartHandle<P> {

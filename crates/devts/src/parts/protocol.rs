@@ -10,6 +10,7 @@ use super::broadcast::skipped::Skipped;
 use super::handle::PartHandle;
 use super::owned::events::{Delta, Fetch, Snapshot};
 use super::owned::{Entries, Owned};
+use super::pacing::Probe;
 use super::part::{Part, PartEvents};
 use super::value::Value;
 use crate::api::cluster::Cluster;
@@ -18,7 +19,8 @@ use crate::members::member::PeerEvent;
 use crate::message::event::Event;
 use devts_codec::encode::Codec;
 use devts_proto::Life;
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -45,7 +47,11 @@ impl Event for Heartbeat {
 
 /// The request of a joining member for the point at which it starts.
 #[derive(Debug, Serialize, Deserialize)]
-struct Hello {}
+struct Hello {
+    /// Requests one page of the entries, as in [`Fetch`].
+    #[serde(default)]
+    after: Option<u64>,
+}
 
 impl Event for Hello {
     const NAME: &'static str = "hello";
@@ -145,6 +151,7 @@ macro_rules! numbered_part {
                 self.router().into_iter().for_each(Router::finish);
                 let heartbeat = Heartbeat { is_final: true, ..next_heartbeat(self) };
                 send_heartbeats(self, &heartbeat, handle);
+                handle.flush_backlogs();
             }
         }
     };
@@ -156,12 +163,13 @@ numbered_part!(Combined<S, M>, Some(|part| &mut part.owned.entries), Some(|part|
 
 fn events<P: Numbered>(on: &mut impl PartEvents<P>) {
     on.event(|part, heartbeat, from, _| receive_heartbeat(part, heartbeat, from));
-    on.event(|part, Hello {}, _, handle| Welcome {
+    on.event(|_, Probe {}, _, _| ());
+    on.event(|part, Hello { after }, _, handle| Welcome {
         published: next_heartbeat(part).published,
-        presence: snapshot(part, handle.life()),
+        presence: snapshot(part, handle.life(), after),
     });
     if P::ENTRIES.is_some() {
-        on.event(|part, Fetch {}, _, handle| snapshot(part, handle.life()));
+        on.event(|part, Fetch { after }, _, handle| snapshot(part, handle.life(), after));
         on.event(|part, delta: Delta, from, _| {
             if let Some(entries) = part.entries() {
                 entries.apply(from, delta);
@@ -188,18 +196,24 @@ async fn joined<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
     if let Some(field) = P::ROUTER {
         field(part).start(handle.map(field));
     }
+    let deadline = handle.now() + HELLO_TIMEOUT;
+    let hello = |peer: Life, after: u64| async move {
+        let timeout = deadline.saturating_sub(handle.now());
+        (peer, after, handle.request(peer.node, Hello { after: Some(after) }, timeout).await)
+    };
     let view = handle.view();
-    let peers: Vec<_> = view.iter().filter(|member| member.ready && handle.has_peer(member)).collect();
-    let requests = peers.iter().map(|peer| handle.request(peer.id, Hello {}, HELLO_TIMEOUT));
-    for (peer, welcome) in peers.iter().zip(join_all(requests).await) {
+    let peers = view.iter().filter(|member| member.ready && handle.has_peer(member));
+    let mut requests: FuturesUnordered<_> = peers.map(|peer| hello(peer.life(), 0)).collect();
+    while let Some((peer, after, welcome)) = requests.next().await {
         if let Ok(Welcome { published, presence }) = welcome
             && presence.boot == peer.boot
         {
-            if let Some(router) = part.router() {
-                router.start_after(peer.life(), published);
+            if let Some(router) = part.router().filter(|_| after == 0) {
+                router.start_after(peer, published);
             }
             if let Some(entries) = part.entries() {
-                entries.restore(peer.life(), presence);
+                requests.extend(presence.next.map(|next| hello(peer, next)));
+                entries.restore(peer, after, presence);
             }
         }
     }
@@ -210,9 +224,10 @@ fn peer<P: Numbered>(part: &mut P, event: &PeerEvent, handle: &PartHandle<P>) {
         PeerEvent::Joined(peer) | PeerEvent::Rejoined(peer) => {
             part.router().into_iter().for_each(Router::peer_arrived);
             // This lets the peer catch up at once. If the send fails, the next tick repeats it.
-            _ = handle.send(peer.id, next_heartbeat(part));
+            handle.send_paced(peer.life(), next_heartbeat(part), 0);
         }
         PeerEvent::Left(peer) | PeerEvent::Failed(peer) => {
+            handle.prune_backlogs();
             part.router().into_iter().for_each(|router| router.peer_departed(peer.life()));
             part.entries().into_iter().for_each(|entries| entries.remove_if_departed(peer.life()));
         }
@@ -236,12 +251,13 @@ fn tick<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
     }
     part.entries().into_iter().for_each(Entries::tick);
     part.router().into_iter().for_each(Router::tick);
+    handle.prune_backlogs();
 }
 
 fn send_heartbeats<P: Numbered>(part: &mut P, heartbeat: &Heartbeat, handle: &PartHandle<P>) {
     handle.for_each_peer(|peer| {
         let skipped = part.router().and_then(|router| router.skipped.get(&peer).cloned());
-        if handle.send_or_warn(peer.node, Heartbeat { skipped, ..heartbeat.clone() })
+        if handle.send_paced(peer, Heartbeat { skipped, ..heartbeat.clone() }, 0)
             && let Some(router) = part.router()
         {
             router.skipped.remove(&peer);
@@ -270,7 +286,7 @@ fn next_heartbeat(part: &mut impl Numbered) -> Heartbeat {
     }
 }
 
-fn snapshot(part: &mut impl Numbered, life: Life) -> Snapshot {
-    let empty = Snapshot { boot: life.boot, version: 0, records: Vec::new() };
-    part.entries().map_or(empty, |entries| entries.snapshot(life))
+fn snapshot(part: &mut impl Numbered, life: Life, after: Option<u64>) -> Snapshot {
+    let empty = Snapshot { boot: life.boot, version: 0, records: Vec::new(), next: None };
+    part.entries().map_or(empty, |entries| entries.snapshot(life, after))
 }

@@ -1,15 +1,26 @@
 //! The local subscribers of each topic, which share a bounded ring.
 
+use crate::api::cluster::Cluster;
 use crate::api::feed::Feed;
+use crate::node_core::Core;
+use crate::sync::feed::FeedItem;
 use crate::sync::lock;
 use crate::toolkit::{FeedRing, feed_from_ring};
+use futures_util::StreamExt;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// How far a subscriber may fall behind, in bytes.
 const RING_BYTES: usize = 4 << 20;
 /// What a queued item counts in addition to its content, so that empty items fill the ring too.
 const ITEM_OVERHEAD: usize = 128;
+/// The number of subscribers from which those of a topic share the runtime in time slices.
+const CROWD: usize = 8;
+const TIME_SLICE: Duration = Duration::from_micros(20);
+/// How many items a subscriber reads between two looks at the clock.
+const ITEMS_PER_CHECK: u32 = 32;
 
 /// The subscribers of all topics. Subscribing and unsubscribing take O(log n) and need no turn.
 #[derive(Debug)]
@@ -20,6 +31,8 @@ struct Registry<T> {
     /// Invariant: every topic has a subscriber, so a topic without subscribers uses no memory.
     topics: BTreeMap<Arc<str>, Topic<T>>,
     is_closed: bool,
+    /// For the clock. The reference is weak, so that the node itself can hold a subscriber.
+    core: Weak<Core>,
 }
 
 #[derive(Debug)]
@@ -33,18 +46,30 @@ struct Topic<T> {
 /// One subscriber of a topic. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Subscriber<T> {
-    pub(crate) feed: Feed<T>,
+    feed: Feed<T>,
     pub(crate) topic: Arc<str>,
     subscribers: Arc<Subscribers<T>>,
+    slice: Slice,
+}
+
+/// What a subscriber has done since it last returned `Pending`.
+#[derive(Debug, Default)]
+struct Slice {
+    items: u32,
+    started: Option<Duration>,
 }
 
 impl<T> Default for Subscribers<T> {
     fn default() -> Subscribers<T> {
-        Subscribers(Mutex::new(Registry { topics: BTreeMap::new(), is_closed: false }))
+        Subscribers(Mutex::new(Registry { topics: BTreeMap::new(), is_closed: false, core: Weak::new() }))
     }
 }
 
 impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
+    pub(crate) fn start(&self, node: &Cluster) {
+        lock(&self.0).core = Arc::downgrade(&node.core);
+    }
+
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Arc<str>) -> Subscriber<T> {
         let mut registry = lock(&self.0);
         let is_closed = registry.is_closed;
@@ -56,7 +81,8 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
             Topic { ring, subscribers: 0 }
         });
         entry.subscribers += 1;
-        Subscriber { feed: feed_from_ring(&entry.ring, Arc::default()), topic, subscribers: self.clone() }
+        let feed = feed_from_ring(&entry.ring, Arc::default());
+        Subscriber { feed, topic, subscribers: self.clone(), slice: Slice::default() }
     }
 
     /// Returns a subscriber whose feed has already ended.
@@ -72,6 +98,12 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
         let Some(ring) = self.ring(topic) else { return 0 };
         let (item, bytes) = item();
         ring.push(item, bytes + ITEM_OVERHEAD)
+    }
+
+    /// Like [`push`](Subscribers::push) for several items, but wakes the subscribers only once.
+    pub(crate) fn extend(&self, topic: &str, items: impl Iterator<Item = (T, usize)>) -> u64 {
+        let items = items.map(|(item, bytes)| (item, bytes + ITEM_OVERHEAD));
+        self.ring(topic).map_or(0, |ring| ring.extend(items))
     }
 
     /// Reports `Lagged(count)` to the subscribers of one topic.
@@ -101,6 +133,36 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
 
     fn rings(&self) -> Vec<Arc<FeedRing<T>>> {
         lock(&self.0).topics.values().map(|topic| topic.ring.clone()).collect()
+    }
+}
+
+impl<T> Subscriber<T> {
+    /// Polls for the next item, and yields now and then if the topic has many subscribers. Each of them would
+    /// otherwise read its whole backlog in one poll, and the node's tasks would wait for all of them.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
+        let next = if self.is_slice_over() {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        } else {
+            self.feed.poll_next_unpin(cx)
+        };
+        if next.is_pending() {
+            self.slice = Slice::default();
+        }
+        next
+    }
+
+    fn is_slice_over(&mut self) -> bool {
+        self.slice.items = (self.slice.items + 1) % ITEMS_PER_CHECK;
+        if self.slice.items != 0 {
+            return false;
+        }
+        let registry = lock(&self.subscribers.0);
+        let is_crowded = registry.topics.get(&self.topic).is_some_and(|topic| topic.subscribers >= CROWD);
+        let core = is_crowded.then(|| registry.core.upgrade()).flatten();
+        drop(registry);
+        let now = core.map(|core| core.runtime.now());
+        now.is_some_and(|now| now >= *self.slice.started.get_or_insert(now) + TIME_SLICE)
     }
 }
 

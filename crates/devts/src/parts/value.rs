@@ -3,6 +3,7 @@
 
 use super::error::{PartError, VALUE_MAX, check_len};
 use super::handle::{LOG_TARGET, PartHandle};
+use super::owned::stored::StoredEntry;
 use crate::message::bytes::Bytes;
 use crate::node_core::Core;
 use crate::sync::lock;
@@ -67,14 +68,33 @@ impl Value for Encoded {
 /// # devts::Result::Ok(())
 /// ```
 #[derive(Clone)]
-pub struct Encoded(Arc<Shared>);
+pub struct Encoded(Form);
+
+#[derive(Clone)]
+enum Form {
+    /// A value whose readers share the result of decoding it.
+    Shared(Arc<Shared>),
+    /// The value of an entry in a roster. A cached result would take more memory than the entry itself.
+    Listed(Arc<StoredEntry>),
+}
 
 struct Shared {
-    bytes: Bytes,
+    content: Content,
     /// A `Result<T, DecodeError>` for each type `T` that has been read.
     decoded: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
-    /// The part and the topic that the value was read from, if any.
-    source: Option<(Arc<Undecodable>, Box<str>)>,
+}
+
+enum Content {
+    New(Bytes),
+    Message(Bytes, Source),
+    Change(Arc<StoredEntry>),
+}
+
+/// The part and the topic that a value was read from.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) undecodable: Arc<Undecodable>,
+    pub(super) topic: Arc<str>,
 }
 
 impl Encoded {
@@ -86,48 +106,106 @@ impl Encoded {
     pub fn new<T: Serialize + DeserializeOwned>(value: &T) -> Result<Encoded, CodecError> {
         let check = (schema::decodes_to_same::<T, Cbor> as _, Check::EachValue);
         let bytes = schema::encode_checked(value, Codec::Cbor, check)?.into();
-        Ok(Encoded(Arc::new(Shared { bytes, decoded: Mutex::default(), source: None })))
+        Ok(Encoded::shared(Content::New(bytes)))
+    }
+
+    fn shared(content: Content) -> Encoded {
+        Encoded(Form::Shared(Arc::new(Shared { content, decoded: Mutex::default() })))
+    }
+
+    pub(super) fn changed(entry: Arc<StoredEntry>) -> Encoded {
+        Encoded::shared(Content::Change(entry))
+    }
+
+    pub(super) fn listed(entry: Arc<StoredEntry>) -> Encoded {
+        Encoded(Form::Listed(entry))
     }
 
     /// Returns the encoding.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0.bytes
+        match &self.0 {
+            Form::Shared(shared) => shared.content.bytes(),
+            Form::Listed(entry) => entry.value(),
+        }
     }
 
-    /// Returns the value as a `T`. It is decoded once for each type, and cloned for each reader in this
-    /// process.
+    /// Returns the value as a `T`. A message or a change is decoded once for each type, and cloned for each
+    /// reader in this process. The values of a roster are decoded by each reader.
     ///
     /// # Errors
     ///
     /// Fails if the value is not a `T`. The part that it came from counts and logs the failure once, however
     /// many readers see it.
     pub fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(&self) -> Result<T, DecodeError> {
+        match &self.0 {
+            Form::Shared(shared) => shared.decode(),
+            Form::Listed(entry) => {
+                Cbor::decode(entry.value()).inspect_err(|error| report_entry(entry, type_name::<T>(), error))
+            }
+        }
+    }
+
+    fn to_bytes(&self) -> Bytes {
+        if let Form::Shared(shared) = &self.0
+            && let Content::New(bytes) | Content::Message(bytes, _) = &shared.content
+        {
+            return bytes.clone();
+        }
+        self.as_bytes().into()
+    }
+}
+
+impl Shared {
+    fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(&self) -> Result<T, DecodeError> {
         // The lock is held while decoding, so that concurrent readers wait for the result.
-        let mut decoded = lock(&self.0.decoded);
+        let mut decoded = lock(&self.decoded);
         let cached = decoded.iter().find_map(|result| result.clone().downcast().ok());
         let is_first = cached.is_none();
         let result: Arc<Result<T, DecodeError>> = cached.unwrap_or_else(|| {
-            let result = Arc::new(Cbor::decode(&self.0.bytes));
+            let result = Arc::new(Cbor::decode(self.content.bytes()));
             decoded.push(result.clone());
             result
         });
         drop(decoded);
-        if let (true, Err(error), Some((undecodable, topic))) = (is_first, &*result, &self.0.source) {
-            undecodable.report(topic, type_name::<T>(), error);
+        if let (true, Err(error)) = (is_first, &*result) {
+            self.content.report(type_name::<T>(), error);
         }
         (*result).clone()
     }
 }
 
+impl Content {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Content::New(bytes) | Content::Message(bytes, _) => bytes,
+            Content::Change(entry) => entry.value(),
+        }
+    }
+
+    fn report(&self, type_name: &str, error: &DecodeError) {
+        match self {
+            Content::New(_) => {}
+            Content::Message(_, source) => source.undecodable.report(&source.topic, type_name, error),
+            Content::Change(entry) => report_entry(entry, type_name, error),
+        }
+    }
+}
+
+fn report_entry(entry: &StoredEntry, type_name: &str, error: &DecodeError) {
+    if !entry.is_reported.swap(true, Relaxed) {
+        entry.source.undecodable.report(&entry.source.topic, type_name, error);
+    }
+}
+
 impl fmt::Debug for Encoded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Encoded({} bytes)", self.0.bytes.len())
+        write!(f, "Encoded({} bytes)", self.as_bytes().len())
     }
 }
 
 /// Encodes a value that is about to be sent, and checks its size.
 pub(super) fn encode(what: &'static str, value: &impl Value) -> Result<Bytes, PartError> {
-    let bytes = value.to_encoded().map_err(PartError::Encode)?.0.bytes.clone();
+    let bytes = value.to_encoded().map_err(PartError::Encode)?.to_bytes();
     check_len(what, bytes.len(), VALUE_MAX).map(|()| bytes)
 }
 
@@ -148,13 +226,9 @@ impl Undecodable {
         self.count.load(Relaxed)
     }
 
-    /// Prepares a value of `topic` for its readers.
+    /// Prepares a message of `topic` for its readers.
     pub(super) fn watch(self: &Arc<Self>, topic: &str, bytes: Bytes) -> Encoded {
-        Encoded(Arc::new(Shared {
-            bytes,
-            decoded: Mutex::default(),
-            source: Some((self.clone(), topic.into())),
-        }))
+        Encoded::shared(Content::Message(bytes, Source { undecodable: self.clone(), topic: topic.into() }))
     }
 
     fn report(&self, topic: &str, type_name: &str, error: &DecodeError) {

@@ -224,6 +224,11 @@ impl Outbox {
         self.queued.get(to).saturating_sub(self.bounds.soft)
     }
 
+    /// Lets turns queue `bytes` more, for messages that a stopping node has held in a bounded queue so far.
+    pub(crate) fn extend_turn_allowance(&mut self, bytes: usize) {
+        self.bounds.hard += bytes;
+    }
+
     /// Encodes an event from this node to itself.
     pub(crate) fn call_self<E: Encode>(
         &mut self,

@@ -82,6 +82,12 @@ pub(crate) enum Outcome {
     Redirected(NodeId),
 }
 
+/// Applies the operations that the receiver can decide at once, in order. The response has `None` for the
+/// others, which have had no effect.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("hub.rate_limit.batch", reply = Vec<Option<Verdict>>)]
+pub(crate) struct Batch(pub(crate) Vec<(Check, Operation)>);
+
 pub(super) type LimiterId = u64;
 
 /// Two hashes of a [`Check`], so that a bucket has a fixed size. A collision of both would make two keys

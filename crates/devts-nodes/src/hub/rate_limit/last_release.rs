@@ -22,7 +22,7 @@ impl RateLimits {
         let kind = cx.kind().to_owned();
         let timeout = scale_timeout(cx, DEFAULT_TIMEOUT);
         let route = Route { cluster, kind, bucket: check.clone(), operation, timeout };
-        then(cx, route.send(), move |limits, cx, verdict| match verdict {
+        then(cx, route.send(cx.now()), move |limits, cx, verdict| match verdict {
             Ok(verdict) => reply.send(verdict),
             // A hub that is exiting can send no more requests, but has its copy of the bucket.
             Err(_) if cx.is_stopping() => {

@@ -16,6 +16,7 @@
 //! before a request is about to time out, the hub that has the request decides with the bucket that it has.
 //! A refund fails instead, because the bucket that arrives later could undo it.
 
+mod batches;
 mod bucket;
 mod buckets;
 pub(crate) mod events;
@@ -24,5 +25,6 @@ mod last_release;
 mod requests;
 mod roster;
 pub(crate) mod route;
+pub(crate) mod shortcut;
 pub(crate) mod state;
 mod waiting;

@@ -122,6 +122,13 @@ impl Roster {
         peers.filter(move |(_, peer)| !peer.progress.is_some_and(has_swept)).map(|(life, _)| *life)
     }
 
+    /// Returns whether the roster reflects the current view, and each owner in it decides alone.
+    pub(super) fn is_settled(&self, cluster: &Cluster) -> bool {
+        self.view == Some(cluster.view().version())
+            && self.unswept().next().is_none()
+            && !self.peers.values().any(|peer| peer.is_last_release)
+    }
+
     /// Returns the peers that have yet to receive this hub's progress.
     pub(super) fn uninformed(&mut self) -> impl Iterator<Item = (&Life, &mut Peer)> {
         let version = self.progress.version;

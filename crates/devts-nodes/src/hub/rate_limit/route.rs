@@ -1,13 +1,15 @@
-//! Takes an operation to the owner of its bucket. This runs in the caller's task.
+//! Takes an operation to the owner of its bucket, also during a hand-over and beside hubs of the last
+//! release. This runs in the caller's task.
 
 use super::events::{Apply, Check, Fetch, Operation, Outcome, Progress, Verdict};
+use super::state::lock;
 use devts::errors::RequestError;
 use devts::membership::{GUEST, Life};
 use devts::toolkit::{Backoff, extension};
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,11 +21,11 @@ pub(super) struct Bypassed(Mutex<Vec<NodeId>>);
 
 impl Bypassed {
     pub(super) fn set(&self, hubs: Vec<NodeId>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = hubs;
+        *lock(&self.0) = hubs;
     }
 
     fn get(&self) -> Vec<NodeId> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 }
 
@@ -34,16 +36,25 @@ struct LastRelease(Mutex<BTreeSet<Life>>);
 impl LastRelease {
     fn insert(&self, hub: NodeId, cluster: &Cluster) {
         let life = cluster.view().member(hub).map(|hub| hub.life());
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(life);
+        lock(&self.0).extend(life);
     }
 
     /// Forgets the processes that have left the view, and returns the rest.
     fn get(&self, cluster: &Cluster) -> Vec<NodeId> {
         let view = cluster.view();
-        let mut lives = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lives = lock(&self.0);
         lives.retain(|life| view.member(life.node).is_some_and(|hub| hub.life() == *life));
         lives.iter().map(|life| life.node).collect()
     }
+}
+
+/// Returns whether an operation is sent again after this error. [`Route::send`] explains why that is safe.
+pub(super) fn is_transient(error: &RequestError) -> bool {
+    use RequestError::{Busy, NoMemberOfKind, NotMember, PeerDown, PeerRestarted};
+    matches!(
+        error,
+        Busy { .. } | NotMember { .. } | NoMemberOfKind { .. } | PeerDown { .. } | PeerRestarted { .. }
+    )
 }
 
 pub(crate) struct Route {
@@ -56,13 +67,12 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Sends the operation until a hub decides, or until the timeout.
+    /// Sends the operation until a hub decides, or until the timeout has passed since `started`.
     ///
     /// A retry after the owner's departure does not apply the operation twice. A stopping hub responds to all
     /// that it has applied before it leaves, and what a failed hub has applied is lost with it.
-    pub(crate) async fn send(self) -> Result<Verdict, RequestError> {
-        use RequestError::{Busy, NoHandler, NoMemberOfKind, NotMember, PeerDown, PeerRestarted};
-        let started = self.cluster.now();
+    pub(crate) async fn send(self, started: Duration) -> Result<Verdict, RequestError> {
+        use RequestError::{Busy, NoHandler, NoMemberOfKind};
         let elapsed = || self.cluster.now().saturating_sub(started);
         let mut backoff = BACKOFF;
         let mut redirect = None;
@@ -93,16 +103,8 @@ impl Route {
                     None => NoMemberOfKind { kind: self.kind.clone() },
                 },
             };
-            let is_transient = matches!(
-                error,
-                Busy { .. }
-                    | NotMember { .. }
-                    | NoMemberOfKind { .. }
-                    | PeerDown { .. }
-                    | PeerRestarted { .. }
-            );
             let delay = backoff.next_delay();
-            if !is_transient || elapsed() + delay >= self.timeout {
+            if !is_transient(&error) || elapsed() + delay >= self.timeout {
                 return Err(error);
             }
             self.cluster.sleep(delay).await;

@@ -5,10 +5,16 @@ use super::hand_over::Sweep;
 use super::roster::Roster;
 use super::waiting::Waiting;
 use devts::{Context, Node};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The node that contains the [`RateLimits`].
 pub(crate) trait Host: Node {
-    fn rate_limits(&mut self) -> &mut RateLimits;
+    /// Locks the state, which the node shares with the callers that take the [`shortcut`](super::shortcut).
+    fn rate_limits(&self) -> MutexGuard<'_, RateLimits>;
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
@@ -39,9 +45,9 @@ pub(super) fn then<N: Host, T: Send + 'static>(
     turn: impl FnOnce(&mut RateLimits, &Context<N>, T) + Send + 'static,
 ) {
     cx.then(future, |host, cx, output| {
-        let limits = host.rate_limits();
+        let mut limits = host.rate_limits();
         limits.roster.refresh(cx);
-        turn(limits, cx, output);
+        turn(&mut limits, cx, output);
         limits.advance(cx);
     });
 }

@@ -5,6 +5,7 @@ mod hand_over;
 mod isolation;
 mod last_release;
 mod layer;
+mod load;
 mod node;
 mod peers;
 mod permits;

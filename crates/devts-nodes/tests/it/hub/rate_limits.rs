@@ -1,13 +1,12 @@
 //! Tests of rate limits.
 
 use super::{MILLISECOND, MINUTE, SECOND, Scenario, random_faults, scenario, scenario_with};
+use devts::Result;
 use devts::membership::{Life, View};
 use devts::sim::{Fault, MachineId, Run, Shared, Sim};
-use devts::{Bytes, Result};
 use devts_nodes::rate_limit::{Decision, RateLimiter};
 use devts_nodes::{Hub, HubError, HubHandle};
 use futures_util::future::try_join_all;
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -39,7 +38,6 @@ fn owner_first(s: &Scenario) -> [usize; 3] {
 #[test]
 fn limit_is_exact_across_instances_under_overload_and_wrong_clocks() {
     scenario(async |s| {
-        // A peer accepts only 256 requests at a time, so some of these checks are retried.
         assert_eq!(allowed(&s, &[0, 1, 2], 400).await?, 5);
         for node in 0..3 {
             s.apply(Fault::WallJump { node: MachineId(node), by_ms: 86_400_000 * (node as i64 + 1) });
@@ -161,41 +159,6 @@ fn flood_of_keys_is_refused_and_does_not_reset_a_limit() {
         assert_eq!(refused, 200 - (3 * 10 - 1));
         assert_eq!(allowed(&s, &[0], 10).await?, 0);
         assert!(s.gauge(0, "devts_hub_rate_limit_overflows").await > 0);
-        Ok(())
-    });
-}
-
-#[test]
-#[ignore = "slow"]
-fn checks_succeed_while_a_publisher_saturates_a_link_of_100_mbit_per_second() {
-    scenario(async |s| {
-        let [owner, publisher, _] = owner_first(&s);
-        s.apply(Fault::Slow {
-            from: MachineId(publisher).into(),
-            to: MachineId(owner).into(),
-            both: true,
-            latency: MILLISECOND,
-            jitter: Duration::ZERO,
-            rate: Some(12_500_000),
-        });
-        let is_done = Cell::new(false);
-        let flood = async {
-            while !is_done.get() {
-                s.hub(publisher).publish("bulk", Bytes::from(vec![0; 64 << 10])).await?;
-                s.sleep(3 * MILLISECOND).await;
-            }
-            Ok(())
-        };
-        let checks = async {
-            s.sleep(SECOND).await;
-            let mut total = 0;
-            for _ in 0..5 {
-                total += allowed(&s, &[publisher], 1).await?;
-            }
-            is_done.set(true);
-            Result::Ok(total)
-        };
-        assert_eq!(futures_util::future::try_join(flood, checks).await?.1, 5);
         Ok(())
     });
 }

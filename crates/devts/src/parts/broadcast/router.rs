@@ -77,6 +77,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn start(&mut self, handle: PartHandle<Router>) {
         self.undecodable.start(&handle);
+        self.subscribers.start(&handle);
         self.handle = Some(handle);
     }
 
@@ -113,13 +114,14 @@ impl Router {
     fn send_to_peers(&mut self, topic: &str, payload: &Bytes) {
         let Some(handle) = &self.handle else { return };
         let number = self.published;
+        let bytes = topic.len() + payload.len();
         let congested = self.congestion.peers_to_skip(handle, topic, payload.len());
         handle.for_each_peer(|peer| {
             let message = || {
                 let skipped = self.skipped.get(&peer).cloned();
                 Published { number, topic: topic.to_owned(), payload: payload.clone(), skipped }
             };
-            if !congested.contains(&peer.node) && handle.send_or_warn(peer.node, message()) {
+            if !congested.contains(&peer.node) && handle.send_paced(peer, message(), bytes) {
                 self.skipped.remove(&peer);
             } else {
                 self.skipped.entry(peer).or_default().add(number, topic);

@@ -149,7 +149,7 @@ impl<T: Value> Stream for Subscription<T> {
     type Item = FeedItem<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
-        let next = ready!(self.subscriber.feed.poll_next_unpin(cx));
+        let next = ready!(self.subscriber.poll_next(cx));
         self.trace = None;
         Poll::Ready(next.map(|item| match item {
             FeedItem::Item(Message { value, trace }) => {

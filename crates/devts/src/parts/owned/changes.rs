@@ -1,20 +1,23 @@
 //! Entries and their changes as readers see them, with decoded values.
 
 use super::Entries;
-use super::index::{ChangeKind, EncodedChange, EntryId, Keys};
+use super::index::{ChangeKind, EncodedChange, EntryId};
+use super::listing::Listing;
 use crate::parts::handle::PartHandle;
 use crate::parts::subscribers::Subscriber;
-use crate::parts::value::{Encoded, Value};
+use crate::parts::value::Encoded;
 use crate::sync::feed::FeedItem;
 use devts_codec::encode::DecodeError;
-use futures_util::stream::{BoxStream, iter, unfold};
+use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::marker::PhantomData;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
+
+pub(super) type Decode<T> = fn(&Encoded) -> Result<T, DecodeError>;
 
 /// The keys of a topic, each with at least one entry.
 pub type Roster<T> = BTreeMap<String, Vec<Entry<T>>>;
@@ -70,39 +73,66 @@ pub enum Change<T> {
 /// between a snapshot and the changes after it. A subscriber that falls 4 MiB behind gets a new snapshot.
 #[must_use = "a stream does nothing unless it is read"]
 pub struct Changes<T> {
-    items: BoxStream<'static, Item>,
-    value: PhantomData<fn() -> T>,
+    items: BoxStream<'static, Change<T>>,
 }
 
-/// A [`Change`] with its values still encoded.
-enum Item {
-    Snapshot(Keys),
-    Change(EncodedChange),
+/// The state of a [`Changes`].
+struct Follower<T> {
+    handle: PartHandle<Entries>,
+    /// The snapshot that precedes the subscriber's changes, until it has been read.
+    snapshot: Option<Listing<T>>,
+    subscriber: Subscriber<EncodedChange>,
+    decode: Decode<T>,
 }
 
-/// Lists a topic and subscribes to it in one turn, so that no change can fall between the two.
-fn start(entries: &mut Entries, topic: Arc<str>) -> (Item, Subscriber<EncodedChange>) {
-    entries.remove_released();
-    (Item::Snapshot(entries.index.list(&topic)), entries.index.subscribe(topic))
-}
+impl<T: Send + 'static> Follower<T> {
+    /// Lists a topic and subscribes to it in one turn, so that no change can fall between the two.
+    fn start(handle: PartHandle<Entries>, entries: &mut Entries, topic: Arc<str>, decode: Decode<T>) -> Self {
+        entries.remove_released();
+        let snapshot = Some(entries.index.listing(&topic, &handle, decode));
+        Follower { handle, snapshot, subscriber: entries.index.subscribe(topic), decode }
+    }
 
-fn items(handle: PartHandle<Entries>, entries: &mut Entries, topic: Arc<str>) -> BoxStream<'static, Item> {
-    let (snapshot, subscriber) = start(entries, topic);
-    let changes = unfold((handle, subscriber), |(handle, mut subscriber)| async move {
-        if let FeedItem::Item(change) = subscriber.feed.next().await? {
-            return Some((Item::Change(change), (handle, subscriber)));
+    async fn next(mut self) -> Option<(Change<T>, Self)> {
+        loop {
+            if let Some(snapshot) = self.snapshot.take() {
+                return Some((Change::Snapshot(Box::pin(snapshot.decode()).await), self));
+            }
+            match poll_fn(|cx| self.subscriber.poll_next(cx)).await? {
+                FeedItem::Item(change) => return Some((self.decode_change(&change), self)),
+                FeedItem::Lagged(_) => self = Box::pin(self.restart()).await?,
+            }
         }
+    }
+
+    async fn restart(self) -> Option<Self> {
+        let Follower { handle, subscriber, decode, .. } = self;
         let topic = subscriber.topic.clone();
         drop(subscriber);
-        let (snapshot, subscriber) = handle.with(|entries| start(entries, topic)).await.ok()?;
-        Some((snapshot, (handle, subscriber)))
-    });
-    iter([snapshot]).chain(changes).fuse().boxed()
+        let turn = handle.clone().with(move |entries| Follower::start(handle, entries, topic, decode));
+        turn.await.ok()
+    }
+
+    fn decode_change(&self, change: &EncodedChange) -> Change<T> {
+        let key = change.entry.key().to_owned();
+        let entry = Entry { id: change.entry.id, value: (self.decode)(&change.value) };
+        match change.kind {
+            ChangeKind::Added { is_first } => Change::Added { key, entry, is_first },
+            ChangeKind::Updated => Change::Updated { key, entry },
+            ChangeKind::Removed { is_last } => Change::Removed { key, entry, is_last },
+        }
+    }
 }
 
-impl<T: Value> Changes<T> {
-    pub(super) fn new(handle: PartHandle<Entries>, entries: &mut Entries, topic: Arc<str>) -> Changes<T> {
-        Changes { items: items(handle, entries, topic), value: PhantomData }
+impl<T: Send + 'static> Changes<T> {
+    pub(super) fn new(
+        handle: PartHandle<Entries>,
+        entries: &mut Entries,
+        topic: Arc<str>,
+        decode: Decode<T>,
+    ) -> Changes<T> {
+        let follower = Follower::start(handle, entries, topic, decode);
+        Changes { items: unfold(follower, Follower::next).fuse().boxed() }
     }
 
     /// Waits for the next item. Returns `None` once the node has stopped.
@@ -115,15 +145,11 @@ impl<T: Value> Changes<T> {
     }
 }
 
-impl<T: Value> Stream for Changes<T> {
+impl<T> Stream for Changes<T> {
     type Item = Change<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
-        let next = ready!(self.items.poll_next_unpin(cx));
-        Poll::Ready(next.map(|item| match item {
-            Item::Snapshot(keys) => Change::Snapshot(decode_roster(keys)),
-            Item::Change(change) => decode_change(change),
-        }))
+        self.items.poll_next_unpin(cx)
     }
 }
 
@@ -131,23 +157,4 @@ impl<T> fmt::Debug for Changes<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Changes").finish_non_exhaustive()
     }
-}
-
-pub(super) fn decode_roster<T: Value>(keys: Keys) -> Roster<T> {
-    let decode = |entries: Vec<_>| entries.iter().map(|(id, value)| decode_entry(*id, value)).collect();
-    keys.into_iter().map(|(key, entries)| (key, decode(entries))).collect()
-}
-
-fn decode_change<T: Value>(change: EncodedChange) -> Change<T> {
-    let key = change.key.to_string();
-    let entry = decode_entry(change.id, &change.value);
-    match change.kind {
-        ChangeKind::Added { is_first } => Change::Added { key, entry, is_first },
-        ChangeKind::Updated => Change::Updated { key, entry },
-        ChangeKind::Removed { is_last } => Change::Removed { key, entry, is_last },
-    }
-}
-
-fn decode_entry<T: Value>(id: EntryId, value: &Encoded) -> Entry<T> {
-    Entry { id, value: T::from_encoded(value) }
 }

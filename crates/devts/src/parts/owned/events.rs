@@ -19,8 +19,13 @@ pub(crate) struct Record {
 impl Record {
     /// Returns an upper bound of the record's encoded size.
     pub(crate) fn size(&self) -> usize {
-        self.topic.len() + self.key.len() + self.meta.len() + 48
+        record_size(&self.topic, self.key.len() + self.meta.len())
     }
+}
+
+/// Returns the size of a record whose key and value have `content` bytes together.
+pub(super) fn record_size(topic: &str, content: usize) -> usize {
+    topic.len() + content + 48
 }
 
 /// Takes the sender's entries from `version - 1` to `version`.
@@ -33,15 +38,26 @@ pub(crate) struct Delta {
     pub(crate) removed: Vec<u64>,
 }
 
+impl Delta {
+    pub(super) fn size(&self) -> usize {
+        self.put.as_ref().map_or(0, Record::size) + size_of_val(self.removed.as_slice())
+    }
+}
+
 impl Event for Delta {
     const NAME: &'static str = "presence.delta";
     const CODEC: Codec = Codec::Cbor;
     type Reply = ();
 }
 
-/// Requests all entries of a member, after a [`Delta`] was lost.
+/// Requests the entries of a member, after a [`Delta`] was lost.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Fetch {}
+pub(crate) struct Fetch {
+    /// Requests one page, of the entries with higher numbers. The last release neither sets nor reads this,
+    /// and exchanges all entries at once.
+    #[serde(default)]
+    pub(crate) after: Option<u64>,
+}
 
 impl Event for Fetch {
     const NAME: &'static str = "presence.fetch";
@@ -49,11 +65,14 @@ impl Event for Fetch {
     type Reply = Snapshot;
 }
 
-/// All entries of one process.
+/// The entries of one process, or a page of them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     /// Identifies the process, because a request can reach a successor with the same node id.
     pub(crate) boot: u64,
     pub(crate) version: u64,
     pub(crate) records: Vec<Record>,
+    /// The `after` with which to request the next page, if there is one.
+    #[serde(default)]
+    pub(crate) next: Option<u64>,
 }

@@ -1,8 +1,8 @@
 //! [`EntryGuard`], which keeps one entry of this member.
 
-use super::Entries;
 use super::index::EntryId;
 use super::local::Released;
+use super::{Entries, in_later_turn};
 use crate::parts::error::PartError;
 use crate::parts::handle::PartHandle;
 use crate::parts::value::{Value, encode};
@@ -60,11 +60,9 @@ impl<T> Drop for EntryGuard<T> {
         released.insert(self.id);
         let is_first = released.len() == 1;
         drop(released);
-        // One turn removes all entries that have been released by then, so only the first guard requests it.
+        // That turn continues until all released entries are removed, so only the first guard requests it.
         if is_first {
-            let turn = self.handle.with(Entries::remove_released);
-            // The turn fails only if the node is stopping, which removes all of its entries.
-            self.handle.spawn(async move { _ = turn.await });
+            in_later_turn(&self.handle, |entries| _ = entries.remove_released());
         }
     }
 }

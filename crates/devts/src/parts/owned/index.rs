@@ -1,13 +1,21 @@
 //! The entries of all members by topic and key. Every change passes through here, and is reported to the
 //! subscribers of its topic.
 
+use super::changes::Decode;
 use super::events::Record;
+use super::line::Line;
+use super::listing::{DECODED_AT_ONCE, Listing};
+use super::sorted::SortedEntries;
+use super::stored::StoredEntry;
+use crate::api::cluster::Cluster;
+use crate::parts::handle::PartHandle;
 use crate::parts::subscribers::{Subscriber, Subscribers};
-use crate::parts::value::{Encoded, Undecodable};
+use crate::parts::value::{Encoded, Source, Undecodable};
 use devts_proto::Life;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::{Arc, OnceLock};
 
 /// Identifies one entry of an [`Owned`](super::Owned). It is the same on all members, and does not change
 /// when the entry's value is updated.
@@ -30,15 +38,11 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// The entries of one topic, by key. A key rarely has more than a few entries, which are sorted by id.
-pub(crate) type Keys = BTreeMap<String, Vec<(EntryId, Encoded)>>;
-
 /// A change to one entry, with its value still encoded.
 #[derive(Clone, Debug)]
 pub(crate) struct EncodedChange {
     pub(crate) kind: ChangeKind,
-    pub(crate) key: Arc<str>,
-    pub(crate) id: EntryId,
+    pub(crate) entry: Arc<StoredEntry>,
     pub(crate) value: Encoded,
 }
 
@@ -49,11 +53,22 @@ pub(crate) enum ChangeKind {
     Removed { is_last: bool },
 }
 
+#[derive(Debug)]
+struct Topic {
+    source: Arc<Source>,
+    entries: SortedEntries,
+    /// Created when the topic is first listed while it is large.
+    line: OnceLock<Arc<Line>>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    records: BTreeMap<EntryId, Record>,
-    /// Invariant: lists exactly the entries of `records`, and has no empty topic or key.
-    topics: BTreeMap<String, Keys>,
+    /// The entries of each member that has any, by number.
+    owners: BTreeMap<Life, BTreeMap<u64, Arc<StoredEntry>>>,
+    /// Invariant: lists exactly the entries of `owners`, and has no empty topic.
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// The changes that wait for [`Index::notify`].
+    unreported: Vec<(ChangeKind, Arc<StoredEntry>)>,
     subscribers: Arc<Subscribers<EncodedChange>>,
     /// The number of changes that were dropped for slow subscribers.
     pub(crate) dropped: u64,
@@ -61,86 +76,109 @@ pub(crate) struct Index {
 }
 
 impl Index {
+    pub(super) fn start<P: 'static>(&self, handle: &PartHandle<P>) {
+        self.undecodable.start(handle);
+        self.subscribers.start(handle);
+    }
+
     pub(crate) fn len(&self) -> usize {
-        self.records.len()
+        self.owners.values().map(BTreeMap::len).sum()
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.topics.keys().map(String::as_str)
+        self.topics.keys().map(|topic| &**topic)
     }
 
-    pub(crate) fn list(&self, topic: &str) -> Keys {
-        self.topics.get(topic).cloned().unwrap_or_default()
+    pub(super) fn listing<T>(&self, topic: &str, cluster: &Cluster, decode: Decode<T>) -> Listing<T> {
+        let topic = self.topics.get(topic);
+        let large = topic.filter(|topic| topic.entries.len() > DECODED_AT_ONCE);
+        Listing {
+            cluster: cluster.clone(),
+            entries: topic.map(|topic| topic.entries.clone()).unwrap_or_default(),
+            hidden: BTreeSet::new(),
+            line: large.map(|topic| topic.line.get_or_init(Arc::default).clone()),
+            decode,
+        }
     }
 
     pub(crate) fn subscribe(&self, topic: Arc<str>) -> Subscriber<EncodedChange> {
+        debug_assert!(
+            self.unreported.is_empty(),
+            "the subscriber would get changes from before its snapshot"
+        );
         self.subscribers.subscribe(topic)
     }
 
-    pub(crate) fn get(&self, id: EntryId) -> Option<&Record> {
-        self.records.get(&id)
+    pub(crate) fn get(&self, id: EntryId) -> Option<&StoredEntry> {
+        self.owners.get(&id.owner)?.get(&id.number).map(Arc::as_ref)
     }
 
-    pub(crate) fn records_of(&self, owner: Life) -> impl Iterator<Item = &Record> {
-        let ids = EntryId { owner, number: 0 }..=EntryId { owner, number: u64::MAX };
-        self.records.range(ids).map(|(_, record)| record)
+    /// Returns the entries of a member whose numbers are above `after`, in ascending order.
+    pub(crate) fn entries_of(&self, owner: Life, after: u64) -> impl Iterator<Item = &StoredEntry> {
+        let entries = self.owners.get(&owner).into_iter();
+        entries
+            .flat_map(move |entries| entries.range((Excluded(after), Unbounded)))
+            .map(|(_, entry)| &**entry)
     }
 
     /// Adds an entry or updates its value. An entry never changes its topic or key.
-    pub(crate) fn put(&mut self, owner: Life, record: Record) {
+    pub(crate) fn put(&mut self, owner: Life, record: &Record) {
         let id = EntryId { owner, number: record.number };
-        if self.get(id).is_some_and(|current| current.meta == record.meta) {
+        let entries = self.owners.entry(owner).or_default();
+        let current = entries.get(&id.number);
+        if current.is_some_and(|current| current.value() == &*record.meta) {
             return;
         }
-        let value = self.undecodable.watch(&record.topic, record.meta.clone());
-        let entries =
-            self.topics.entry(record.topic.clone()).or_default().entry(record.key.clone()).or_default();
-        let kind = match entries.binary_search_by_key(&id, |(id, _)| *id) {
-            Ok(at) => {
-                entries[at].1 = value.clone();
-                ChangeKind::Updated
-            }
-            Err(at) => {
-                entries.insert(at, (id, value.clone()));
-                ChangeKind::Added { is_first: entries.len() == 1 }
+        let (name, key) =
+            current.map_or((&*record.topic, &*record.key), |entry| (entry.topic(), entry.key()));
+        let topic = match self.topics.get_mut(name) {
+            Some(topic) => topic,
+            None => {
+                let name = Arc::<str>::from(name);
+                let source = Arc::new(Source { undecodable: self.undecodable.clone(), topic: name.clone() });
+                let topic = Topic { source, entries: SortedEntries::default(), line: OnceLock::new() };
+                self.topics.entry(name).or_insert(topic)
             }
         };
-        self.report(&record, EncodedChange { kind, key: record.key.as_str().into(), id, value });
-        self.records.insert(id, record);
+        let kind = match current {
+            Some(_) => ChangeKind::Updated,
+            None => ChangeKind::Added { is_first: !topic.entries.has_key(key.as_bytes()) },
+        };
+        let entry = Arc::new(StoredEntry::new(id, topic.source.clone(), key, &record.meta));
+        topic.entries.put(entry.clone());
+        entries.insert(id.number, entry.clone());
+        self.unreported.push((kind, entry));
     }
 
-    pub(crate) fn remove(&mut self, id: EntryId) -> Option<Record> {
-        let record = self.records.remove(&id)?;
-        let keys = self.topics.get_mut(&record.topic)?;
-        let entries = keys.get_mut(&record.key)?;
-        let (_, value) = entries.remove(entries.binary_search_by_key(&id, |(id, _)| *id).ok()?);
-        let is_last = entries.is_empty();
-        if is_last {
-            keys.remove(&record.key);
+    pub(crate) fn remove(&mut self, id: EntryId) -> Option<Arc<StoredEntry>> {
+        let entries = self.owners.get_mut(&id.owner)?;
+        let entry = entries.remove(&id.number)?;
+        if entries.is_empty() {
+            self.owners.remove(&id.owner);
         }
-        if keys.is_empty() {
-            self.topics.remove(&record.topic);
+        let topic = self.topics.get_mut(entry.topic()).expect("every entry is listed in its topic");
+        topic.entries.remove(&entry);
+        let is_last = !topic.entries.has_key(entry.key_bytes());
+        if topic.entries.is_empty() {
+            self.topics.remove(entry.topic());
         }
-        let kind = ChangeKind::Removed { is_last };
-        self.report(&record, EncodedChange { kind, key: record.key.as_str().into(), id, value });
-        Some(record)
+        self.unreported.push((ChangeKind::Removed { is_last }, entry.clone()));
+        Some(entry)
     }
 
-    /// Replaces all entries of a member, and reports only the differences.
-    pub(crate) fn replace(&mut self, owner: Life, records: Vec<Record>) {
-        let mut stale: BTreeSet<u64> = self.records_of(owner).map(|record| record.number).collect();
-        // Adding comes first, so that a key whose entry was replaced by another never appears to be absent.
-        for record in records {
-            stale.remove(&record.number);
-            self.put(owner, record);
+    /// Reports the changes so far. Whatever changes entries calls this when it is done, so that a subscriber
+    /// is woken once instead of once for each change.
+    pub(crate) fn notify(&mut self) {
+        let mut changes = std::mem::take(&mut self.unreported);
+        // The sort is stable, so it keeps the order within each topic.
+        changes.sort_by(|(_, left), (_, right)| left.topic().cmp(right.topic()));
+        for changes in changes.chunk_by(|(_, left), (_, right)| left.topic() == right.topic()) {
+            let items = changes.iter().map(|(kind, entry)| {
+                let value = Encoded::changed(entry.clone());
+                (EncodedChange { kind: *kind, entry: entry.clone(), value }, entry.size())
+            });
+            self.dropped += self.subscribers.extend(changes[0].1.topic(), items);
         }
-        for number in stale {
-            self.remove(EntryId { owner, number });
-        }
-    }
-
-    fn report(&mut self, record: &Record, change: EncodedChange) {
-        self.dropped += self.subscribers.push(&record.topic, || (change, record.size()));
     }
 }
 

@@ -1,16 +1,23 @@
 //! The entries that this member owns. Each change gets the next version, and is sent to the peers.
 
-use super::Entries;
+use super::changes::Decode;
 use super::events::{Delta, Record, Snapshot};
-use super::index::{EntryId, Keys};
+use super::index::EntryId;
+use super::listing::Listing;
+use super::stored::StoredEntry;
 use super::usage::Usage;
+use super::{CHANGES_PER_TURN, Entries};
 use crate::message::bytes::Bytes;
 use crate::parts::congestion::Congestion;
-use crate::parts::error::PartError;
+use crate::parts::error::{PartError, check_name};
 use crate::sync::lock;
 use devts_proto::Life;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+
+/// The size at which a page of a snapshot ends. It bounds the turns that write and apply the page, and the
+/// time for which other replies wait behind it.
+const PAGE_BYTES: usize = 256 << 10;
 
 /// The entries whose guards were dropped, and that no turn has removed yet. A destructor cannot wait for a
 /// turn. The set is bounded by the number of entries.
@@ -27,42 +34,61 @@ pub(super) struct LocalEntries {
 
 impl Entries {
     pub(super) fn insert(&mut self, topic: String, key: String, meta: Bytes) -> Result<EntryId, PartError> {
-        self.remove_released();
         self.local.last_number += 1;
-        self.put(Record { number: self.local.last_number, topic, key, meta })
+        let record = Record { number: self.local.last_number, topic, key, meta };
+        self.after_releases(|entries| entries.put(&record))
     }
 
     pub(super) fn update(&mut self, id: EntryId, meta: Bytes) -> Result<(), PartError> {
         self.handle()?;
-        self.remove_released();
-        let current = self.index.get(id).filter(|current| current.meta != meta).cloned();
-        current.map_or(Ok(()), |current| self.put(Record { meta, ..current }).map(drop))
+        self.after_releases(|entries| {
+            let current = entries.index.get(id).filter(|current| current.value() != &*meta);
+            let record = current.map(|current| Record { meta: meta.clone(), ..current.to_record() });
+            record.map_or(Ok(()), |record| entries.put(&record).map(drop))
+        })
+    }
+
+    /// Makes a change, for which the space of all entries whose guards were dropped is available.
+    fn after_releases<R>(
+        &mut self,
+        change: impl Fn(&mut Entries) -> Result<R, PartError>,
+    ) -> Result<R, PartError> {
+        loop {
+            let has_more = self.remove_released();
+            match change(self) {
+                Err(PartError::Full) if has_more => {}
+                result => return result,
+            }
+        }
     }
 
     /// Lists a topic without the entries whose guards were dropped, so that dropping a guard takes effect
     /// immediately on its own member.
-    pub(super) fn list(&self, topic: &str) -> Result<Keys, PartError> {
-        self.handle()?;
-        let mut keys = self.index.list(topic);
-        let released = lock(&self.local.released);
-        keys.retain(|_, entries| {
-            entries.retain(|(id, _)| !released.contains(id));
-            !entries.is_empty()
-        });
-        Ok(keys)
+    pub(super) fn listing<T>(&self, topic: &str, decode: Decode<T>) -> Result<Listing<T>, PartError> {
+        check_name("topic", topic)?;
+        let listing = self.index.listing(topic, self.handle()?, decode);
+        Ok(Listing { hidden: lock(&self.local.released).clone(), ..listing })
     }
 
-    /// Removes the entries whose guards were dropped. They share one delta, so that thousands of connections
-    /// that close at once do not overflow the outgoing buffers.
-    pub(super) fn remove_released(&mut self) {
-        let released = std::mem::take(&mut *lock(&self.local.released));
-        if released.is_empty() {
-            return;
+    /// Removes entries whose guards were dropped. They share one delta, so that thousands of connections that
+    /// close at once do not overflow the outgoing buffers. Returns whether more are left for a later turn.
+    pub(super) fn remove_released(&mut self) -> bool {
+        let mut released = lock(&self.local.released);
+        let removed: Vec<EntryId> =
+            std::iter::from_fn(|| released.pop_first()).take(CHANGES_PER_TURN).collect();
+        let has_more = !released.is_empty();
+        drop(released);
+        if removed.is_empty() {
+            return false;
         }
-        for record in released.iter().filter_map(|id| self.index.remove(*id)) {
-            self.local.usage.release(&record.topic, record.size());
+        for entry in removed.iter().filter_map(|id| self.index.remove(*id)) {
+            self.local.usage.release(entry.topic(), entry.size());
         }
-        self.replicate(None, released.iter().map(|id| id.number).collect());
+        self.replicate(None, removed.iter().map(|id| id.number).collect());
+        if has_more {
+            self.in_later_turn(|entries| _ = entries.remove_released());
+        }
+        has_more
     }
 
     pub(in crate::parts) fn tick(&mut self) {
@@ -76,20 +102,34 @@ impl Entries {
         self.local.version
     }
 
-    pub(in crate::parts) fn snapshot(&self, life: Life) -> Snapshot {
-        let records = self.index.records_of(life).cloned().collect();
-        Snapshot { boot: life.boot, version: self.local.version, records }
+    /// Returns the page of this member's entries that follows the number `after`, or else all of them.
+    pub(in crate::parts) fn snapshot(&self, life: Life, after: Option<u64>) -> Snapshot {
+        let mut snapshot =
+            Snapshot { boot: life.boot, version: self.version(), records: Vec::new(), next: None };
+        let mut bytes = 0;
+        for entry in self.index.entries_of(life, after.unwrap_or(0)) {
+            if after.is_some() && bytes >= PAGE_BYTES {
+                snapshot.next = snapshot.records.last().map(|record| record.number);
+                break;
+            }
+            bytes += entry.size();
+            snapshot.records.push(entry.to_record());
+        }
+        snapshot
     }
 
-    fn put(&mut self, record: Record) -> Result<EntryId, PartError> {
+    fn put(&mut self, record: &Record) -> Result<EntryId, PartError> {
         let id = EntryId { owner: self.handle()?.life(), number: record.number };
-        self.local.usage.resize(&record.topic, self.index.get(id).map_or(0, Record::size), record.size())?;
-        self.index.put(id.owner, record.clone());
-        self.replicate(Some(record), Vec::new());
+        let previous_size = self.index.get(id).map_or(0, StoredEntry::size);
+        self.local.usage.resize(&record.topic, previous_size, record.size())?;
+        self.index.put(id.owner, record);
+        self.replicate(Some(record.clone()), Vec::new());
         Ok(id)
     }
 
+    /// Reports a change to the local subscribers and to the peers.
     fn replicate(&mut self, put: Option<Record>, removed: Vec<u64>) {
+        self.index.notify();
         self.local.version += 1;
         let handle = self.handle.as_ref().expect("only a started part has entries");
         // A peer that is skipped notices the missing version, and fetches a snapshot.
@@ -99,7 +139,7 @@ impl Entries {
         let delta = Delta { version: self.local.version, put, removed };
         handle.for_each_peer(|peer| {
             if !skipped.contains(&peer.node) {
-                handle.send_or_warn(peer.node, delta.clone());
+                handle.send_paced(peer, delta.clone(), delta.size());
             }
         });
     }

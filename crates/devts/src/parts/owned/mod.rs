@@ -7,20 +7,31 @@ pub(super) mod changes;
 pub(super) mod events;
 pub(super) mod guard;
 pub(super) mod index;
+mod line;
+pub(super) mod listing;
 mod local;
+mod removals;
 mod replicas;
+mod sorted;
+pub(super) mod stored;
 mod usage;
 
 use super::error::{PartError, check_name, checked_name};
 use super::handle::PartHandle;
-use super::value::{Value, encode};
-use changes::{Changes, Roster};
+use super::value::{Encoded, Value, encode};
+use changes::{Changes, Decode, Roster};
 use guard::EntryGuard;
 use index::Index;
+use listing::Listing;
 use local::LocalEntries;
+use removals::Removals;
 use replicas::Replicas;
+use serde::de::DeserializeOwned;
 use std::fmt;
 use std::marker::PhantomData;
+
+/// How many changes of a larger batch one turn applies, so that the node's other work waits only briefly.
+const CHANGES_PER_TURN: usize = 1024;
 
 /// A [part](super) with entries that each member owns, such as its users' cursors or its open connections.
 ///
@@ -85,6 +96,8 @@ impl<T: Value> Owned<T> {
 
     /// Returns the entries of `topic` on all members, by key.
     ///
+    /// This decodes all of them in the node's turn. For a large topic, use [`Owned::listing`].
+    ///
     /// # Errors
     ///
     /// * [`PartError::TooLarge`] if the topic exceeds 1 KiB.
@@ -92,8 +105,26 @@ impl<T: Value> Owned<T> {
     ///
     /// A value that cannot be decoded is reported in its [entry](super::Entry::value).
     pub fn list(&self, topic: &str) -> Result<Roster<T>, PartError> {
-        check_name("topic", topic)?;
-        Ok(changes::decode_roster(self.entries.list(topic)?))
+        self.listing(topic).map(|listing| listing.decode_now())
+    }
+
+    /// Returns the entries of `topic` without copying or decoding them, so that a task can do that.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Owned::list`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # struct Board { cursors: devts::parts::Owned<u32> }
+    /// async fn count_users(node: &devts::NodeHandle<Board>) -> devts::Result<usize> {
+    ///     let listing = node.with(|board, _| board.cursors.listing("drawing/7")).await??;
+    ///     Ok(listing.decode().await.len())
+    /// }
+    /// ```
+    pub fn listing(&self, topic: &str) -> Result<Listing<T>, PartError> {
+        self.entries.listing(topic, T::from_encoded)
     }
 
     /// Returns the topics that have entries, in ascending order.
@@ -101,21 +132,46 @@ impl<T: Value> Owned<T> {
         self.entries.index.topics()
     }
 
-    /// Returns a stream of the current entries of `topic`, followed by every change to them.
+    /// Returns a stream of the current entries of `topic`, followed by every change to them. The task that
+    /// reads the stream copies and decodes them.
     ///
     /// # Errors
     ///
     /// The same as [`Owned::list`].
     pub fn follow(&mut self, topic: &str) -> Result<Changes<T>, PartError> {
-        check_name("topic", topic)?;
-        let handle = self.entries.handle()?.clone();
-        Ok(Changes::new(handle, &mut self.entries, topic.into()))
+        self.entries.follow(topic, T::from_encoded)
     }
 
     /// Returns the part's counters, for example to publish them with
     /// [`set_gauge`](crate::Cluster::set_gauge).
     pub fn stats(&self) -> OwnedStats {
         self.entries.stats()
+    }
+}
+
+impl Owned<Encoded> {
+    /// Like [`listing`](Owned::listing), for a topic whose values have the type `T`.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Owned::list`].
+    pub fn listing_as<T>(&self, topic: &str) -> Result<Listing<T>, PartError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.entries.listing(topic, Encoded::decode)
+    }
+
+    /// Like [`follow`](Owned::follow), for a topic whose values have the type `T`.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Owned::list`].
+    pub fn follow_as<T>(&mut self, topic: &str) -> Result<Changes<T>, PartError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.entries.follow(topic, Encoded::decode)
     }
 }
 
@@ -139,16 +195,32 @@ pub(super) struct Entries {
     index: Index,
     local: LocalEntries,
     replicas: Replicas,
+    removals: Removals,
+}
+
+fn in_later_turn(handle: &PartHandle<Entries>, work: fn(&mut Entries)) {
+    let turn = handle.with(work);
+    // The turn fails only if the node is stopping, which removes all of its entries.
+    handle.spawn(async move { _ = turn.await });
 }
 
 impl Entries {
     pub(super) fn start(&mut self, handle: PartHandle<Entries>) {
-        self.index.undecodable.start(&handle);
+        self.index.start(&handle);
         self.handle = Some(handle);
     }
 
     pub(super) fn handle(&self) -> Result<&PartHandle<Entries>, PartError> {
         self.handle.as_ref().ok_or(PartError::NotStarted)
+    }
+
+    fn follow<T: Send + 'static>(&mut self, topic: &str, decode: Decode<T>) -> Result<Changes<T>, PartError> {
+        check_name("topic", topic)?;
+        Ok(Changes::new(self.handle()?.clone(), self, topic.into(), decode))
+    }
+
+    fn in_later_turn(&self, work: fn(&mut Entries)) {
+        self.handle.iter().for_each(|handle| in_later_turn(handle, work));
     }
 
     fn stats(&self) -> OwnedStats {
