@@ -79,10 +79,10 @@ fn part_call(krate: &Path, table: &Ident, PartField { field, name }: &PartField)
 }
 
 fn state_call(parsed: &NodeImpl, table: &Ident, state: &State) -> TokenStream {
-    let (krate, State { role, name, cfgs, state: state_type, fallible, output }) = (&parsed.krate, state);
+    let krate = &parsed.krate;
+    let State { role, name, cfgs, registration: verb, state: state_type, fallible, output } = state;
     let node = Ident::new("node", Span::mixed_site());
     let value = Ident::new("state", Span::mixed_site());
-    let verb = Ident::new(role.name(), Span::call_site());
     let argument = (*role != Role::Snapshot).then_some(&value);
     let call = located_at(quote!(Self::#name(#node, #argument)), *output);
     let finish = |state: TokenStream| match fallible {
@@ -101,9 +101,10 @@ fn state_call(parsed: &NodeImpl, table: &Ident, state: &State) -> TokenStream {
         _ => {
             let named = located_at(quote!(#table.state_type::<#state_type>();), state_type.span());
             let done = finish(call);
+            let rest = (verb != role.name()).then(|| quote!(<::core::option::Option<#state_type>>));
             quote! {
                 #(#cfgs)* #named
-                #(#cfgs)* #table.#verb(|#node: &mut Self, #value: #state_type| -> #krate::Result { #done });
+                #(#cfgs)* #table.#verb(|#node: &mut Self, #value: #state_type| -> #krate::Result #rest { #done });
             }
         }
     }

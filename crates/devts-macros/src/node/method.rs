@@ -106,6 +106,8 @@ pub(super) struct State {
     pub(super) role: Role,
     pub(super) name: Ident,
     pub(super) cfgs: Vec<Attribute>,
+    /// The method of `Events` that registers this one.
+    pub(super) registration: Ident,
     /// The type of the state.
     pub(super) state: Type,
     /// Whether the method returns a `Result`.
@@ -115,7 +117,12 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn read(role: Role, method: &ImplItemFn, others: &[State]) -> syn::Result<State> {
+    pub(super) fn read(
+        role: Role,
+        mark: &Attribute,
+        method: &ImplItemFn,
+        others: &[State],
+    ) -> syn::Result<State> {
         let signature = &method.sig;
         // Methods with `#[cfg]` may be mutually exclusive, so they do not count as duplicates.
         let is_unconditional = cfgs(&method.attrs).is_empty();
@@ -143,10 +150,24 @@ impl State {
             role,
             name: signature.ident.clone(),
             cfgs: cfgs(&method.attrs),
+            registration: registration(role, mark)?,
             state,
             fallible: returned.is_some_and(is_result),
             output: returned.map_or_else(|| signature.ident.span(), Spanned::span),
         })
+    }
+}
+
+/// Returns the method of `Events` that an attribute such as `#[merge]` or `#[merge(in_steps)]` stands for.
+fn registration(role: Role, mark: &Attribute) -> syn::Result<Ident> {
+    let name = role.name();
+    if matches!(mark.meta, syn::Meta::Path(_)) {
+        return Ok(Ident::new(name, Span::call_site()));
+    }
+    let option = if role == Role::Snapshot { "in_background" } else { "in_steps" };
+    match mark.parse_args::<Ident>() {
+        Ok(argument) if argument == option => Ok(Ident::new(&format!("{name}_{option}"), Span::call_site())),
+        _ => Err(syn::Error::new_spanned(mark, format!("expected `#[{name}]` or `#[{name}({option})]`"))),
     }
 }
 

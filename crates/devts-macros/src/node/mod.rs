@@ -159,12 +159,12 @@ fn classify_method(mut method: ImplItemFn, parsed: &mut NodeImpl, errors: &mut E
     if let Some((_, second)) = marks.get(1) {
         errors
             .at(second, "a method can have only one of `#[on]`, `#[snapshot]`, `#[restore]` and `#[merge]`");
-    } else if !matches!(mark.meta, syn::Meta::Path(_)) {
+    } else if *role == Role::On && !matches!(mark.meta, syn::Meta::Path(_)) {
         errors.at(mark, "this attribute takes no arguments: the parameter's type names the event");
     }
     let added = match role {
         Role::On => Handler::read(&method, &parsed.handlers).map(|handler| parsed.handlers.push(handler)),
-        state => State::read(*state, &method, &parsed.states).map(|state| parsed.states.push(state)),
+        state => State::read(*state, mark, &method, &parsed.states).map(|state| parsed.states.push(state)),
     };
     errors.keep(added);
     parsed.methods.push(method);

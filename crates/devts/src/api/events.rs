@@ -4,6 +4,7 @@ use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
 use crate::api::node::{Answer, Handler, Node};
 use crate::api::reply::Replier;
+use crate::api::state_hooks::{ApplyHook, Encoded, Snapshot, SnapshotHook, StateHooks, Steps};
 use crate::api::turn::BoxTurn;
 use crate::error::{Error, Result};
 use crate::members::member::PeerEvent;
@@ -11,7 +12,9 @@ use crate::message::definitions::{self, Definition, EventType};
 use crate::message::event::{Event, Older};
 use crate::message::rejected::Rejected;
 use crate::node_core::join_error::TableError;
-use devts_codec::encode::{self, CborNotes, Codec, CodecError, DecodeError, Postcard, WithCodec};
+use devts_codec::encode::{
+    self, CborNotes, Codec, CodecError, DecodeError, Postcard, WithCodec, with_state_depth,
+};
 use devts_codec::schema::{self, AnyValue, Fingerprint, Layout, RoundTripFn, StateSchema, verify_round_trip};
 use devts_proto::engine::Outcome;
 use log::Level;
@@ -65,10 +68,6 @@ impl Entry {
     }
 }
 
-/// Takes a snapshot, and returns the encoded state and its schema.
-type Snapshot<N> = Box<dyn Fn(&N) -> Result<(Vec<u8>, String)> + Send + Sync>;
-type Restore<N> = Box<dyn Fn(&mut N, &[u8]) -> Result + Send + Sync>;
-
 /// A node's table of event handlers and state hooks.
 ///
 /// It is filled in by [`Node::events`], which `#[devts::node]` generates.
@@ -77,9 +76,9 @@ pub struct Events<N> {
     /// The runner of each entry, at the same index.
     pub(crate) runners: Vec<Box<dyn Runner<N>>>,
     pub(crate) parts: Vec<Box<dyn PartHooks<N>>>,
-    pub(crate) snapshot: Option<Snapshot<N>>,
-    pub(crate) restore: Option<Restore<N>>,
-    pub(crate) merge: Option<Restore<N>>,
+    pub(crate) snapshot: Option<SnapshotHook<N>>,
+    pub(crate) restore: Option<ApplyHook<N>>,
+    pub(crate) merge: Option<ApplyHook<N>>,
     /// The state type that `restore` and `merge` accept.
     pub(crate) state: Arc<OnceLock<StateType>>,
     error: Option<TableError>,
@@ -133,6 +132,17 @@ impl StateType {
         };
         encode::encode_verified(|| state.to_vec(Codec::Postcard), read)
     }
+}
+
+/// Encodes a snapshot. `state_type` is `None` if the node cannot restore any.
+fn encode_state<S: Serialize>(state: &S, state_type: Option<&StateType>) -> Result<Encoded> {
+    let encoded = match state_type {
+        Some(ty) => ty.encode(state).map(|bytes| (bytes, ty.schema.clone())),
+        None => WithCodec(Codec::Postcard, state)
+            .to_vec()
+            .map(|bytes| (bytes, Layout::of_value(state).to_string())),
+    };
+    encoded.map_err(|error| Error::msg(format!("cannot encode the snapshot: {error}")))
 }
 
 impl<N> Events<N> {
@@ -199,16 +209,31 @@ impl<N> Events<N> {
     /// different versions of your application exchange it.
     pub fn snapshot<S: Serialize>(&mut self, take: impl Fn(&N) -> Result<S> + Send + Sync + 'static) {
         let state_type = self.state.clone();
-        self.snapshot = Some(Box::new(move |node| {
-            let state = take(node)?;
-            let encoded = match state_type.get() {
-                Some(ty) => ty.encode(&state).map(|bytes| (bytes, ty.schema.clone())),
-                None => WithCodec(Codec::Postcard, &state)
-                    .to_vec()
-                    .map(|bytes| (bytes, Layout::of_value(&state).to_string())),
-            };
-            encoded.map_err(|error| Error::msg(format!("cannot encode the snapshot: {error}")))
-        }));
+        let take = move |node: &N| encode_state(&take(node)?, state_type.get()).map(Snapshot::Encoded);
+        self.snapshot = Some(SnapshotHook { take: Box::new(take), is_background: false });
+    }
+
+    /// Like [`snapshot`](Events::snapshot), but only `take` runs in a turn. Its result is encoded on another
+    /// thread while the node keeps running. `#[snapshot(in_background)]` calls this.
+    ///
+    /// `take` should return a cheap copy that later turns do not change, such as the `Arc`s of a state in
+    /// copy-on-write chunks.
+    pub fn snapshot_in_background<S: Serialize + Send + 'static>(
+        &mut self,
+        take: impl Fn(&N) -> Result<S> + Send + Sync + 'static,
+    ) {
+        let state_type = self.state.clone();
+        let take = move |node: &N| {
+            let mut state = take(node)?;
+            let state_type = state_type.clone();
+            Ok(Snapshot::Frozen(Box::new(move || {
+                with_state_depth(&mut || {
+                    let state: &mut S = &mut state; // a shared reference would need `S: Sync`
+                    encode_state(state, state_type.get())
+                })
+            })))
+        };
+        self.snapshot = Some(SnapshotHook { take: Box::new(take), is_background: true });
     }
 
     /// Registers the function that replaces the node's state with a snapshot.
@@ -217,7 +242,22 @@ impl<N> Events<N> {
         put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static,
     ) {
         self.state.get_or_init(StateType::of::<S>);
-        self.restore = Some(Box::new(move |node, bytes| put(node, encode::decode(bytes)?)));
+        self.restore =
+            Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, encode::decode(bytes)?))));
+    }
+
+    /// Like [`restore`](Events::restore), but the snapshot is decoded on another thread, and `step` may apply
+    /// only a part of it. It is called again with the rest that it returns, until that is `None`.
+    /// `#[restore(in_steps)]` calls this.
+    ///
+    /// No other turn runs between the steps, but [readers](crate::toolkit::SharedReader) see the state as
+    /// each step leaves it. A step that fails does not undo the earlier ones, so validate in the first.
+    pub fn restore_in_steps<S: DeserializeOwned + Send + 'static>(
+        &mut self,
+        step: impl Fn(&mut N, S) -> Result<Option<S>> + Send + Sync + 'static,
+    ) {
+        self.state.get_or_init(StateType::of::<S>);
+        self.restore = Some(ApplyHook::InSteps(Steps::new(step)));
     }
 
     /// Registers the function that merges another node's snapshot into this node's state. It is used when
@@ -226,7 +266,17 @@ impl<N> Events<N> {
     /// Merging must be idempotent.
     pub fn merge<S: DeserializeOwned>(&mut self, put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static) {
         self.state.get_or_init(StateType::of::<S>);
-        self.merge = Some(Box::new(move |node, bytes| put(node, encode::decode(bytes)?)));
+        self.merge = Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, encode::decode(bytes)?))));
+    }
+
+    /// Like [`restore_in_steps`](Events::restore_in_steps), for [`merge`](Events::merge). Closures also run
+    /// while the snapshot is decoded, and between the steps. `#[merge(in_steps)]` calls this.
+    pub fn merge_in_steps<S: DeserializeOwned + Send + 'static>(
+        &mut self,
+        step: impl Fn(&mut N, S) -> Result<Option<S>> + Send + Sync + 'static,
+    ) {
+        self.state.get_or_init(StateType::of::<S>);
+        self.merge = Some(ApplyHook::InSteps(Steps::new(step)));
     }
 
     /// Returns the first error in this table, which makes `join` fail.
@@ -242,18 +292,13 @@ impl<N> Events<N> {
             snapshot: self.snapshot.is_some(),
             restore: self.restore.is_some(),
             merge: self.merge.is_some(),
+            encodes_in_background: self.snapshot.as_ref().is_some_and(|hook| hook.is_background),
+            applies_in_steps: [&self.restore, &self.merge]
+                .iter()
+                .any(|hook| matches!(hook, Some(ApplyHook::InSteps(_)))),
             schema: self.state.get().map(|state| state.schema.clone()),
         }
     }
-}
-
-/// The state hooks that a node has registered.
-pub(crate) struct StateHooks {
-    pub(crate) snapshot: bool,
-    pub(crate) restore: bool,
-    pub(crate) merge: bool,
-    /// The schema of the state that `restore` and `merge` accept.
-    pub(crate) schema: Option<String>,
 }
 
 impl<N> fmt::Debug for Events<N> {
@@ -397,7 +442,7 @@ mod tests {
         state: S,
     ) -> Option<String> {
         let snapshot = table::<S>(is_named).snapshot.expect("the table has a snapshot hook");
-        snapshot(&state).err().map(|error| error.to_string())
+        (snapshot.take)(&state).err().map(|error| error.to_string())
     }
 
     macro_rules! types {

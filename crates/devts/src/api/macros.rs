@@ -139,6 +139,16 @@ pub use devts_macros::Event;
 /// be generic. If the `devts` crate is not available as `::devts`, specify its path with
 /// `#[devts::node("kind", crate = "path")]`.
 ///
+/// # Large states
+///
+/// No turn runs while a state is encoded, decoded or applied. These variants keep the turns short, and need
+/// `S: Send + 'static`:
+///
+/// | Attribute | Signature | Effect |
+/// |---|---|---|
+/// | `#[snapshot(in_background)]` | as above | Another thread encodes the result, which should be a cheap copy. See [`Events::snapshot_in_background`](crate::handlers::Events::snapshot_in_background). |
+/// | `#[restore(in_steps)]`, `#[merge(in_steps)]` | `fn (&mut self, S) -> Option<S>`, or `Result<Option<S>>` | Another thread decodes the snapshot. The method applies a part of it, and is called again with the rest that it returns. See [`Events::restore_in_steps`](crate::handlers::Events::restore_in_steps). |
+///
 /// # Parts
 ///
 /// `#[devts::node("kind", parts(field = "wire.name", ..))]` registers fields that are [parts](crate::parts),

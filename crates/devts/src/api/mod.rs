@@ -21,6 +21,7 @@ pub(crate) mod returned;
 pub(crate) mod run;
 pub(crate) mod send;
 pub(crate) mod shutdown;
+pub(crate) mod state_hooks;
 mod stats;
 mod status;
 pub(crate) mod task;

@@ -17,6 +17,7 @@
 //!   either covered by the state or recorded after the cut.
 
 mod buffer;
+mod checkpoints;
 mod deferral;
 mod durability;
 #[cfg(test)]
@@ -24,7 +25,7 @@ mod tests;
 
 pub(crate) use buffer::{Batch, Mode, Step, TurnKind, Urgency};
 
-use super::record::{Records, StoredState};
+use super::record::Records;
 use super::recovered::Recovered;
 use crate::sync::lock;
 use buffer::Buffer;
@@ -36,7 +37,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A checkpoint is taken once the log is larger than both this many bytes and the previous checkpoint.
+/// A checkpoint is taken once the log, plus a [head start](Buffer::head_start), is larger than both this many
+/// bytes and the previous checkpoint.
 const MIN_LOG: usize = 16 << 20;
 
 /// The write buffer. See the module documentation.
@@ -60,7 +62,9 @@ impl Log {
 
     /// Ends replay mode and sets this node's incarnation.
     pub(crate) fn joined(&self, me: Life) {
-        lock(&self.buffer).me = Some(me);
+        let mut buffer = lock(&self.buffer);
+        buffer.me = Some(me);
+        buffer.since_state += buffer.head_start();
     }
 
     pub(crate) fn mode(&self) -> Mode {
@@ -245,7 +249,8 @@ impl Log {
         self.add(|buffer| {
             buffer.end_records();
             buffer.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
-            (buffer.since_state, buffer.incomplete) = (repeated.bytes.len(), false);
+            (buffer.since_state, buffer.incomplete) = (repeated.bytes.len() + buffer.head_start(), false);
+            buffer.cuts += 1;
             // The checkpoint deletes the type records of peers, so they have to be recorded again.
             buffer.peer_types_written.clear();
             buffer.skipped_at_cut = buffer.skipped;
@@ -257,24 +262,5 @@ impl Log {
     /// Sets, for each departed process, how long ago it left the cluster.
     pub(crate) fn set_ended(&self, ended: Vec<(Life, Duration)>) {
         lock(&self.buffer).ended = ended;
-    }
-
-    /// Appends a state together with this node's event types. With `after_cut` it completes a checkpoint,
-    /// otherwise it is an ordinary record.
-    pub(crate) fn store(&self, mut state: StoredState, after_cut: bool) {
-        self.add(|buffer| {
-            if let Some(me) = buffer.me {
-                state.types.insert(me, buffer.own_types.clone());
-                state.event_set.listed.entry(me).or_default(); // only listed origins have their types stored
-            }
-            let state = state.encode();
-            if after_cut {
-                buffer.state = state.len();
-                buffer.storing += 1;
-                buffer.steps.push(Step::State(state));
-            } else {
-                buffer.records.state(&state);
-            }
-        });
     }
 }

@@ -256,7 +256,8 @@ pub(crate) struct StoredState {
 }
 
 impl StoredState {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Reuses the buffer of the state, which may be too large to hold twice.
+    pub(crate) fn encode(self) -> Vec<u8> {
         let vector = &self.event_set.listed;
         let mut out = Vec::new();
         out.put_u32_le(vector.len() as u32);
@@ -269,9 +270,13 @@ impl StoredState {
         }
         out.put_u32_le(self.schema.len() as u32);
         out.extend_from_slice(self.schema.as_bytes());
-        let mut gaps = Vec::new();
-        self.event_set.gaps.append_to(&mut gaps);
-        [&out[..], &self.bytes, &gaps].concat()
+        let mut state = Vec::from(self.bytes);
+        let len = state.len();
+        state.resize(out.len() + len, 0);
+        state.copy_within(..len, out.len());
+        state[..out.len()].copy_from_slice(&out);
+        self.event_set.gaps.append_to(&mut state);
+        state
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Option<StoredState> {
@@ -405,7 +410,7 @@ mod tests {
             schema: "text".into(),
             bytes: Bytes::from_static(b"state"),
         };
-        let bytes = Bytes::from(state.encode());
+        let bytes = Bytes::from(state.clone().encode());
         assert_eq!(StoredState::decode(bytes.clone()), Some(state));
         assert!((0..bytes.len() - 36).all(|len| StoredState::decode(bytes.slice(..len)).is_none()));
     }

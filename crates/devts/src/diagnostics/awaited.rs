@@ -34,6 +34,9 @@ impl fmt::Display for Arriving {
 /// The key under which a node announces to its peers why it last failed to take a snapshot. The value is
 /// empty after a success.
 pub(crate) const NO_STATE: &str = "no state";
+/// The key under which a donor announces for how many milliseconds it has been encoding a snapshot. The value
+/// is empty afterwards.
+pub(crate) const ENCODING: &str = "encoding state";
 /// The key under which a node announces its gap rank, a number that grows with the events missing from its
 /// state.
 pub(crate) const GAPS: &str = "state gaps";
@@ -77,7 +80,15 @@ impl Awaited {
         *lock(&self.0) = State { arriving: Some(arriving), since: now, moved: Some(now) };
     }
 
-    /// Records progress of the journal replay.
+    /// Records that a member is still encoding a snapshot. That is progress if this node is waiting for it.
+    pub(crate) fn encoding(&self, by: NodeId, now: Duration) {
+        let mut state = lock(&self.0);
+        if state.arriving.is_some_and(|arriving| arriving.from == by && arriving.len == 0) {
+            (state.since, state.moved) = (now, Some(now));
+        }
+    }
+
+    /// Records progress of the journal replay, or of a snapshot that is applied in steps.
     pub(crate) fn note_replay(&self, now: Duration) {
         lock(&self.0).moved = Some(now);
     }

@@ -1,9 +1,10 @@
 //! Erases the type of the user's node, so that dispatch is compiled once instead of once per node type.
 
 use crate::api::context::Context;
-use crate::api::events::{Entry, Events, StateHooks};
+use crate::api::events::{Entry, Events};
 use crate::api::handle::{Job, NodeHandle};
 use crate::api::node::Node;
+use crate::api::state_hooks::{ApplyHook, DecodeFn, Decoded, Snapshot, StateHooks};
 use crate::api::turn::{BoxTurn, Turn};
 use crate::diagnostics::monitor::Turns;
 use crate::error::Result;
@@ -30,10 +31,13 @@ pub(crate) trait AnyNode: Send {
     /// [`Item::Job`](crate::queues::mailbox::Item::Job).
     fn job(&mut self, job: Box<dyn Any + Send>) -> BoxTurn<'_>;
 
-    /// Returns the encoded state and its schema.
-    fn snapshot(&mut self) -> Result<(Vec<u8>, String)>;
-    fn restore(&mut self, state: &[u8]) -> Result;
-    fn merge(&mut self, state: &[u8]) -> Result;
+    fn snapshot(&mut self) -> Result<Snapshot>;
+    /// Returns the decoder of the `merge` or `restore` hook, if that hook works in steps.
+    fn decoder(&self, merging: bool) -> Option<DecodeFn>;
+    /// Runs a hook that has no [decoder](AnyNode::decoder).
+    fn apply_at_once(&mut self, merging: bool, state: &[u8]) -> Result;
+    /// Runs one step of a hook that has a decoder, and returns the rest of the state.
+    fn apply_step(&mut self, merging: bool, state: Decoded) -> Result<Option<Decoded>>;
 
     /// Returns the context of the running handler, hook or closure.
     fn turn(&mut self) -> &mut Turn;
@@ -120,25 +124,35 @@ impl<N: Node> AnyNode for TypedNode<N> {
         job(&mut self.node, &mut self.cx)
     }
 
-    fn snapshot(&mut self) -> Result<(Vec<u8>, String)> {
-        let snapshot = self.events.snapshot.as_ref().expect("the caller has checked that the hook exists");
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        let hook = self.events.snapshot.as_ref().expect("the caller has checked that the hook exists");
         let node = &mut self.node;
         with_state_depth(&mut || {
             let node: &mut N = node; // a shared reference would need `N: Sync`
-            snapshot(node)
+            (hook.take)(node)
         })
     }
 
-    fn restore(&mut self, state: &[u8]) -> Result {
-        let restore = self.events.restore.as_ref().expect("the caller has checked that the hook exists");
-        let node = &mut self.node;
-        with_state_depth(&mut || restore(node, state))
+    fn decoder(&self, merging: bool) -> Option<DecodeFn> {
+        match apply_hook(&self.events, merging) {
+            ApplyHook::AtOnce(_) => None,
+            ApplyHook::InSteps(steps) => Some(steps.decode),
+        }
     }
 
-    fn merge(&mut self, state: &[u8]) -> Result {
-        let merge = self.events.merge.as_ref().expect("the caller has checked that the hook exists");
+    fn apply_at_once(&mut self, merging: bool, state: &[u8]) -> Result {
+        let ApplyHook::AtOnce(apply) = apply_hook(&self.events, merging) else {
+            unreachable!("the hook has no decoder")
+        };
         let node = &mut self.node;
-        with_state_depth(&mut || merge(node, state))
+        with_state_depth(&mut || apply(node, state))
+    }
+
+    fn apply_step(&mut self, merging: bool, state: Decoded) -> Result<Option<Decoded>> {
+        let ApplyHook::InSteps(steps) = apply_hook(&self.events, merging) else {
+            unreachable!("the hook has a decoder")
+        };
+        (steps.step)(&mut self.node, state)
     }
 
     fn turn(&mut self) -> &mut Turn {
@@ -153,4 +167,9 @@ impl<N: Node> AnyNode for TypedNode<N> {
         self.cx.publishers.iter().for_each(|publish| publish(&mut self.node, is_readable));
         self.turns.iter_mut().for_each(|sees| sees(&self.node));
     }
+}
+
+fn apply_hook<N>(events: &Events<N>, merging: bool) -> &ApplyHook<N> {
+    let hook = if merging { &events.merge } else { &events.restore };
+    hook.as_ref().expect("the caller has checked that the hook exists")
 }

@@ -140,6 +140,14 @@ impl Backlog {
         Some(item)
     }
 
+    /// Takes the next of the node's own items if it is a closure, or the event types that a closure has
+    /// added.
+    pub(super) fn pop_closure(&mut self) -> Option<Item> {
+        let lane = &mut self.lanes[Lane::Own as usize];
+        lane.front().filter(|(_, item)| matches!(item, Item::Job(_) | Item::OwnTypes(_)))?;
+        lane.pop_front().map(|(_, item)| item)
+    }
+
     fn first(&self, lane: Lane) -> Option<u64> {
         self.lanes[lane as usize].front().map(|(number, _)| *number)
     }

@@ -5,8 +5,10 @@
 //! for the driver, for credit or for a peer, so it cannot deadlock with them.
 
 pub(crate) mod any_node;
+mod applying;
 mod backlog;
 mod confirmations;
+mod encoding;
 mod event_types;
 mod ignored;
 mod replay;
@@ -18,7 +20,8 @@ mod traces;
 mod transfer;
 mod unreadable;
 
-use crate::api::events::{Entry, StateHooks};
+use crate::api::events::Entry;
+use crate::api::state_hooks::StateHooks;
 use crate::api::turn::{BoxTurn, Turn};
 use crate::config::OnPanic;
 use crate::data::Recovered;
@@ -175,8 +178,10 @@ impl Dispatch {
             self.end_item().await;
             // The state is not valid before the join.
             if self.joined {
-                // Other tasks may read the state only while a closure that reads it could run too.
-                let is_readable = self.held.is_empty() && !self.transfer.awaits_snapshot();
+                // Other tasks may read the state only while a closure that reads it could run too, unless the
+                // state is so large that they would wait for seconds.
+                let is_readable =
+                    (self.held.is_empty() && !self.transfer.awaits_snapshot()) || self.hooks.applies_in_steps;
                 self.node.after_turn(is_readable && self.ended.is_none());
             }
             if self.backlog.is_empty() && self.consumed.sum > 0 {
@@ -239,8 +244,9 @@ impl Dispatch {
                 self.on_snapshot_request(StateRequest { from, request_id, vector, merge, deadline }).await;
             }
             Item::SnapshotReceived { from, request_id, vector, forgotten, state } => {
-                self.on_snapshot_received(from, request_id, vector, &forgotten, &state).await
+                self.on_snapshot_received(from, request_id, vector, &forgotten, state).await
             }
+            Item::SnapshotEncoded(encoded) => self.on_snapshot_encoded(encoded),
             Item::SnapshotProgress { from, request_id, received, len } => {
                 self.on_snapshot_progress(from, request_id, (received, len));
             }
@@ -454,6 +460,7 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::StateSchema { .. }
         | Item::Rank { .. }
         | Item::SnapshotRequested { .. }
+        | Item::SnapshotEncoded(_)
         | Item::SnapshotReceived { .. }
         | Item::SnapshotProgress { .. }
         | Item::SnapshotTimeout { .. }

@@ -7,7 +7,6 @@ use crate::data::record::{Run, StoredState, TypeTables};
 use crate::error::Error;
 use crate::node_core::Cause;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::turn::{TurnMarker, guard, timed};
 use devts_codec::schema::{self, KEEP_TYPE_ADVICE};
 
 impl Dispatch {
@@ -22,8 +21,8 @@ impl Dispatch {
 
     async fn replay(&mut self, stored: Recovered) -> Result<(), Error> {
         self.learn_stored(stored.types);
-        if let Some(state) = &stored.state {
-            self.restore_state(state)?;
+        if let Some(state) = stored.state {
+            self.restore_state(state).await?;
         }
         for (number, run) in stored.turns.into_iter().enumerate() {
             if number % YIELD_EVERY == YIELD_EVERY - 1 {
@@ -63,7 +62,7 @@ impl Dispatch {
         self.yield_now().await;
     }
 
-    fn restore_state(&mut self, stored: &StoredState) -> Result<(), Error> {
+    async fn restore_state(&mut self, stored: StoredState) -> Result<(), Error> {
         let schema = &stored.schema;
         let expected = self.hooks.schema.as_deref().unwrap_or_default();
         if let Some(what) = schema::state_misread(schema, expected) {
@@ -73,9 +72,7 @@ impl Dispatch {
             )));
         }
         self.note_renamed(schema);
-        let mark = TurnMarker::new(&self.core);
-        let result =
-            timed(&self.core, &mut self.now, "restore", || guard(mark, || self.node.restore(&stored.bytes)));
+        let result = self.apply_state(false, stored.bytes).await;
         result.unwrap_or_else(|text| Err(Error::msg(format!("it panicked: {text}"))))
     }
 

@@ -10,12 +10,14 @@
 //! that the next process handles them during replay.
 
 use super::Dispatch;
-use crate::data::log::{Mode, TurnKind};
+use super::encoding::encode_in_background;
+use crate::api::state_hooks::Snapshot;
+use crate::data::log::{Log, Mode, TurnKind};
 use crate::data::record::{Records, StoredState, TypeTables};
 use crate::data::writer::WriterHost;
 use crate::event_set::{EventSet, Gap};
-use crate::node_core::turn::{TurnMarker, guard, timed};
 use crate::queues::mailbox::Item;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -69,9 +71,9 @@ impl Persistence {
     /// Compares a newly encoded state with the previous encoding, and records whether a call, closure or hook
     /// has changed it.
     fn compare(&mut self, state: &[u8]) {
-        let now = Some(crc32c::crc32c(state));
+        let now = (state.len() <= SMALL_STATE).then(|| crc32c::crc32c(state));
         let before = std::mem::replace(&mut self.compared, now);
-        if std::mem::take(&mut self.may_change) && before != now {
+        if std::mem::take(&mut self.may_change) && (before != now || now.is_none()) {
             self.unpersisted = self.unpersisted.max(if before.is_some() {
                 Unpersisted::Changes
             } else {
@@ -159,6 +161,9 @@ impl Dispatch {
         if log.mode() == Mode::Full || log.needs_checkpoint() {
             return; // a checkpoint follows at the end of this item, or once the disk has space
         }
+        if self.hooks.encodes_in_background && !self.is_known_to_be_small(&log) {
+            return;
+        }
         let persistence = &self.persistence;
         if !persistence.may_change
             && (persistence.unpersisted == Unpersisted::Nothing || self.now < persistence.due())
@@ -181,20 +186,67 @@ impl Dispatch {
         }
     }
 
+    /// Returns whether the state was small when it was last encoded, in a turn or in the background. A state
+    /// that may be large must not be encoded in a turn just to measure it.
+    fn is_known_to_be_small(&mut self, log: &Log) -> bool {
+        if self.persistence.len == 0 {
+            let Some(len) = log.checkpoint_len() else { return false };
+            self.persistence.len = len;
+        }
+        self.persistence.len <= SMALL_STATE
+    }
+
     /// Takes a checkpoint. If the previous checkpoint is still being written, the new one is deferred,
     /// because checkpoints would otherwise pile up on a slow disk.
     pub(super) fn checkpoint(&mut self) {
-        if let Some(log) = &self.core.log
-            && (self.stopping || !log.defer_checkpoint())
-            && let Some(state) = self.take_state(true)
-        {
+        let Some(log) = self.core.log.clone() else { return };
+        if self.ended.is_some() || (!self.stopping && log.defer_checkpoint()) {
+            return;
+        }
+        // The stop timeout is extended for the size of the final checkpoint. If changes depend on that
+        // checkpoint, its size has to be known before dispatch exits.
+        let needs_size = self.stopping && !self.core.event_sourced.load(Relaxed);
+        if self.hooks.encodes_in_background && !needs_size {
+            self.checkpoint_in_background(log);
+        } else if let Some(state) = self.take_state(true) {
             self.store(state, true);
         }
     }
 
+    fn checkpoint_in_background(&mut self, log: Arc<Log>) {
+        let event_set = self.applied_events(true);
+        let frozen = match self.take_snapshot(Ok) {
+            Ok(frozen) => frozen,
+            Err(why) => return self.report_failure(&why, true),
+        };
+        // The size and the checksum are unknown, and the checkpoint contains all changes so far.
+        let planned = self.persistence.planned;
+        self.persistence = Persistence { stored: Some(self.now), planned, ..Persistence::default() };
+        let cut = log.await_state();
+        let core = self.core.clone();
+        self.core.tasks.spawn(async move {
+            let writer = log.clone();
+            let stored = encode_in_background(&core, frozen, move |(bytes, schema)| {
+                writer.complete_checkpoint(
+                    cut,
+                    StoredState { event_set, types: TypeTables::new(), schema, bytes: bytes.into() },
+                );
+            });
+            let failure = stored.await.err();
+            if let Some(why) = &failure {
+                core.checkpoint_failed(why);
+                log.stored(false);
+            }
+            core.log_changed(); // a stopping driver waits for all checkpoints
+            if failure.is_some() {
+                core.retry_checkpoint().await;
+            }
+        });
+    }
+
     fn store(&mut self, state: StoredState, is_checkpoint: bool) {
         let Some(log) = self.core.log.clone() else { return };
-        self.persistence.checksum = checksum(&state);
+        self.persistence.checksum = if state.bytes.len() > SMALL_STATE { 0 } else { checksum(&state) };
         (self.persistence.stored, self.persistence.unpersisted) = (Some(self.now), Unpersisted::Nothing);
         log.store(state, is_checkpoint);
     }
@@ -209,32 +261,26 @@ impl Dispatch {
             return None;
         }
         let event_set = self.applied_events(is_checkpoint);
-        let mark = TurnMarker::new(&self.core);
         let began = self.now;
-        let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
+        let encoded = self.take_snapshot(Snapshot::encode);
         self.persistence.encoding_time = self.now.saturating_sub(began);
         self.persistence.next = self.now + self.persistence.encoding_time * SHARE;
-        let why = match self.finish_turn(result) {
-            Some(Ok((state, schema))) => {
-                self.persistence.len = state.len();
-                self.persistence.compare(&state);
-                return Some(StoredState {
-                    event_set,
-                    types: TypeTables::new(),
-                    schema,
-                    bytes: state.into(),
-                });
-            }
-            Some(Err(error)) => error.line(),
-            None if self.ended.is_some() => return None,
-            None => "`snapshot` panicked".to_owned(),
-        };
-        self.core.checkpoint_failed(&why);
+        let (state, schema) = encoded.inspect_err(|why| self.report_failure(why, is_checkpoint)).ok()?;
+        self.persistence.len = state.len();
+        self.persistence.compare(&state);
+        Some(StoredState { event_set, types: TypeTables::new(), schema, bytes: state.into() })
+    }
+
+    /// Reports a snapshot that has failed, unless its panic has stopped the node.
+    fn report_failure(&self, why: &str, is_checkpoint: bool) {
+        if self.ended.is_some() {
+            return;
+        }
+        self.core.checkpoint_failed(why);
         if is_checkpoint {
             let core = self.core.clone();
             self.core.tasks.spawn(async move { core.retry_checkpoint().await });
         }
-        None
     }
 
     /// Returns the set of events that have been applied to the state. With `cuts_log`, also starts a

@@ -2,7 +2,7 @@
 
 use super::{Driver, seeds};
 use crate::api::handle::StopError;
-use crate::diagnostics::awaited::{GAPS, NO_STATE};
+use crate::diagnostics::awaited::{ENCODING, GAPS, NO_STATE};
 use crate::driver::dial::{DialTarget, dial};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::picks::UNAVAILABLE;
@@ -169,6 +169,8 @@ impl Driver {
             "state" => self.pass(Item::StateSchema { of: by, schema: value }),
             GAPS => self.items.extend(value.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
             UNAVAILABLE => self.core.picks.learn_hint(by, &value, self.core.runtime.now()),
+            ENCODING if value.is_empty() => {}
+            ENCODING => self.core.awaited.encoding(by.node, self.core.runtime.now()),
             NO_STATE => self.core.awaited.announced(by.node, value),
             key if key.starts_with(STATUS) => self.learn_status(by, key, &value),
             _ => self.core.messages.learn(by, key, &value, |node| self.engine.known_of(*node).is_some()),

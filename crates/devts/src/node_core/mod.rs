@@ -1,6 +1,7 @@
 //! [`Core`], the state shared by the tasks and callers of a node. [`lifecycle`] tracks the node from join to
 //! stop, and [`outgoing`] puts its events and calls into the outbox.
 
+mod between_steps;
 mod catch_up;
 mod driver_waker;
 pub(crate) mod grace;
@@ -31,6 +32,7 @@ use crate::members::info::Infos;
 use crate::members::origins::Origins;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
+use crate::node_core::between_steps::BetweenSteps;
 use crate::node_core::catch_up::CatchUp;
 use crate::node_core::driver_waker::DriverWaker;
 use crate::node_core::join_error::JoinError;
@@ -115,6 +117,7 @@ pub(crate) struct Core {
     pub(crate) lines: Lines,
     pub(crate) turn_counter: TurnCounter,
     pub(crate) awaited: Awaited,
+    pub(crate) between_steps: BetweenSteps,
     pub(crate) catch_up: CatchUp,
     pub(crate) outcomes: Outcomes,
     pub(crate) rounds: Mutex<Rounds>,
@@ -231,6 +234,7 @@ impl Core {
             lines: Lines::default(),
             turn_counter: TurnCounter::default(),
             awaited: Awaited::default(),
+            between_steps: BetweenSteps::default(),
             catch_up: CatchUp::default(),
             outcomes: Outcomes::default(),
             rounds: Mutex::default(),

@@ -76,6 +76,9 @@ pub(crate) enum Item {
     Job(Box<dyn Any + Send>),
     /// A peer requests a snapshot. The driver refuses the request at `deadline`.
     SnapshotRequested { from: Life, request_id: u64, vector: Vector, merge: bool, deadline: Instant },
+    /// A snapshot for peers has been encoded in the background. Holds the state and its schema, or the reason
+    /// for the failure.
+    SnapshotEncoded(Result<(Bytes, String), String>),
     /// More of a donor's snapshot has arrived.
     SnapshotProgress { from: NodeId, request_id: u64, received: usize, len: usize },
     /// The timer of a snapshot request has fired.

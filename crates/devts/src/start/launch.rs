@@ -1,6 +1,7 @@
 //! Builds the engine, the driver, dispatch and the journal writer of a node, and spawns their tasks.
 
-use crate::api::events::{Entry, StateHooks};
+use crate::api::events::Entry;
+use crate::api::state_hooks::StateHooks;
 use crate::data::{Journal, Recovered, writer};
 use crate::diagnostics::remote::HandledEvent;
 use crate::dispatch::Dispatch;

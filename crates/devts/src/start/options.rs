@@ -1,6 +1,6 @@
 //! The options that a [`Builder`](super::builder::Builder) collects, and their validation.
 
-use crate::api::events::StateHooks;
+use crate::api::state_hooks::StateHooks;
 use crate::config::{Config, ConfigError, OnMinority, OnPanic};
 use crate::data::Owner;
 use crate::diagnostics::monitor::Observer;

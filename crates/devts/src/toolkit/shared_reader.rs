@@ -63,6 +63,9 @@ impl<T: Send + Sync + 'static> SharedReader<T> {
     /// have completed, and returns only once the node's events are [persisted](crate::Builder::data). It does
     /// not wait for events that were emitted [without an fsync](crate::Context::without_fsync).
     ///
+    /// A node that [restores in steps](crate::handlers::Events::restore_in_steps) stays readable while it
+    /// waits for a snapshot.
+    ///
     /// Keep `read` short. The node's next change blocks its thread until `read` has returned.
     ///
     /// # Errors
@@ -117,12 +120,33 @@ impl<T: Send + Sync + 'static> SharedReader<T> {
         let key = key.to_owned();
         let (sender, outcome) = oneshot();
         // The closure cannot change the value, so its panic is no reason to stop the node.
-        let turn = (self.in_turn)(Box::new(move |value, cluster| {
+        let turn = self.read_later(Box::new(move |value, cluster| {
             let key = std::borrow::Borrow::borrow(&key);
             sender.send(catch_unwind(AssertUnwindSafe(|| read(value, key, cluster))));
         }));
         turn.await?;
         Ok(outcome.await.expect("the turn has completed").unwrap_or_else(|panic| resume_unwind(panic)))
+    }
+
+    /// Runs a read as a turn, or after the current step if the node is restoring a snapshot in steps.
+    fn read_later(&self, read: Read<T>) -> Turn {
+        let core = &self.cluster.core;
+        if core.in_turn() || !core.between_steps.is_open() {
+            return (self.in_turn)(read);
+        }
+        let (sender, fallback) = oneshot();
+        let SharedReader { cluster, slot, in_turn } = self.clone();
+        core.between_steps.push(Box::new(move || {
+            let result = slot.read(&cluster.core, read, |value, read| read(value, &cluster));
+            sender.send(result.err().map(|read| in_turn(read)));
+        }));
+        let core = core.clone();
+        Box::pin(async move {
+            match fallback.await.ok_or(TurnError::Stopped)? {
+                Some(turn) => turn.await,
+                None => core.synced().await.then_some(()).ok_or(TurnError::Stopped),
+            }
+        })
     }
 }
 

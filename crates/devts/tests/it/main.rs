@@ -38,6 +38,7 @@ mod hostile;
 mod ipv6;
 mod joining;
 mod journal;
+mod large_states;
 mod layers;
 mod limits_page;
 mod long_absence;

@@ -115,6 +115,8 @@ pub(super) struct Buffer {
     pub(super) state: usize,
     /// Whether the journal writer has taken steps that are not fsynced yet.
     pub(super) busy: bool,
+    /// The number of checkpoints that have been started.
+    pub(super) cuts: u64,
     /// The number of checkpoints in progress.
     pub(super) storing: usize,
     pub(super) full: bool,

@@ -94,3 +94,36 @@ fn types_learned_on_a_full_disk_are_recorded_later() {
     let [Step::Records(bytes)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(read(bytes).types, [(life(2), ["a", "b", "c"].map(entry).to_vec())].into());
 }
+
+#[test]
+fn state_of_a_superseded_checkpoint_is_discarded() {
+    let state = |schema: &str| StoredState { schema: schema.into(), ..StoredState::default() };
+    let log = Log::after(&Recovered::default());
+    log.cut(Records::default());
+    let first = log.await_state();
+    assert!(log.defer_checkpoint() && log.checkpoint_len().is_none());
+    log.cut(Records::default());
+    let second = log.await_state();
+    log.complete_checkpoint(first, state("first"));
+    log.complete_checkpoint(second, state("second"));
+    let buffer = crate::sync::lock(&log.buffer);
+    let [Step::Cut, Step::Records(_), Step::Cut, Step::Records(_), Step::State(stored)] = &buffer.steps[..]
+    else {
+        panic!("{:?}", buffer.steps)
+    };
+    assert_eq!((stored, buffer.storing), (&state("second").encode(), 1));
+}
+
+#[test]
+fn replicas_reach_the_checkpoint_threshold_at_different_times() {
+    let mut thresholds = [1, 2, 3].map(|node| {
+        let log = Log::after(&Recovered::default());
+        log.joined(Life { node: NodeId::new(node).unwrap(), boot: 7 });
+        (1..).find(|number| {
+            log.emitted(*number, &[0; 64 << 10], None);
+            log.needs_checkpoint()
+        })
+    });
+    thresholds.sort_unstable();
+    assert_eq!(thresholds, [Some(202), Some(217), Some(241)]);
+}

@@ -3,16 +3,34 @@
 //!
 //! A request waits until the state contains every event that the requester already has. Otherwise the
 //! requester would lose events by restoring the snapshot.
+//!
+//! At most one snapshot is encoded in the background at a time, which bounds the donor's memory. A request
+//! that arrives in the meantime gets that snapshot too if it is recent enough, and otherwise waits for the
+//! next.
 
-use crate::diagnostics::awaited::NO_STATE;
+use crate::api::state_hooks::{Encoded, Snapshot};
+use crate::diagnostics::awaited::{ENCODING, NO_STATE};
 use crate::dispatch::Dispatch;
-use crate::node_core::turn::{TurnMarker, guard, timed};
+use crate::dispatch::encoding::{encode_in_background, free_in_background};
+use crate::event_set::Gaps;
+use crate::node_core::Core;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
+use crate::sync::within;
+use bytes::Bytes;
 use devts_proto::claim::Vector;
 use devts_proto::engine::StateRefusal;
 use devts_proto::{Instant, Life};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How often a donor announces that it is still encoding, which restarts the timeouts of its requesters.
+const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
+/// The announcements stop after this long, so that an encoding that hangs cannot block a requester forever.
+const ANNOUNCE_FOR: Duration = Duration::from_secs(300);
 
 /// A member's request for a snapshot.
 #[derive(Debug)]
@@ -25,6 +43,17 @@ pub(in crate::dispatch) struct StateRequest {
     pub(in crate::dispatch) merge: bool,
     /// The time at which the driver rejects the request if it is still unanswered.
     pub(in crate::dispatch) deadline: Instant,
+}
+
+/// A snapshot that has been taken, and the requests that it answers.
+#[derive(Debug)]
+pub(super) struct Donation {
+    taken_at: Instant,
+    /// The version vector of the snapshot. `gaps` are the events that it is missing nevertheless.
+    vector: Vector,
+    gaps: Gaps,
+    /// The sender and id of each request, and the version vector for its response.
+    recipients: Vec<(Life, u64, Vector)>,
 }
 
 impl Dispatch {
@@ -46,7 +75,8 @@ impl Dispatch {
         // tasks could keep that queue filled forever, so they are blocked until the request is served.
         let waits_for_own =
             |request: &StateRequest| request.merge || self.contains(&request.vector, u64::MAX);
-        let waits_for_own = self.transfer.incoming.iter().any(waits_for_own);
+        let waits_for_own =
+            self.transfer.donation.is_none() && self.transfer.incoming.iter().any(waits_for_own);
         self.core.set_gate(Gate::Donating, waits_for_own);
     }
 
@@ -59,6 +89,12 @@ impl Dispatch {
             StateRefusal::NoState
         } else if !self.has_state() {
             StateRefusal::NotReady
+        } else if let Some(donation) = &self.transfer.donation {
+            if !self.may_share(donation, &request) {
+                return Some(request);
+            }
+            self.add_recipient(&request);
+            return None;
         } else if request.merge {
             // The snapshot must state exactly which of this node's own events it contains. If it contained an
             // event beyond the stated sequence number, the requester would apply that event twice.
@@ -95,39 +131,105 @@ impl Dispatch {
         })
     }
 
-    fn send_snapshot(&mut self, request: &StateRequest, own_position: u64) {
-        let to = request.from;
-        let request_id = request.request_id;
-        self.core.command(Command::SnapshotStarted { to, request_id });
-        let mark = TurnMarker::new(&self.core);
-        let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
-        let why = match self.finish_turn(result) {
-            Some(Ok((mut state, schema))) => {
-                let mut vector = self.event_set.listed.clone();
-                vector.extend(self.event_set.forgotten.in_order());
-                // The requester may not ignore these origins, and refuses a snapshot that is behind in them.
-                for (origin, last) in &request.vector {
-                    if self.core.origins.is_ignored(*origin) {
-                        let known = vector.entry(*origin).or_default();
-                        *known = (*last).max(*known);
-                    }
-                }
-                if let Some(life) = self.life {
-                    // A snapshot that this node restored may contain more of its own events.
-                    let known = vector.entry(life).or_default();
-                    *known = own_position.max(*known);
-                }
-                self.event_set.gaps.append_to(&mut state);
-                let state = state.into();
-                return self.core.command(Command::SendSnapshot { to, request_id, vector, state, schema });
-            }
-            Some(Err(error)) => error.line(),
-            None => "`snapshot` panicked".to_owned(),
-        };
-        let text = format!("cannot take a snapshot: {why}");
-        self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
-        // Send the reason first, so that the requester has it when the refusal arrives.
-        self.core.command(Command::Announce { key: NO_STATE.into(), value: text });
-        self.core.command(Command::RefuseSnapshot { to, request_id, why: StateRefusal::NotReady });
+    /// Returns whether a snapshot that has already been taken is as good for this request as a new one.
+    fn may_share(&self, donation: &Donation, request: &StateRequest) -> bool {
+        let covers_request = request.vector.iter().all(|(origin, last)| {
+            donation.vector.get(origin).unwrap_or(&0) >= last || self.core.origins.is_ignored(*origin)
+        });
+        let is_older_than_request = donation.taken_at + self.core.config.donor_timeout < request.deadline;
+        if !is_older_than_request {
+            return covers_request || request.merge;
+        }
+        // The requester receives the later events anyway, but neither other changes nor filled gaps.
+        covers_request && self.core.event_sourced.load(Relaxed) && donation.gaps == self.event_set.gaps
     }
+
+    fn send_snapshot(&mut self, request: &StateRequest, own_position: u64) {
+        let mut vector = self.event_set.listed.clone();
+        vector.extend(self.event_set.forgotten.in_order());
+        if let Some(life) = self.life {
+            // A snapshot that this node restored may contain more of its own events.
+            let known = vector.entry(life).or_default();
+            *known = own_position.max(*known);
+        }
+        let gaps = self.event_set.gaps.clone();
+        let taken_at = Instant::from_origin(self.now);
+        self.transfer.donation =
+            Some(Donation { taken_at, vector, gaps: gaps.clone(), recipients: Vec::new() });
+        self.add_recipient(request);
+        match self.take_snapshot(Ok) {
+            Ok(Snapshot::Encoded(encoded)) => self.on_snapshot_encoded(Ok(with_gaps(encoded, &gaps))),
+            Ok(frozen) => _ = self.core.tasks.spawn(encode_for_peers(self.core.clone(), frozen, gaps)),
+            Err(why) => self.on_snapshot_encoded(Err(why)),
+        }
+    }
+
+    fn add_recipient(&mut self, &StateRequest { from, request_id, vector: ref wanted, .. }: &StateRequest) {
+        let donation = self.transfer.donation.as_mut().expect("a snapshot has been taken");
+        let mut vector = donation.vector.clone();
+        // The requester may not ignore these origins, and refuses a snapshot that is behind in them.
+        for (origin, last) in wanted.iter().filter(|(origin, _)| self.core.origins.is_ignored(**origin)) {
+            let known = vector.entry(*origin).or_default();
+            *known = (*last).max(*known);
+        }
+        donation.recipients.push((from, request_id, vector));
+        self.core.command(Command::SnapshotStarted { to: from, request_id });
+    }
+
+    /// Sends the snapshot to its recipients, or refuses their requests if it has failed.
+    pub(in crate::dispatch) fn on_snapshot_encoded(&mut self, encoded: Result<(Bytes, String), String>) {
+        let Donation { recipients, .. } = self.transfer.donation.take().expect("a snapshot has been taken");
+        match encoded {
+            Ok((state, schema)) => {
+                free_in_background(&self.core, &state);
+                for (to, request_id, vector) in recipients {
+                    let state = state.clone();
+                    self.core.command(Command::SendSnapshot {
+                        to,
+                        request_id,
+                        vector,
+                        state,
+                        schema: schema.clone(),
+                    });
+                }
+            }
+            Err(why) => {
+                let text = format!("cannot take a snapshot: {why}");
+                self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
+                // Send the reason first, so that the requesters have it when the refusals arrive.
+                self.core.command(Command::Announce { key: NO_STATE.into(), value: text });
+                for (to, request_id, _) in recipients {
+                    self.core.command(Command::RefuseSnapshot {
+                        to,
+                        request_id,
+                        why: StateRefusal::NotReady,
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// Returns the snapshot as it is sent, and its schema.
+fn with_gaps((mut state, schema): Encoded, gaps: &Gaps) -> (Bytes, String) {
+    gaps.append_to(&mut state);
+    (state.into(), schema)
+}
+
+/// Encodes a snapshot, and announces in the meantime that this node is doing so.
+async fn encode_for_peers(core: Arc<Core>, frozen: Snapshot, gaps: Gaps) {
+    let announce = |value| core.command(Command::Announce { key: ENCODING.into(), value });
+    let mut encoding = pin!(encode_in_background(&core, frozen, move |encoded| with_gaps(encoded, &gaps)));
+    let mut waited = Duration::ZERO;
+    let encoded = loop {
+        if let Some(encoded) = within(&*core.runtime, ANNOUNCE_EVERY, encoding.as_mut()).await {
+            break encoded;
+        }
+        waited += ANNOUNCE_EVERY;
+        if waited <= ANNOUNCE_FOR {
+            announce(waited.as_millis().to_string());
+        }
+    };
+    announce(String::new());
+    core.mailbox.push(Item::SnapshotEncoded(encoded));
 }

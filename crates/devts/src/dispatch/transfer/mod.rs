@@ -54,6 +54,8 @@ pub(super) struct StateTransfer {
     has_unstored_merge: bool,
     /// Snapshot requests of other members that cannot be answered yet.
     incoming: Vec<StateRequest>,
+    /// The snapshot that is being encoded for other members.
+    donation: Option<donor::Donation>,
 }
 
 /// The state of the cluster at the time when this node joined it.
@@ -80,6 +82,7 @@ impl StateTransfer {
             next_progress_log: Duration::ZERO,
             has_unstored_merge: false,
             incoming: Vec::new(),
+            donation: None,
         }
     }
 

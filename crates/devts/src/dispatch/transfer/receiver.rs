@@ -19,7 +19,6 @@ use crate::members::member::Member;
 use crate::members::picks::UNAVAILABLE;
 use crate::members::views::View;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::turn::{TurnMarker, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -280,7 +279,7 @@ impl Dispatch {
         request_id: u64,
         vector: Vector,
         forgotten: &[Life],
-        encoded: &Bytes,
+        encoded: Bytes,
     ) {
         let Some(search) = self.transfer.search.as_mut().filter(|search| search.is_pending(request_id, from))
         else {
@@ -291,7 +290,7 @@ impl Dispatch {
         let gap = search.gap;
         let merging = search.merging;
         let had_state = self.has_state();
-        let Some((mut snapshot, state)) = EventSet::split(vector, encoded.clone()) else {
+        let Some((mut snapshot, state)) = EventSet::split(vector, encoded) else {
             let text = format!("node {from} sent an invalid snapshot");
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
             self.transfer.candidates.clear_rank(from);
@@ -315,7 +314,9 @@ impl Dispatch {
         if let Some(queued) = endangered.filter(|_| self.joined && self.hooks.merge) {
             return self.defer_state(from, queued).await;
         }
-        match self.call_state_hook(merging, &state) {
+        let len = state.len();
+        let result = self.apply_state(merging, state).await;
+        match self.finish_turn(result) {
             None if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
                 self.merged(snapshot, forgotten).await;
@@ -326,7 +327,7 @@ impl Dispatch {
                     false => self.transfer.has_unstored_merge = true,
                 }
             }
-            Some(Ok(())) => self.restored(from, snapshot, forgotten, state.len()),
+            Some(Ok(())) => self.restored(from, snapshot, forgotten, len),
             result if had_state => self.refuse(from, result),
             result => return self.fail_join(failure(result)),
         }
@@ -366,14 +367,6 @@ impl Dispatch {
         self.core.monitor.restored(&self.event_set.listed);
         self.core.command(Command::Restored(self.event_set.listed.clone()));
         forgotten.iter().for_each(|origin| self.event_set.forget(*origin, 0));
-    }
-
-    /// Passes a state to the `merge` or `restore` hook. Returns `None` if it panicked.
-    pub(super) fn call_state_hook(&mut self, merging: bool, state: &Bytes) -> Option<Result<(), Error>> {
-        let mark = TurnMarker::new(&self.core);
-        let hook = || if merging { self.node.merge(state) } else { self.node.restore(state) };
-        let result = timed(&self.core, &mut self.now, "restore or merge", || guard(mark, hook));
-        self.finish_turn(result)
     }
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.

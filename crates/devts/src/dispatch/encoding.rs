@@ -1,0 +1,63 @@
+//! Takes snapshots, and keeps the work on a large one away from the threads that run turns and sockets.
+
+use super::Dispatch;
+use crate::api::state_hooks::{Encoded, Snapshot};
+use crate::error::Result;
+use crate::node_core::Core;
+use crate::node_core::turn::{TurnMarker, guard, text, timed};
+use crate::sync::on_disk;
+use bytes::Bytes;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Freeing a buffer of this size takes about a millisecond.
+const LARGE_BUFFER: usize = 16 << 20;
+/// How often to check whether a large buffer is still in use.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Dispatch {
+    /// Runs the `snapshot` hook, and passes its result to `finish` in the same turn. The error is the reason
+    /// for a log line.
+    pub(super) fn take_snapshot<T>(
+        &mut self,
+        finish: fn(Snapshot) -> Result<T>,
+    ) -> std::result::Result<T, String> {
+        let mark = TurnMarker::new(&self.core);
+        let hook = || finish(self.node.snapshot()?);
+        let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, hook));
+        self.finish_turn(result).ok_or("`snapshot` panicked")?.map_err(|error| error.line())
+    }
+}
+
+/// Encodes a snapshot on another thread, and passes the result to `finish` on that thread.
+///
+/// It uses the disk threads, because a checkpoint must not queue behind the user's blocking work. A panic
+/// cannot have damaged the node's state, so it only fails this snapshot.
+pub(super) async fn encode_in_background<T: Send + 'static>(
+    core: &Core,
+    snapshot: Snapshot,
+    finish: impl FnOnce(Encoded) -> T + Send + 'static,
+) -> std::result::Result<T, String> {
+    let encode = move || match catch_unwind(AssertUnwindSafe(|| snapshot.encode())) {
+        Ok(encoded) => encoded.map(finish).map_err(|error| error.line()),
+        Err(panic) => Err(format!("its `Serialize` panicked: {}", text(&*panic))),
+    };
+    on_disk(core.runtime.clone(), encode).await
+}
+
+/// Frees a large buffer on another thread once all other references to it are gone. Otherwise the driver
+/// would free it together with the last chunk of the snapshot.
+pub(super) fn free_in_background(core: &Arc<Core>, buffer: &Bytes) {
+    if buffer.len() < LARGE_BUFFER {
+        return;
+    }
+    let buffer = buffer.clone();
+    let runtime = core.runtime.clone();
+    core.tasks.spawn(async move {
+        while !buffer.is_unique() {
+            runtime.sleep(CHECK_INTERVAL).await;
+        }
+        on_disk(runtime, move || drop(buffer)).await;
+    });
+}
