@@ -3,10 +3,13 @@
 use super::error::KvError;
 use super::handle::KvHandle;
 use super::map::KvMap;
+use super::map::rows::KEYS_PER_STEP;
+use super::node::Kv;
 use super::remote::PAGE_BYTES;
 use crate::clock::Stamp;
 use bytes::Bytes;
-use devts::{Cluster, Event};
+use devts::handlers::Reply;
+use devts::{Context, Event};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -37,15 +40,27 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(crate) fn respond(&self, map: &KvMap, node: &Cluster) -> Vec<SavedEntry> {
-        let now = node.now();
-        let wall = node.wall();
-        let entries = map.scan_after("", self.after.as_deref()).map(|(key, value)| {
+    pub(crate) fn respond(self, kv: &Kv, reply: Reply<Vec<SavedEntry>>, cx: &Context<Kv>) {
+        let map = kv.store();
+        let now = cx.now();
+        let wall = cx.wall();
+        let mut last = None;
+        let visited = map.entries_after("", self.after.as_deref()).take(KEYS_PER_STEP);
+        let entries = visited.inspect(|(key, _)| last = Some(*key)).filter_map(|(key, entry)| {
+            let value = entry.value.clone()?;
             let remaining = map.entry_with_ttl(key, now).and_then(|(_, remaining)| remaining);
             let expires_at = remaining.map(|remaining| Stamp::at(wall.saturating_add(remaining)).millis());
-            SavedEntry { key: key.to_owned(), value: value.clone(), expires_at }
+            Some(SavedEntry { key: key.to_owned(), value, expires_at })
         });
-        take_page(entries)
+        let page = take_page(entries);
+        match last.filter(|_| page.is_empty()) {
+            // There were only tombstones, and an empty page would end the backup.
+            Some(last) => {
+                let rest = Export { after: Some(last.to_owned()) };
+                cx.then(async {}, move |kv, cx, ()| rest.respond(kv, reply, cx));
+            }
+            None => reply.send(page),
+        }
     }
 }
 

@@ -22,8 +22,9 @@ impl Kv {
     /// exceeds the quota succeeds, and evicts other keys of the quota on all nodes. Watchers see an eviction
     /// as a delete. If several prefixes match a key, the longest one applies.
     ///
-    /// A quota is not replicated or stored, so set it on every node after it has started. This call takes
-    /// time in proportion to the size of the map.
+    /// A quota is not replicated or stored, so set it on every node after it has started. If the map already
+    /// has thousands of keys with the prefix, they are counted in the background, which takes a second or two
+    /// per million.
     ///
     /// # Examples
     ///
@@ -42,6 +43,14 @@ impl Kv {
     /// ```
     pub fn set_quota(&mut self, quota: Quota) {
         self.map.set_quota(quota);
+    }
+
+    /// Indexes the keys that the quotas are missing, with one turn per step.
+    pub(super) fn index_quotas(&mut self, cx: &mut Context<Self>) {
+        if self.map.is_indexing_quotas() {
+            self.map.index_quotas();
+            cx.then(async {}, |kv, cx, ()| kv.index_quotas(cx));
+        }
     }
 
     /// Evicts keys while the quota of a key that was just written is exceeded.

@@ -11,7 +11,7 @@ use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, Watc
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
 use crate::compat::kv::confirm::ConfirmWrites;
-use crate::compat::kv::snapshot::EncodedSnapshot;
+use crate::limits::WriteError;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
 use devts::{Context, Node};
@@ -29,7 +29,7 @@ impl Node for Kv {
         self.notifier.cluster = Some((**cx).clone());
         self.notifier.changes.wait_for_disk(cx);
         self.boot = cx.origin().boot;
-        self.resume_countdowns(true);
+        self.resume_countdowns(cx).await;
         self.tick(cx);
         cx.every(TICK_INTERVAL, Kv::tick);
         cx.set_event_sourced();
@@ -99,8 +99,10 @@ impl Node for Kv {
     }
 
     #[on]
-    fn export(&mut self, export: Export, cx: &mut Context<Self>) -> Vec<SavedEntry> {
-        export.respond(&self.map, cx)
+    fn export(&mut self, export: Export, cx: &mut Context<Self>) -> Deferred<Vec<SavedEntry>> {
+        let (reply, deferred) = cx.defer();
+        export.respond(self, reply, cx);
+        deferred
     }
 
     #[on]
@@ -116,27 +118,19 @@ impl Node for Kv {
         deferred
     }
 
-    #[snapshot]
-    fn snapshot(&self) -> EncodedSnapshot {
-        let mut snapshot = EncodedSnapshot::new(self.map.snapshot(), self.map.newest_evicted);
-        if let Some(cluster) = &self.notifier.cluster {
-            let now = cluster.now();
-            let remaining_ttl = |key: &str, entry: &_| self.map.countdown(key, entry, now);
-            snapshot.add_countdowns(cluster.id().get(), cluster.wall(), remaining_ttl);
-        }
-        snapshot
+    #[snapshot(in_background)]
+    fn snapshot(&self) -> NodeSnapshot {
+        self.freeze()
     }
 
-    #[restore]
-    fn restore(&mut self, snapshot: EncodedSnapshot) -> devts::Result {
-        let snapshot = snapshot.decode();
-        self.map.retain(&snapshot.map, |change| self.notifier.changed(&change));
-        self.merge_snapshot(snapshot)
+    #[restore(in_steps)]
+    fn restore(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
+        self.restore_step(snapshot)
     }
 
-    #[merge]
-    fn merge(&mut self, snapshot: EncodedSnapshot) -> devts::Result {
-        self.merge_snapshot(snapshot.decode())
+    #[merge(in_steps)]
+    fn merge(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
+        self.merge_step(snapshot)
     }
 }
 
@@ -161,19 +155,8 @@ impl Kv {
         self.confirmations.applied(cx.from(), &self.map);
     }
 
-    fn merge_snapshot(&mut self, snapshot: NodeSnapshot) -> devts::Result {
-        let NodeSnapshot { map, newest_evicted, countdowns, extra_writes } = snapshot;
-        self.map.merge_with_outcomes(map, |map, key, outcome| self.notifier.applied(map, &key, outcome))?;
-        self.map.newest_evicted = self.map.newest_evicted.max(newest_evicted);
-        for write in extra_writes {
-            self.apply_to_map(write);
-        }
-        self.expiry.received.extend(countdowns);
-        self.resume_countdowns(false);
-        Ok(())
-    }
-
     fn tick(&mut self, cx: &mut Context<Self>) {
+        self.index_quotas(cx);
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.release_tombstones(cx);

@@ -1,9 +1,12 @@
 //! The last-writer-wins map as a plain data type. Replicas that have applied the same writes are equal,
 //! regardless of order.
 
+mod chunks;
 pub(crate) mod deadlines;
+mod positions;
 pub(crate) mod quota;
-mod table;
+pub(crate) mod rows;
+pub(crate) mod table;
 pub(crate) mod tombstones;
 mod ttl;
 
@@ -19,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 use table::{Slot, Table};
 use tombstones::{Cause, Tombstones};
@@ -72,12 +76,12 @@ pub(crate) struct Outcome {
 /// The state of one key in a snapshot.
 // This schema is frozen: see `compat::kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct KeyState {
+pub(crate) struct KeyState {
     /// The winning write.
-    entry: Entry,
+    pub(crate) entry: Entry,
     /// See [`Slot::context`].
     #[serde(rename = "seen")] // the name is part of the schema fingerprint
-    context: CausalContext,
+    pub(crate) context: CausalContext,
 }
 
 /// A copy of a whole map, which another replica can merge.
@@ -270,8 +274,10 @@ impl KvMap {
                 would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
             would_be.bytes = would_be.bytes + after.unwrap_or(0) - before.unwrap_or(0);
         }
-        // Deletes and shorter values are accepted even above the limits, since they free up space.
-        if grows && (would_be.entries > self.limits.entries || would_be.bytes > self.limits.bytes) {
+        // Deletes and shorter values are accepted even above the limits, since they free up space. While a
+        // quota is being indexed, the usage still includes some of its keys.
+        let is_full = would_be.entries > self.limits.entries || would_be.bytes > self.limits.bytes;
+        if grows && is_full && !self.is_indexing_quotas() {
             return Err(WriteError::Full { would_be, limits: self.limits.clone() });
         }
         Ok(())
@@ -313,21 +319,15 @@ impl KvMap {
     ///
     /// Fails without merging anything if a key or a value is too long.
     pub fn merge(&mut self, snapshot: Snapshot, mut applied: impl FnMut(Applied)) -> Result<(), WriteError> {
-        self.merge_with_outcomes(snapshot, |map, key, outcome| applied(map.describe(key, outcome)))
-    }
-
-    /// Like [`KvMap::merge`], but reports only the outcome for each key.
-    pub(crate) fn merge_with_outcomes(
-        &mut self,
-        snapshot: Snapshot,
-        mut applied: impl FnMut(&KvMap, String, Outcome),
-    ) -> Result<(), WriteError> {
         snapshot.writes().try_for_each(|(key, entry)| check_lengths(key, entry.value.as_ref()))?;
         for (key, state) in snapshot.0 {
-            let outcome = self.merge_key(&key, state);
-            applied(self, key, outcome);
+            let outcome = self.merge_key(key.as_str(), state);
+            applied(self.describe(key, outcome));
         }
         self.reindex_quotas();
+        while self.is_indexing_quotas() {
+            self.index_quotas();
+        }
         Ok(())
     }
 
@@ -346,12 +346,15 @@ impl KvMap {
         }
     }
 
-    fn merge_key(&mut self, key: &str, new: KeyState) -> Outcome {
-        let Some(slot) = self.table.get(key) else {
+    /// `key` is converted only if it is new, so a key that is already an `Arc` is not copied.
+    fn merge_key(&mut self, key: impl AsRef<str> + Into<Arc<str>>, new: KeyState) -> Outcome {
+        let Some(position) = self.table.find(key.as_ref()) else {
             let outcome = Outcome { is_change: new.entry.value.is_some(), lost: None };
-            self.insert(key, Slot::new(new.entry, new.context));
+            self.insert(key.into(), Slot::new(new.entry, new.context));
             return outcome;
         };
+        let key = key.as_ref();
+        let (_, slot) = &self.table.rows()[position];
         let current = slot.entry();
         let mut context = slot.context();
         let was_seen = context.covers(new.entry.original_version());
@@ -361,44 +364,46 @@ impl KvMap {
             let is_renewal = new.entry.version.is_derived() && new.entry.value == current.value;
             let is_change = !is_renewal && (new.entry.value.is_some() || current.value.is_some());
             let outcome = Outcome { is_change, lost: conflict(key, &new.entry, current) };
-            self.insert(key, Slot::new(new.entry, context));
+            self.replace(key, position, Slot::new(new.entry, context));
             return outcome;
         }
         // The new write has lost. A duplicate of a write that has arrived before is not reported again.
         let is_duplicate = was_seen || order == Ordering::Equal;
         let lost = if is_duplicate { None } else { conflict(key, current, &new.entry) };
-        self.table.set_context(key, context);
+        self.table.set_context(position, context);
         Outcome { is_change: false, lost }
     }
 
-    /// Makes `slot` the state of a key, and updates the totals.
-    fn insert(&mut self, key: &str, slot: Slot) {
+    /// Adds a new key, and updates the totals.
+    fn insert(&mut self, key: Arc<str>, mut slot: Slot) {
         let is_tombstone = slot.entry().value.is_none();
-        // A quota indexes a key once, so the previous value has to leave it first.
-        if self.has_quota_for(key) {
-            if let Some(previous) = self.table.get(key).map(Slot::entry).filter(|entry| entry.value.is_some())
-            {
-                self.quotas.remove(key, previous);
-            }
-            if !is_tombstone {
-                self.quotas.insert(key, slot.entry());
-            }
+        slot.quota_place = self.quotas.insert(&key, slot.entry());
+        self.add_to_totals(&key, slot.entry());
+        self.table.push(key, slot);
+        if is_tombstone {
+            self.bound_tombstones();
         }
+    }
+
+    /// Makes `slot` the state of the key at `position`, and updates the totals.
+    fn replace(&mut self, key: &str, position: usize, mut slot: Slot) {
+        let is_tombstone = slot.entry().value.is_none();
+        let previous = &self.table.rows()[position];
+        self.quotas.remove(previous);
+        slot.quota_place = self.quotas.insert(&previous.0, slot.entry());
         self.add_to_totals(key, slot.entry());
-        if let Some(replaced) = self.table.insert(key, slot) {
-            self.remove_from_totals(key, replaced.entry());
-        }
+        let replaced = self.table.replace(position, slot);
+        self.remove_from_totals(key, replaced.entry());
         if is_tombstone {
             self.bound_tombstones();
         }
     }
 
     fn remove(&mut self, key: &str) -> Option<Entry> {
-        let entry = self.table.remove(key)?.into_entry();
+        let row = self.table.remove(key)?;
+        self.quotas.remove(&row);
+        let entry = row.1.into_entry();
         self.remove_from_totals(key, &entry);
-        if entry.value.is_some() {
-            self.quotas.remove(key, &entry);
-        }
         Some(entry)
     }
 

@@ -15,6 +15,7 @@
 //! | [`node`] | the state of a node, and its puts and deletes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
+//! | [`transfer`] | taking, restoring and merging snapshots |
 //! | [`writing`], [`handle`], [`backup`] | access from other tasks |
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
@@ -44,6 +45,7 @@ pub(crate) mod remote;
 mod retention;
 mod revocation;
 pub(crate) mod snapshot;
+mod transfer;
 pub(crate) mod ttl;
 pub(crate) mod version;
 pub(crate) mod writing;

@@ -114,7 +114,7 @@ pub(super) struct RetentionState {
     pub(super) next_check: Duration,
     /// The surplus at the last check, if no replica was missing.
     pub(super) candidates: [usize; 3],
-    /// The part of the surplus that the next ticks release.
+    /// The part of the surplus that the next turns release.
     pub(super) releasable: [usize; 3],
 }
 

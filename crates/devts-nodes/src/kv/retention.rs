@@ -15,20 +15,27 @@ use devts::{Cluster, Context};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of tombstones of one cause that one tick releases.
-const RELEASES_PER_TICK: usize = 10_000;
+/// The maximum number of tombstones of one cause that one turn releases.
+const RELEASES_PER_TURN: usize = 1000;
 const TOMBSTONE_ADVICE: &str = "An instance that is down or cut off can then bring deleted keys and logged-out \
     sessions back. Reconnect it, restart it with an empty disk, or raise `KvConfig::limits.entries` above a million";
 
 impl Kv {
-    pub(super) fn release_tombstones(&mut self, cx: &mut Context<Self>) {
+    fn release_next_tombstones(&mut self, cx: &mut Context<Self>) {
         for (cause, releasable) in Cause::HELD.into_iter().zip(&mut self.retention.releasable) {
-            let limit = RELEASES_PER_TICK.min(*releasable);
+            let limit = RELEASES_PER_TURN.min(*releasable);
             if limit > 0 {
                 *releasable -= limit;
                 self.map.release_tombstones(cause, limit, cx.wall());
             }
         }
+        if self.retention.releasable != [0; 3] {
+            cx.then(async {}, |kv, cx, ()| kv.release_next_tombstones(cx)); // yield to other turns
+        }
+    }
+
+    pub(super) fn release_tombstones(&mut self, cx: &mut Context<Self>) {
+        self.release_next_tombstones(cx);
         if cx.now() < self.retention.next_check {
             return;
         }

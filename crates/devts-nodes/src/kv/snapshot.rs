@@ -1,40 +1,68 @@
-//! What a node learns from the snapshot of a donor, or from its own snapshot on disk.
+//! What a node passes on to a joiner, or stores on its disk.
 //!
 //! `compat::kv::snapshot` has the encoding.
 
+use super::map::Write;
 use super::map::deadlines::RemainingTtl;
-use super::map::{Snapshot, Write};
+use super::map::rows::Rows;
 use super::version::Version;
 use crate::clock::Stamp;
+use crate::limits::WriteError;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The decoded snapshot of a `Kv` node.
+/// The snapshot of a `Kv` node, or the part of it that has not been merged yet.
 #[derive(Debug)]
 pub(crate) struct NodeSnapshot {
-    pub(crate) map: Snapshot,
+    pub(crate) rows: Rows,
     /// The timestamp of the newest tombstone that was evicted from the map.
     pub(crate) newest_evicted: Option<Stamp>,
-    /// `None` if no entry has a TTL, or if the snapshot does not record the remaining TTLs.
-    pub(crate) countdowns: Option<Countdowns>,
-    /// Writes to apply after the map, which may already contain them. Snapshots of early releases keep the
+    /// `None` if the snapshot does not record the remaining TTLs.
+    pub(crate) clocks: Option<Clocks>,
+    /// Writes to apply after the rows, which may already contain them. Snapshots of early releases keep the
     /// writes here that they had rejected.
     pub(crate) extra_writes: Vec<Write>,
+    /// Set if a key or a value is too long. Nothing is merged then.
+    pub(crate) error: Option<WriteError>,
+    /// The key from which a restore has yet to remove the keys that are not in the snapshot.
+    pub(crate) retain_from: Option<Arc<str>>,
 }
 
-/// The remaining TTLs of the entries in one snapshot.
+impl NodeSnapshot {
+    pub(crate) fn new(rows: Rows, newest_evicted: Option<Stamp>, clocks: Option<Clocks>) -> NodeSnapshot {
+        NodeSnapshot {
+            rows,
+            newest_evicted,
+            clocks,
+            extra_writes: Vec::new(),
+            error: None,
+            retain_from: Some("".into()),
+        }
+    }
+}
+
+/// The moment at which a snapshot was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Clocks {
+    /// The id of the node that took it.
+    pub(crate) node: u64,
+    /// That node's wall-clock time.
+    pub(crate) wall: Duration,
+    /// The time on the clock of the rows' deadlines.
+    pub(crate) now: Duration,
+}
+
+/// The remaining TTLs of some entries in one snapshot.
 #[derive(Debug)]
 pub(crate) struct Countdowns {
-    /// The id of the node that took the snapshot.
-    pub(crate) node: u64,
-    /// That node's wall-clock time when it took the snapshot.
-    pub(crate) wall: Duration,
+    pub(crate) clocks: Clocks,
     pub(crate) entries: Vec<Countdown>,
 }
 
 /// The remaining TTL of one entry.
 #[derive(Debug)]
 pub(crate) struct Countdown {
-    pub(crate) key: String,
+    pub(crate) key: Arc<str>,
     pub(crate) version: Version,
     pub(crate) remaining: RemainingTtl,
 }

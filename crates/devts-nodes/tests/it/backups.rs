@@ -229,3 +229,19 @@ fn store_restores_its_part_from_its_directory_and_names_the_other_parts() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn backup_contains_the_keys_after_a_long_run_of_tombstones() {
+    with_service(1, async |_, service| {
+        let services = service.fill().await?;
+        let tombstones = (0..9000).map(|key| (format!("gone/{key}"), None));
+        services.kv().node().with(|kv, cx| kv.write(tombstones, cx)).await??;
+        let backup = services.backups().take().await?;
+        service.lose_disks([0])?;
+        service.start().await?;
+        let (services, _) = service.instance(0).await?;
+        assert_eq!(services.backups().restore(&backup).await?.keys, 3);
+        Ok(())
+    });
+}

@@ -20,6 +20,7 @@ mod from_seeds;
 mod hub;
 mod instance_readiness;
 mod instances;
+mod large_maps;
 mod layers;
 mod logs;
 mod named_maps;

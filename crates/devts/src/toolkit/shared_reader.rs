@@ -144,7 +144,7 @@ impl<T: Send + Sync + 'static> SharedReader<T> {
         Box::pin(async move {
             match fallback.await.ok_or(TurnError::Stopped)? {
                 Some(turn) => turn.await,
-                None => core.synced().await.then_some(()).ok_or(TurnError::Stopped),
+                None => core.undeferred_synced().await.then_some(()).ok_or(TurnError::Stopped),
             }
         })
     }

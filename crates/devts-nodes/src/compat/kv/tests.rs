@@ -1,15 +1,14 @@
 //! Golden bytes of entries and snapshots, and the order of packed versions. Never change the bytes: existing
 //! data directories contain them.
 
-use super::snapshot::EncodedSnapshot;
+use crate::kv::map::deadlines::Deadline;
 use crate::kv::map::deadlines::DeadlineSource::{Assumed, Estimated, Measured};
-use crate::kv::map::deadlines::RemainingTtl;
 use crate::kv::order::{FIRST_GENERATION, Rank, Revision};
-use crate::kv::snapshot::Countdowns;
+use crate::kv::snapshot::{Clocks, NodeSnapshot};
 use crate::{CausalContext, Entry, KvMap, Stamp, Version, Write};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -81,19 +80,18 @@ fn sequences_of_derived_entries_match_a_golden_hash() {
 fn snapshot_matches_golden_bytes() {
     let mut map = KvMap::default();
     for (key, entry) in [
+        ("d", put("v", Some(MINUTE))),
         ("a", put("long", Some(MINUTE))),
         ("b", put("v", Some(MINUTE))),
         ("c", put("", None)),
-        ("d", put("v", Some(MINUTE))),
     ] {
         map.apply(Write { key: key.into(), entry }).unwrap();
     }
-    let mut snapshot = EncodedSnapshot::new(map.snapshot(), Some(Stamp::at(MINUTE)));
-    snapshot.add_countdowns(9, NOW, |key, _| match key {
-        "a" => RemainingTtl { time: Duration::from_micros(1500), source: Measured },
-        "b" => RemainingTtl { time: Duration::ZERO, source: Estimated },
-        _ => RemainingTtl { time: MINUTE, source: Assumed },
-    });
+    let version = put("", None).version;
+    map.offer_deadline("a", version, Deadline::new(Measured, MINUTE + Duration::from_micros(1500)));
+    map.offer_deadline("b", version, Deadline::new(Estimated, Duration::ZERO));
+    let clocks = Clocks { node: 9, wall: NOW, now: MINUTE };
+    let snapshot = NodeSnapshot::new(map.freeze(), Some(Stamp::at(MINUTE)), Some(clocks));
     let golden = [
         "04016180808080c58bc6d101070301046c6f6e670180808080c58bc6d10100e0d4030180808080c58bc6d10107030162",
         "80808080c58bc6d10107030101760180808080c58bc6d10100e0d4030180808080c58bc6d1010703016380808080c58b",
@@ -103,16 +101,29 @@ fn snapshot_matches_golden_bytes() {
     ];
     assert_eq!(hex(&snapshot), golden.concat());
 
-    let decoded = snapshot.decode();
-    assert_eq!(decoded.map, map.snapshot());
+    let decoded: NodeSnapshot = postcard::from_bytes(&postcard::to_allocvec(&snapshot).unwrap()).unwrap();
+    assert_eq!(decoded.rows.sorted(), snapshot.rows.sorted());
     assert_eq!(decoded.newest_evicted, Some(Stamp::at(MINUTE)));
-    let Countdowns { node, wall, entries } = decoded.countdowns.unwrap();
-    assert_eq!((node, wall), (9, NOW));
-    let entries: Vec<_> = entries
+    assert_eq!(decoded.clocks, Some(Clocks { now: Duration::ZERO, ..clocks }));
+    let rows = decoded.rows.sorted();
+    let entries: Vec<_> = rows
         .iter()
-        .map(|entry| (&*entry.key, entry.remaining.time.as_millis(), entry.remaining.source))
+        .filter_map(|(key, slot)| {
+            slot.countdown(Duration::ZERO).map(|ttl| (&**key, ttl.time.as_millis(), ttl.source))
+        })
         .collect();
     assert_eq!(entries, [("a", 2, Measured), ("b", 0, Estimated), ("d", 60_000, Assumed)]);
+}
+
+#[test]
+fn snapshot_has_the_schema_of_a_map_with_extras() {
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only its schema is used")]
+    struct EncodedSnapshot {
+        map: crate::Snapshot,
+        refused: Vec<(Write, i64)>,
+    }
+    assert_eq!(devts::toolkit::schema_of::<NodeSnapshot>(), devts::toolkit::schema_of::<EncodedSnapshot>());
 }
 
 #[test]

@@ -68,7 +68,10 @@ fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Resu
     (0..=100_000).for_each(|key| write(key, 5 + key, None));
     (1..=100_000).for_each(|key| write(key, 200_000, Some("used again".into())));
     let mut joiner = Kv::default();
-    joiner.restore(donor.snapshot())?;
+    let mut rest = Some(donor.snapshot());
+    while let Some(snapshot) = rest {
+        rest = joiner.restore(snapshot)?;
+    }
     assert_eq!(*joiner.map, *donor.map);
     assert!(joiner.map.stamp(["0"], Duration::ZERO) > Stamp::at(Duration::from_millis(5)));
     Ok(())
@@ -114,4 +117,28 @@ fn expired_keys_do_not_evict_tombstones_of_deletes() {
     }
     assert!(map.entry("deleted").is_some());
     assert_eq!((map.entries(), map.bytes()), (100_001, 0));
+}
+
+#[test]
+fn restore_removes_the_missing_keys_of_every_step() -> devts::Result {
+    let mut donor = Kv::default();
+    let mut stale = Kv::default();
+    for key in 0..10_000 {
+        let write = write_at(&donor.map, &key.to_string(), key, None);
+        if key % 1000 != 7 {
+            donor.apply_to_map(write.clone());
+        }
+        if key % 1000 != 8 {
+            stale.apply_to_map(write);
+        }
+    }
+    let mut rest = Some(donor.snapshot());
+    let mut steps = 0;
+    while let Some(snapshot) = rest {
+        rest = stale.restore(snapshot)?;
+        steps += 1;
+    }
+    assert!(*stale.map == *donor.map);
+    assert_eq!(steps, 5);
+    Ok(())
 }

@@ -1,16 +1,24 @@
 //! Quotas: a capacity for the keys with one prefix, and the index that finds the key to evict.
+//!
+//! Writes keep the index up to date. The keys that a map has when it gets a quota, or from a snapshot, are
+//! indexed in steps. Until the last step, the quota counts too few keys and evicts too few.
 
 use super::KvMap;
+use super::rows::KEYS_PER_STEP;
+use super::table::Row;
 use crate::kv::entry::Entry;
 use crate::limits::Limits;
-use indexmap::IndexMap;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Keys that are not in use may always fill this fraction of a quota, and at least this many entries.
 /// Otherwise, a quota that is full of keys in use would evict each new key before its first use.
 const RESERVE_DIVISOR: usize = 100;
 const MIN_RESERVE: usize = 2;
+/// Keys that are indexed in steps are ordered by the times of their writes in microseconds, which are below
+/// this number. Later writes are counted from here.
+const FIRST_ARRIVAL: u64 = 1 << 63;
 
 /// A capacity of their own for the keys with one prefix, at which a write evicts other keys instead of
 /// failing. See [`Kv::set_quota`](crate::Kv::set_quota) for an example.
@@ -59,10 +67,19 @@ impl Quota {
     }
 }
 
+/// Where a key is in the index of a quota.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QuotaPlace {
+    /// Identifies the quota, because the prefixes of one key differ in length.
+    prefix_len: u16,
+    class: EvictionClass,
+    arrival: u64,
+}
+
 /// The keys of one class, by the order of their arrival.
 #[derive(Clone, Debug, Default)]
 struct Group {
-    keys: BTreeMap<u64, Arc<str>>,
+    keys: BTreeSet<(u64, Arc<str>)>,
     bytes: usize,
 }
 
@@ -71,42 +88,48 @@ struct Group {
 struct Index {
     quota: Quota,
     groups: BTreeMap<EvictionClass, Group>,
-    positions: IndexMap<Arc<str>, (EvictionClass, u64)>,
     /// Counts the writes. Unlike their timestamps, this does not depend on the clocks of other nodes.
     arrivals: u64,
-    bytes: usize,
+    used: Limits,
+    /// The key at which the next step of indexing starts, or `None` if the index is complete.
+    next_step: Option<Arc<str>>,
 }
 
 impl Index {
     fn new(quota: Quota) -> Index {
-        Index { quota, groups: BTreeMap::new(), positions: IndexMap::new(), arrivals: 0, bytes: 0 }
+        let used = Limits { entries: 0, bytes: 0 };
+        Index { quota, groups: BTreeMap::new(), arrivals: FIRST_ARRIVAL, used, next_step: None }
     }
 
-    fn insert(&mut self, key: &str, entry: &Entry) {
+    fn restart(&mut self) {
+        self.next_step = Some(self.quota.prefix.as_str().into());
+    }
+
+    fn insert(&mut self, key: &Arc<str>, entry: &Entry, arrival: u64) -> QuotaPlace {
         let class = (self.quota.classify)(entry);
-        let key = Arc::<str>::from(key);
-        self.arrivals += 1;
-        self.bytes += key.len() + entry.len();
+        self.used.entries += 1;
+        self.used.bytes += key.len() + entry.len();
         let group = self.groups.entry(class).or_default();
         group.bytes += key.len() + entry.len();
-        group.keys.insert(self.arrivals, key.clone());
-        self.positions.insert(key, (class, self.arrivals));
+        group.keys.insert((arrival, key.clone()));
+        let prefix_len = u16::try_from(self.quota.prefix.len()).expect("the prefix of a key is short");
+        QuotaPlace { prefix_len, class, arrival }
     }
 
-    fn remove(&mut self, key: &str, entry: &Entry) {
-        let (class, arrival) = self.positions.swap_remove(key).expect("every value is indexed");
-        self.bytes -= key.len() + entry.len();
-        let group = self.groups.get_mut(&class).expect("groups are never removed");
+    fn remove(&mut self, key: &Arc<str>, entry: &Entry, place: QuotaPlace) {
+        self.used.entries -= 1;
+        self.used.bytes -= key.len() + entry.len();
+        let group = self.groups.get_mut(&place.class).expect("groups are never removed");
         group.bytes -= key.len() + entry.len();
-        group.keys.remove(&arrival);
+        group.keys.remove(&(place.arrival, key.clone()));
     }
 
     /// Returns the key to evict if the quota is exceeded. Writes after the arrival `spared` are exempt.
     fn victim(&self, spared: u64) -> Option<(&Arc<str>, EvictionClass)> {
         let limits = &self.quota.limits;
-        let (weight, reserve): (fn(&Group) -> usize, _) = if self.positions.len() > limits.entries {
+        let (weight, reserve): (fn(&Group) -> usize, _) = if self.used.entries > limits.entries {
             (|group| group.keys.len(), MIN_RESERVE.max(limits.entries / RESERVE_DIVISOR))
-        } else if self.bytes > limits.bytes {
+        } else if self.used.bytes > limits.bytes {
             (|group| group.bytes, limits.bytes / RESERVE_DIVISOR)
         } else {
             return None;
@@ -114,7 +137,7 @@ impl Index {
         let unused = self.groups.iter().filter(|(class, _)| !class.is_in_use);
         let takes_keys_in_use = unused.map(|(_, group)| weight(group)).sum::<usize>() <= reserve;
         let candidates = self.groups.iter().filter_map(|(class, group)| {
-            let (arrival, key) = group.keys.first_key_value().filter(|(arrival, _)| **arrival <= spared)?;
+            let (arrival, key) = group.keys.first().filter(|(arrival, _)| *arrival <= spared)?;
             let urgency = (class.is_in_use == takes_keys_in_use, weight(group), std::cmp::Reverse(*arrival));
             Some((urgency, key, *class))
         });
@@ -144,15 +167,31 @@ impl Quotas {
         Some(&self.0[self.find(key)?].quota.limits)
     }
 
-    pub(super) fn insert(&mut self, key: &str, entry: &Entry) {
-        if let Some(found) = self.find(key) {
-            self.0[found].insert(key, entry);
-        }
+    /// Indexes a write that has just arrived, if it is a value with a quota.
+    pub(super) fn insert(&mut self, key: &Arc<str>, entry: &Entry) -> Option<QuotaPlace> {
+        let index = self.index_for(key, entry)?;
+        index.arrivals += 1;
+        Some(index.insert(key, entry, index.arrivals))
     }
 
-    pub(super) fn remove(&mut self, key: &str, entry: &Entry) {
-        if let Some(found) = self.find(key) {
-            self.0[found].remove(key, entry);
+    /// Indexes an existing row by the time of its write.
+    fn reinsert(&mut self, row: &Row) -> Option<QuotaPlace> {
+        self.remove(row);
+        let (key, slot) = row;
+        let written_at = slot.entry().ttl_start().as_micros().min(FIRST_ARRIVAL.into());
+        Some(self.index_for(key, slot.entry())?.insert(key, slot.entry(), written_at as u64))
+    }
+
+    fn index_for(&mut self, key: &str, entry: &Entry) -> Option<&mut Index> {
+        let found = self.find(key).filter(|_| entry.value.is_some())?;
+        Some(&mut self.0[found])
+    }
+
+    pub(super) fn remove(&mut self, (key, slot): &Row) {
+        if let Some(place) = slot.quota_place {
+            let prefix = &key[..usize::from(place.prefix_len)];
+            let index = self.0.iter_mut().find(|index| index.quota.prefix == prefix);
+            index.expect("quotas are never removed").remove(key, slot.entry(), place);
         }
     }
 }
@@ -168,37 +207,56 @@ impl KvMap {
     /// Returns the usage of the [`Quota`] with this prefix, or `None` if this node has no such quota.
     pub fn quota_usage(&self, prefix: &str) -> Option<QuotaUsage> {
         let index = self.quotas.0.iter().find(|index| index.quota.prefix == prefix)?;
-        let used = Limits { entries: index.positions.len(), bytes: index.bytes };
-        Some(QuotaUsage { used, limits: index.quota.limits.clone() })
+        Some(QuotaUsage { used: index.used.clone(), limits: index.quota.limits.clone() })
     }
 
     /// Returns the keys and bytes that count against the limits of the map, because no quota covers them.
     pub(crate) fn usage(&self) -> Limits {
         let total = Limits { entries: self.live_keys(), bytes: self.bytes };
         self.quotas.0.iter().fold(total, |rest, index| Limits {
-            entries: rest.entries - index.positions.len(),
-            bytes: rest.bytes - index.bytes,
+            entries: rest.entries - index.used.entries,
+            bytes: rest.bytes - index.used.bytes,
         })
     }
 
+    /// Adds or replaces a quota, and takes the first step of indexing its keys.
     pub(crate) fn set_quota(&mut self, quota: Quota) {
-        self.quotas.0.retain(|index| index.quota.prefix != quota.prefix);
-        self.quotas.0.push(Index::new(quota));
-        self.quotas.0.sort_by_key(|index| std::cmp::Reverse(index.quota.prefix.len()));
-        self.reindex_quotas();
+        let indexes = &mut self.quotas.0;
+        let position = indexes.iter().position(|index| index.quota.prefix == quota.prefix);
+        let mut index =
+            position.map_or_else(|| Index::new(quota.clone()), |position| indexes.remove(position));
+        index.quota = quota;
+        index.restart();
+        indexes.push(index);
+        indexes.sort_by_key(|index| std::cmp::Reverse(index.quota.prefix.len()));
+        self.index_quotas();
     }
 
-    /// Orders the keys of all quotas by the times of their writes. A snapshot delivers them by key.
-    pub(super) fn reindex_quotas(&mut self) {
-        if self.quotas.0.is_empty() {
-            return;
+    /// Starts ordering the keys of all quotas by the times of their writes. A snapshot delivers them by key.
+    pub(crate) fn reindex_quotas(&mut self) {
+        self.quotas.0.iter_mut().for_each(Index::restart);
+        self.index_quotas();
+    }
+
+    pub(crate) fn is_indexing_quotas(&self) -> bool {
+        self.quotas.0.iter().any(|index| index.next_step.is_some())
+    }
+
+    /// Takes the next step for each quota that is being indexed.
+    pub(crate) fn index_quotas(&mut self) {
+        for number in 0..self.quotas.0.len() {
+            let Index { quota, next_step, .. } = &mut self.quotas.0[number];
+            let Some(first) = next_step.take() else { continue };
+            let mut keys =
+                self.table.keys(Bound::Included(&first)).take_while(|key| key.starts_with(&quota.prefix));
+            let positions: Vec<_> =
+                keys.by_ref().take(KEYS_PER_STEP).filter_map(|key| self.table.find(key)).collect();
+            *next_step = keys.next().cloned();
+            for position in positions {
+                let place = self.quotas.reinsert(&self.table.rows()[position]);
+                self.table.set_quota_place(position, place);
+            }
         }
-        self.quotas.0.iter_mut().for_each(|index| *index = Index::new(index.quota.clone()));
-        let entries = self.table.iter().map(|(key, slot)| (key, slot.entry()));
-        let mut covered: Vec<_> =
-            entries.filter(|(key, entry)| entry.value.is_some() && self.quotas.find(key).is_some()).collect();
-        covered.sort_by_cached_key(|(_, entry)| entry.ttl_start());
-        covered.into_iter().for_each(|(key, entry)| self.quotas.insert(key, entry));
     }
 
     pub(crate) fn has_quota_for(&self, key: &str) -> bool {
@@ -208,8 +266,8 @@ impl KvMap {
     /// Returns the key to evict if the quota of `written` is exceeded. It is never that key or a newer one.
     pub(crate) fn victim_of(&self, written: &str) -> Option<Victim> {
         let index = &self.quotas.0[self.quotas.find(written)?];
-        let (_, arrival) = index.positions.get(written)?;
-        let (key, class) = index.victim(arrival - 1)?;
+        let place = self.table.get(written)?.quota_place?;
+        let (key, class) = index.victim(place.arrival.checked_sub(1)?)?;
         Some(Victim { key: key.to_string(), prefix: index.quota.prefix.clone(), is_in_use: class.is_in_use })
     }
 }

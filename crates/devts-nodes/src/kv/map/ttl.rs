@@ -2,10 +2,11 @@
 //! part of snapshots, digests or comparisons.
 
 use super::KvMap;
-use super::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use super::deadlines::{Deadline, DeadlineSource};
 use crate::kv::entry::Entry;
 use crate::kv::version::Version;
 use devts::Cluster;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,17 +29,6 @@ impl KvMap {
     /// The result is zero in the short time between the deadline and the removal of the entry.
     pub fn remaining_ttl(&self, key: &str, node: &Cluster) -> Option<Duration> {
         self.entry_with_ttl(key, node.now())?.1
-    }
-
-    /// Returns the remaining TTL of an entry for a snapshot. An entry without a deadline has its full TTL
-    /// left.
-    pub(crate) fn countdown(&self, key: &str, entry: &Entry, now: Duration) -> RemainingTtl {
-        match self.deadline(key, entry.version) {
-            Some(deadline) => deadline.remaining(now),
-            None => {
-                RemainingTtl { time: entry.lifetime().unwrap_or_default(), source: DeadlineSource::Assumed }
-            }
-        }
     }
 
     /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
@@ -74,10 +64,12 @@ impl KvMap {
         });
     }
 
-    /// Returns the entries that have a TTL but no deadline.
-    pub(crate) fn missing_deadlines(&self) -> impl Iterator<Item = (&Arc<str>, &Entry, Duration)> {
-        let missing = self.table.iter().filter(|(_, slot)| slot.deadline().is_none());
-        missing.filter_map(|(key, slot)| Some((key, slot.entry(), slot.entry().lifetime()?)))
+    /// Returns the keys in a range of positions that have a TTL but no deadline. The positions are below
+    /// [`KvMap::entries`], and stable while no key is removed.
+    pub(crate) fn missing_deadlines(&self, positions: Range<usize>) -> Vec<Arc<str>> {
+        let rows = positions.map_while(|position| self.table.rows().get(position));
+        let missing = rows.filter(|(_, slot)| slot.deadline().is_none() && slot.entry().lifetime().is_some());
+        missing.map(|(key, _)| key.clone()).collect()
     }
 
     /// Returns the entries whose deadlines are not armed yet.

@@ -4,6 +4,7 @@
 //! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
 use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use crate::kv::map::rows::KEYS_PER_STEP;
 use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::version::Version;
@@ -46,7 +47,7 @@ impl Kv {
 
     fn check_next_batch(&mut self, peers: VecDeque<NodeId>, cx: &mut Context<Self>) {
         if peers.is_empty() {
-            let unarmed: Vec<_> = self.map.unarmed().collect();
+            let unarmed: Vec<_> = self.map.unarmed().take(KEYS_PER_STEP).collect();
             unarmed.iter().for_each(|(key, version)| self.map.arm_deadline(key, *version, &[]));
         }
         let mut bytes = 0;

@@ -12,6 +12,7 @@ use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
 use crate::kv::map::Write;
 use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
+use crate::kv::map::rows::KEYS_PER_STEP;
 use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::snapshot::{Countdown, Countdowns};
@@ -92,23 +93,33 @@ impl Kv {
         self.map.remaining_ttl(key, cx)
     }
 
-    /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
-    pub(crate) fn resume_countdowns(&mut self, has_just_joined: bool) {
-        let Some(cluster) = self.notifier.cluster.clone() else { return }; // `joined` calls this again
-        for countdowns in std::mem::take(&mut self.expiry.received) {
-            self.adopt_countdowns(countdowns, &cluster);
+    /// Gives every entry with a TTL a deadline, once the node has joined and has a clock.
+    pub(crate) async fn resume_countdowns(&mut self, cluster: &Cluster) {
+        // Other tasks of the runtime get a chance between the steps.
+        for (step, countdowns) in std::mem::take(&mut self.expiry.received).into_iter().enumerate() {
+            if step > 0 {
+                cluster.sleep(Duration::ZERO).await;
+            }
+            self.adopt_countdowns(countdowns);
         }
-        self.estimate_missing_deadlines(
-            has_just_joined && self.longer_running_nodes(&cluster) == 0,
-            &cluster,
-        );
+        let is_first_node = self.longer_running_nodes(cluster) == 0;
+        for first in (0..self.map.entries()).step_by(KEYS_PER_STEP) {
+            let missing = self.map.missing_deadlines(first..first + KEYS_PER_STEP);
+            if first > 0 && !missing.is_empty() {
+                cluster.sleep(Duration::ZERO).await;
+            }
+            missing.iter().for_each(|key| self.estimate_deadline(key, is_first_node));
+        }
     }
 
-    fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
+    /// Converts countdowns to deadlines, or keeps them until the node has joined.
+    pub(crate) fn adopt_countdowns(&mut self, countdowns: Countdowns) {
+        let Some(cluster) = &self.notifier.cluster else { return self.expiry.received.push(countdowns) };
+        let Countdowns { clocks, entries } = countdowns;
         // A donor's snapshot is fresh. One with this node's id comes from its disk, and only the wall clock
         // knows how long the node was down.
-        let is_from_disk = node == cluster.id().get();
-        let downtime = if is_from_disk { cluster.wall().saturating_sub(wall) } else { Duration::ZERO };
+        let is_from_disk = clocks.node == cluster.id().get();
+        let downtime = if is_from_disk { cluster.wall().saturating_sub(clocks.wall) } else { Duration::ZERO };
         let now = cluster.now();
         for Countdown { key, version, remaining: RemainingTtl { time, source } } in entries {
             let source = if is_from_disk { source.max(DeadlineSource::Estimated) } else { source };
@@ -117,23 +128,25 @@ impl Kv {
         }
     }
 
-    /// Estimates the missing deadlines from the timestamps of the writes.
+    /// Estimates the deadline of a key from the timestamp of its write, if it needs one. Before the join,
+    /// that is left to [`Kv::resume_countdowns`].
     ///
     /// Another node's clock may be wrong, so its writes get up to their full TTL again. The exception is
     /// `is_first_node`: this node has just started as the longest-running one, so no member can know better.
-    fn estimate_missing_deadlines(&mut self, is_first_node: bool, cluster: &Cluster) {
-        let now = cluster.now();
-        let wall = cluster.wall();
-        let estimates = self.map.missing_deadlines().map(|(key, entry, ttl)| {
-            let is_own_write = entry.version.node == cluster.id().get();
-            let source = if is_own_write { DeadlineSource::Estimated } else { DeadlineSource::Assumed };
-            let skew = if is_first_node || is_own_write { Duration::ZERO } else { ASSUMED_CLOCK_SKEW };
-            let remaining = entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
-            (key.clone(), entry.version, Deadline::new(source, now.saturating_add(remaining.min(ttl))))
-        });
-        for (key, version, deadline) in estimates.collect::<Vec<_>>() {
-            self.map.offer_deadline(&key, version, deadline);
-        }
+    pub(crate) fn estimate_deadline(&mut self, key: &str, is_first_node: bool) {
+        let Some(cluster) = &self.notifier.cluster else { return };
+        let Some(entry) = self.map.entry(key) else { return };
+        let version = entry.version;
+        let Some(ttl) = entry.lifetime().filter(|_| self.map.deadline(key, version).is_none()) else {
+            return;
+        };
+        let is_own_write = version.node == cluster.id().get();
+        let source = if is_own_write { DeadlineSource::Estimated } else { DeadlineSource::Assumed };
+        let skew = if is_first_node || is_own_write { Duration::ZERO } else { ASSUMED_CLOCK_SKEW };
+        let remaining =
+            entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(cluster.wall());
+        let deadline = Deadline::new(source, cluster.now().saturating_add(remaining.min(ttl)));
+        self.map.offer_deadline(key, version, deadline);
     }
 
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
