@@ -13,6 +13,8 @@ use std::sync::Arc;
 /// The state is written and fsynced in chunks of this size. A concurrent fsync of the journal may have to
 /// wait for all pending writes, so a large unsynced checkpoint would delay commits.
 const CHUNK: usize = 8 << 20;
+/// The size of one write. An allocator would retain a buffer for a whole chunk, once for each disk thread.
+const BUFFER: usize = 256 << 10;
 
 /// A checkpoint that has been started, but not written yet.
 ///
@@ -98,10 +100,13 @@ impl Payload<'_> {
                 "the state exceeds the checkpoint limit of 4 GiB",
             ));
         }
-        for bytes in bytes.chunks(CHUNK) {
-            if self.chunk.len() >= CHUNK {
+        for bytes in bytes.chunks(BUFFER) {
+            if self.chunk.len() + bytes.len() > BUFFER {
+                let chunks_before = self.written / CHUNK;
                 self.write()?;
-                self.file.sync()?;
+                if self.written / CHUNK > chunks_before {
+                    self.file.sync()?;
+                }
             }
             self.chunk.extend_from_slice(bytes);
         }
