@@ -94,6 +94,7 @@ fn futures_of_a_machine(store: &StoreHandle<Counter>) {
     send(store.read(|_| 1));
     send(store.read_local(|_| 1));
     send(store.observe(|_| 1));
+    send(store.observe_key("", |_| 1));
 }
 
 fn futures_of_a_process(process: &devts::Process, services: &nodes::Services) {

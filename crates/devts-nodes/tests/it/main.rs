@@ -71,6 +71,7 @@ mod store_machine;
 mod store_mistakes;
 mod store_mixed_versions;
 mod store_names;
+mod store_observers;
 mod store_recovery;
 mod store_runs;
 mod store_scaling;

@@ -29,7 +29,7 @@ impl<'de> Deserialize<'de> for Proposal {
                 let term = if let Precondition::Version(term) = precondition { term } else { NO_TERM };
                 Proposal::Command(Command { term, payload })
             }
-            write => Proposal::Write(write),
+            write => write.into(),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use super::lease_builder::LeaseBuilder;
 use super::node::Store;
+use crate::hash::hash_bytes;
 use crate::store::client::Client;
 use crate::store::error::StoreError;
 use crate::store::lease::LeaseClient;
@@ -329,8 +330,8 @@ impl<M: Machine> StoreHandle<M> {
     /// change.
     ///
     /// Intermediate values may be skipped when commands arrive quickly, but the latest value is always
-    /// delivered. The closure runs after every batch of writes and blocks the node, so keep it short. If it
-    /// panics later, the stream ends.
+    /// delivered. The closure runs after every batch of commands and blocks the node, so keep it short. If it
+    /// panics later, the stream ends. For many observers, use [`StoreHandle::observe_key`].
     ///
     /// # Errors
     ///
@@ -344,7 +345,55 @@ impl<M: Machine> StoreHandle<M> {
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&M) -> T + Send + 'static,
     {
-        self.client.observe(move |state| project(downcast_state(state))).await
+        self.client.observe(None, move |state| project(downcast_state(state))).await
+    }
+
+    /// Like [`StoreHandle::observe`], for a value that depends only on the part of the state with this key.
+    ///
+    /// The closure does not run after commands that [mark](crate::store::At::mark_changed) only other keys as
+    /// changed. The cost of a command is then independent of how many other keys are observed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_nodes::store::{At, Machine, StoreHandle};
+    /// # use std::collections::BTreeMap;
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Likes(BTreeMap<String, u64>);
+    ///
+    /// impl Machine for Likes {
+    ///     const NAME: &'static str = "likes";
+    ///     type Command = String;
+    ///     type Reply = ();
+    ///
+    ///     fn apply(&mut self, post: String, at: &mut At) {
+    ///         at.mark_changed(&post);
+    ///         *self.0.entry(post).or_default() += 1;
+    ///     }
+    /// }
+    ///
+    /// # async fn example(likes: StoreHandle<Likes>) -> devts::Result {
+    /// let mut counts = likes.observe_key("post/7", |likes| likes.0.get("post/7").copied()).await?;
+    /// while let Some(count) = counts.next().await {
+    ///     println!("{count:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`StoreHandle::observe`].
+    pub async fn observe_key<T, F>(&self, key: &str, project: F) -> Result<Feed<T>, StoreError>
+    where
+        T: Clone + PartialEq + Send + 'static,
+        F: Fn(&M) -> T + Send + 'static,
+    {
+        let scope = Some(hash_bytes(key.as_bytes()));
+        self.client.observe(scope, move |state| project(downcast_state(state))).await
     }
 }
 

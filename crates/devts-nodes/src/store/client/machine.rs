@@ -5,6 +5,7 @@ use crate::limits::VALUE_MAX;
 use crate::network::scale_timeout;
 use crate::store::error::StoreError;
 use crate::store::machine::erased::{AnyMachine, AnyReply};
+use crate::store::machine::observers::{Observer, Scope};
 use crate::store::server::Server;
 use crate::store::server::machine::admission::{Admission, Call};
 use crate::store::server::machine::polling::CanDecodeQuery;
@@ -19,6 +20,31 @@ use std::time::Duration;
 const OBSERVER_BUFFER: usize = 16;
 /// The timeout of one query that checks whether a peer can decode a command.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Sends the distinct values that a closure derives from the state.
+struct Projection<T, F> {
+    closure: F,
+    last: T,
+    values: FeedSender<T>,
+}
+
+impl<T, F> Observer for Projection<T, F>
+where
+    T: Clone + PartialEq + Send + 'static,
+    F: Fn(&dyn AnyMachine) -> T + Send,
+{
+    fn observe(&mut self, state: &dyn AnyMachine) {
+        let new = (self.closure)(state);
+        if new != self.last {
+            self.last = new;
+            self.values.send(self.last.clone());
+        }
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.values.subscribers() > 0
+    }
+}
 
 impl Client {
     /// Submits a command of the machine `name`, and waits until this node has applied it.
@@ -145,7 +171,7 @@ impl Client {
     }
 
     /// Streams the distinct values of a projection of the local state.
-    pub(crate) async fn observe<T, F>(&self, closure: F) -> Result<Feed<T>, StoreError>
+    pub(crate) async fn observe<T, F>(&self, scope: Scope, closure: F) -> Result<Feed<T>, StoreError>
     where
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&dyn AnyMachine) -> T + Send + 'static,
@@ -154,20 +180,12 @@ impl Client {
         let observe = move |server: &mut Server| {
             let values = FeedSender::new(OBSERVER_BUFFER);
             let feed = values.subscribe(&node);
-            let mut last = server.machine().read(|state| {
+            let last = server.machine().read(|state| {
                 let first = closure(state);
                 values.send(first.clone());
                 first
             })?;
-            let observer = move |state: &dyn AnyMachine| {
-                let new = closure(state);
-                if new != last {
-                    last = new;
-                    values.send(last.clone());
-                }
-                values.subscribers() > 0
-            };
-            server.machine().add_observer(Box::new(observer), &node);
+            server.machine().add_observer(scope, Box::new(Projection { closure, last, values }));
             Ok(feed)
         };
         self.read_monotonic(observe).await?

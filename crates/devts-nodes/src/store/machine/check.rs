@@ -4,7 +4,7 @@
 use super::Machine;
 use super::digest::Digest;
 use super::erased::{AnyReply, downcast_state};
-use super::replay::{DecodedMachine, Input};
+use super::replay::{DecodedMachine, Effects, Input};
 use super::timers::PendingTimers;
 use crate::hash::{hash_bytes, hash_words};
 use crate::store::error::StoreError;
@@ -133,7 +133,7 @@ impl<M: Machine> Verifier for Check<M> {
         let result = result(downcast_state::<M>(&*machine.state), &machine.timers, reply);
         if !record.results.contains_key(&index) {
             let Record { model, model_timers, .. } = &mut *record;
-            let Ok((reply, _)) = input.apply_to(model, model_timers) else { return };
+            let Ok(Effects { reply, .. }) = input.apply_to(model, model_timers) else { return };
             let expected = self::result(model, model_timers, &*reply);
             record.results.insert(index, expected);
             let seen_at_start = record.seen_at_start.get(&id).copied();

@@ -11,6 +11,7 @@
 use super::digest::Digest;
 use super::erased::MachineType;
 use super::filter::Field;
+use crate::store::storage::encoded::freed_in_steps;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +102,7 @@ fn hide_without_loss(
         }
         is_wanted
     };
-    let encoded = (machine_type.decode)(state, &hides).ok()?.encode().ok()?;
+    let encoded = (machine_type.decode)(state, &hides).ok()?.encode().map(freed_in_steps).ok()?;
     let hidden = hidden.into_inner();
     (Digest::of(&encoded).content == digest.content && !hidden.0.is_empty()).then_some(hidden)
 }

@@ -57,7 +57,9 @@ pub(super) fn decode_hiding<T: DeserializeOwned>(
 
 /// Encodes a value without verifying that it round-trips.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
-    guard(|| to_cbor_unchecked(value).map_err(|error| error.to_string())).map(Bytes::from)
+    let bytes = guard(|| to_cbor_unchecked(value).map_err(|error| error.to_string()))?;
+    // Commands and states stay in memory for long, so they must not keep the spare capacity of their buffer.
+    Ok(bytes.into_boxed_slice().into())
 }
 
 /// Encodes a user's value, and fails unless other nodes will decode it unchanged.

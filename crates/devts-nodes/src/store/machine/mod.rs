@@ -13,12 +13,13 @@ pub(crate) mod fields;
 mod filter;
 pub(crate) mod format;
 mod head;
+pub(crate) mod observers;
 pub(crate) mod replay;
 pub(crate) mod running;
 pub(crate) mod served;
 pub(crate) mod timers;
 
-use crate::hash::hash_words;
+use crate::hash::{hash_bytes, hash_words};
 use devts::Cluster;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -173,6 +174,8 @@ pub struct At {
     pub(crate) refusals: Refusals,
     /// The type of the commands in `timers`. In a unit test, the first use of the timers determines it.
     pub(crate) command_type: Option<TypeId>,
+    /// The hashes of the keys that the command has marked as changed.
+    changed: Vec<u64>,
 }
 
 impl fmt::Debug for At {
@@ -216,7 +219,15 @@ impl At {
 
     fn seeded(index: u64, time: Duration, random: u64) -> At {
         let timers = PendingTimers::default();
-        At { index, time, random, timers, refusals: Refusals::default(), command_type: None }
+        At {
+            index,
+            time,
+            random,
+            timers,
+            refusals: Refusals::default(),
+            command_type: None,
+            changed: Vec::new(),
+        }
     }
 
     /// Returns the command's index in the Raft log. Indexes are unique and increasing, so they make good ids.
@@ -239,6 +250,16 @@ impl At {
     pub fn random(&mut self) -> u64 {
         self.random = hash_words(&[self.random]);
         self.random
+    }
+
+    /// Declares that this command changes the part of the state that has this key, so that the
+    /// [observers of other keys](super::StoreHandle::observe_key) need not run.
+    ///
+    /// The machine chooses its keys. A command that marks one must mark every key whose part it changes. A
+    /// command that marks none runs all observers. Marks are not stored, so any release can add or change
+    /// them. See [`StoreHandle::observe_key`](super::StoreHandle::observe_key) for an example.
+    pub fn mark_changed(&mut self, key: &str) {
+        self.changed.push(hash_bytes(key.as_bytes()));
     }
 }
 

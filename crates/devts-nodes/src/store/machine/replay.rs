@@ -59,22 +59,23 @@ impl Input {
         &self,
         state: &mut dyn AnyMachine,
         timers: &mut PendingTimers,
-    ) -> Result<(Box<dyn AnyReply>, Refusals), String> {
+    ) -> Result<Effects, String> {
         let Some(command) = self.command.clone().or_else(|| timers.take_due(self.time)) else {
-            return Ok((Box::new(()), Refusals::default()));
+            return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
         };
         let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
         let reply = state.apply_encoded(&command, &mut at);
         *timers = at.timers;
-        Ok((reply?, at.refusals))
+        Ok(Effects { reply: reply?, refusals: at.refusals, changed: at.changed })
     }
 }
 
-/// A command or a tick that was applied.
-pub(crate) struct AppliedCommand {
-    pub(crate) input: Input,
+/// What a command or a tick produces beside the new state.
+pub(crate) struct Effects {
     pub(crate) reply: Box<dyn AnyReply>,
     pub(crate) refusals: Refusals,
+    /// The hashes of the keys that it has marked as changed.
+    pub(crate) changed: Vec<u64>,
 }
 
 impl DecodedMachine {
@@ -85,7 +86,7 @@ impl DecodedMachine {
     }
 
     pub(super) fn encode(&self) -> Result<EncodedState, String> {
-        Ok(EncodedState { state: self.state.encode()?, timers: self.timers.clone() })
+        Ok(EncodedState { state: freed_in_steps(self.state.encode()?), timers: self.timers.clone() })
     }
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
@@ -125,7 +126,7 @@ impl DecodedMachine {
     ///
     /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
     fn base_with_new_fields(&self, base: &BaseState, in_use: FieldSet) -> Option<BaseState> {
-        let written = self.state.encode().ok()?;
+        let written = freed_in_steps(self.state.encode().ok()?);
         // The common case is an unchanged type, which must not cost further passes over a large state.
         if written.len() == base.state.len() {
             return None;
@@ -174,7 +175,7 @@ impl DecodedMachine {
     }
 
     /// Applies the command or the tick in the log entry at `index`.
-    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<AppliedCommand, String> {
+    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<(Input, Effects), String> {
         let applied = guard(|| {
             let (id, time, command) = match Codec::Cbor.decode(value) {
                 Ok(CommandEnvelope::Command { id, time, command }) => (id, time, Some(command)),
@@ -183,8 +184,8 @@ impl DecodedMachine {
             };
             self.time = self.time.max(time);
             let input = Input { id, index, time: self.time, command };
-            let (reply, refusals) = input.apply_to(&mut *self.state, &mut self.timers)?;
-            Ok(AppliedCommand { input, reply, refusals })
+            let effects = input.apply_to(&mut *self.state, &mut self.timers)?;
+            Ok((input, effects))
         });
         applied.map_err(|why| {
             format!(
@@ -270,7 +271,10 @@ fn decode_with_fields(
 
 /// Encodes a state and frees it.
 fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
-    state.encode().map(freed_in_steps)
+    let bytes = state.encode();
+    // A lasting allocation after those of the state could keep the allocator from releasing their memory.
+    drop(state);
+    bytes.map(freed_in_steps)
 }
 
 #[cfg(test)]

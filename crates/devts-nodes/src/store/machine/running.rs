@@ -5,8 +5,9 @@ use super::check::Verifier;
 use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
 use super::digest::Sample;
 use super::erased::{AnyMachine, AnyReply, MachineType};
-use super::format::{catch, guard};
-use super::replay::{AppliedCommand, Compacted, DecodedMachine, compact, not_reproduced};
+use super::format::catch;
+use super::observers::{Observer, Observers, Scope};
+use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
 use super::served::ServedState;
 use super::timers::PendingTimers;
 use crate::hash::hash_bytes;
@@ -20,9 +21,6 @@ use devts::toolkit::warn_throttled;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Called with each new state. Returns false once its feed has been dropped.
-pub(crate) type Observer = Box<dyn FnMut(&dyn AnyMachine) -> bool + Send>;
 
 /// The state that serves reads, with its pending commands, observers and compactions.
 pub(crate) struct RunningMachine {
@@ -38,7 +36,7 @@ pub(crate) struct RunningMachine {
     /// The schema fingerprints of the commands and of the state.
     fingerprints: [u64; 2],
     callers: Callers<Box<dyn AnyReply>>,
-    observers: Vec<Observer>,
+    observers: Observers,
     /// The highest log index that local readers and observers have seen.
     observed_index: u64,
     /// How many timers the commands that this node has applied could not set.
@@ -71,7 +69,7 @@ impl RunningMachine {
             is_compacting: false,
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
-            observers: Vec::new(),
+            observers: Observers::default(),
             observed_index: 0,
             refused_timers: 0,
             check: None,
@@ -161,7 +159,7 @@ impl RunningMachine {
     ) -> Result<(), String> {
         let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
-        let AppliedCommand { input, reply, refusals } =
+        let (input, Effects { reply, refusals, changed }) =
             self.running.apply(applied.position.index, payload)?;
         if let Some(check) = &self.check {
             check.applied(&input, &self.running, &*reply);
@@ -172,6 +170,7 @@ impl RunningMachine {
             warn_throttled(node, module_path!(), "refused timer", text);
         }
         self.callers.end(input.id, Ok(reply));
+        self.observers.mark_changed(&changed);
         self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
         Ok(())
     }
@@ -180,6 +179,7 @@ impl RunningMachine {
     pub(crate) fn restore(&mut self, loaded: DecodedMachine, node: &Cluster) {
         self.callers.on_snapshot_restored();
         self.restores += 1;
+        self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);
         discard(node, std::mem::replace(&mut self.running, loaded));
     }
@@ -194,14 +194,15 @@ impl RunningMachine {
     pub(crate) fn notify_observers_at(&mut self, applied: u64, node: &Cluster) {
         if applied > self.observed_index {
             self.observed_index = applied;
-            self.notify(node);
+            self.observers.notify(&*self.running.state, |why| {
+                let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
+                warn_throttled(node, module_path!(), "observer", text);
+            });
         }
     }
 
-    /// Adds an observer, and removes those whose feed has been dropped.
-    pub(crate) fn add_observer(&mut self, observer: Observer, node: &Cluster) {
-        self.notify(node);
-        self.observers.push(observer);
+    pub(crate) fn add_observer(&mut self, scope: Scope, observer: Box<dyn Observer>) {
+        self.observers.add(scope, observer);
     }
 
     /// Starts a compaction if one is due and none is running. The caller runs the closure on another thread.
@@ -262,15 +263,5 @@ impl RunningMachine {
             warn_throttled(node, module_path!(), "full", text);
         }
         Some(base)
-    }
-
-    fn notify(&mut self, node: &Cluster) {
-        self.observers.retain_mut(|observer| {
-            guard(|| Ok(observer(&*self.running.state))).unwrap_or_else(|why| {
-                let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
-                warn_throttled(node, module_path!(), "observer", text);
-                false
-            })
-        });
     }
 }

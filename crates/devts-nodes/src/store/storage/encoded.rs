@@ -15,6 +15,9 @@ const FREE_STEP: usize = 16 << 20;
 
 /// Wraps a large buffer so that it is freed in steps. Freeing a gibibyte at once blocks the allocations of
 /// other threads for about 100 ms.
+///
+/// The last step leaves a single byte. When glibc frees a large buffer, it raises the amount of free memory
+/// that each thread's arena retains to twice that size. Shrinking a buffer has no such effect.
 pub(crate) fn freed_in_steps(bytes: Bytes) -> Bytes {
     Bytes::from_owner(FreedInSteps(bytes.into()))
 }
@@ -29,8 +32,8 @@ impl AsRef<[u8]> for FreedInSteps {
 
 impl Drop for FreedInSteps {
     fn drop(&mut self) {
-        while self.0.len() > FREE_STEP {
-            self.0.truncate(self.0.len() - FREE_STEP);
+        while self.0.len() > 1 {
+            self.0.truncate(self.0.len().saturating_sub(FREE_STEP).max(1));
             self.0.shrink_to_fit();
         }
     }

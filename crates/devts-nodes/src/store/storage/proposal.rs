@@ -9,7 +9,8 @@ const COMMAND_OVERHEAD: usize = 40;
 /// The payload of a log entry. Its encoding is in `compat/store/proposal.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Proposal {
-    Write(Write),
+    /// Boxed, so that each of the many commands in a log does not take the size of a write.
+    Write(Box<Write>),
     Command(Command),
 }
 
@@ -35,6 +36,6 @@ impl Proposal {
 
 impl From<Write> for Proposal {
     fn from(write: Write) -> Proposal {
-        Proposal::Write(write)
+        Proposal::Write(Box::new(write))
     }
 }

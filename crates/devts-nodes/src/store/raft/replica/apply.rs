@@ -96,7 +96,7 @@ fn apply(map: &mut Map, proposal: Proposal, position: Position) -> Effect {
     match proposal {
         Proposal::Write(write) => {
             let outcome = map.apply(&write, position.index);
-            Effect::Write(write, outcome)
+            Effect::Write(*write, outcome)
         }
         Proposal::Command(Command { term, .. }) if term != position.term => Effect::None,
         Proposal::Command(Command { payload, .. }) => {
