@@ -1,6 +1,6 @@
-//! Tests that a delayed job does not start early.
+//! Tests that a delayed job starts neither early nor late.
 
-use crate::queue::{Instances, drained, jobs, node, scenario};
+use crate::queue::{Instances, drained, jobs, node, queues, scenario};
 use devts::Result;
 use devts::sim::{Fault, MachineId, Shared};
 use std::time::Duration;
@@ -36,5 +36,24 @@ fn job_that_is_pushed_over_a_slow_link_does_not_start_early() {
         }
         run.sleep(10 * SECOND).await;
         assert_never_early(&run, 10 * SECOND).await
+    });
+}
+
+#[test]
+fn distant_job_starts_on_time_although_the_clocks_jump_towards_it() {
+    scenario(25, async |run| {
+        let started = Shared::<Duration>::default();
+        let recorded = started.clone();
+        let store = queues(&run, 1).store().clone();
+        jobs(&run, 1).workers(1, async move |_| recorded.set(store.time().await.unwrap()));
+        run.sleep(3 * SECOND).await;
+        let due = queues(&run, 1).store().time().await? + 3600 * SECOND;
+        jobs(&run, 1).push(0).delay(3600 * SECOND).await?;
+        run.sleep(3 * SECOND).await;
+        (0..3).try_for_each(|at| run.apply(&Fault::WallJump { node: MachineId(at), by_ms: 3_590_500 }))?;
+        drained(&run).await;
+        let error = started.get().abs_diff(due);
+        assert!(error < SECOND / 5, "the job started {error:?} from its due time");
+        Ok(())
     });
 }

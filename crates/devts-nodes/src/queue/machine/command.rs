@@ -33,6 +33,25 @@ pub(crate) enum Operation {
     Raise { queue: String, capacity: Capacity },
 }
 
+impl Operation {
+    pub(super) fn queue(&self) -> &str {
+        match self {
+            Operation::Push { queue, .. }
+            | Operation::Exchange { queue, .. }
+            | Operation::Expire { queue, .. }
+            | Operation::RetryDead { queue, .. }
+            | Operation::DeleteDead { queue, .. }
+            | Operation::RetryWaiting { queue, .. }
+            | Operation::DeleteWaiting { queue, .. }
+            | Operation::Advance { queue, .. }
+            | Operation::PushAll { queue, .. }
+            | Operation::LimitedExchange { queue, .. }
+            | Operation::RemoveDead { queue, .. }
+            | Operation::Raise { queue, .. } => queue,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NewJob {
     pub(crate) payload: Bytes,

@@ -4,6 +4,8 @@
 
 use crate::queue::report::QueueStats;
 use devts::Cluster;
+use devts::toolkit::extension;
+use std::sync::{Mutex, PoisonError};
 
 struct Gauge {
     /// The names of the total and of the series for each queue.
@@ -77,10 +79,24 @@ const GAUGES: [Gauge; 10] = [
     },
 ];
 
-pub(super) fn publish(node: &Cluster, queues: &[QueueStats]) {
+/// The statistics that a node has last published.
+#[derive(Default)]
+struct Published(Mutex<Option<Vec<QueueStats>>>);
+
+/// Sets the gauges that have changed. Setting one copies the names of all queues, and comparing is far
+/// cheaper.
+pub(super) fn publish(node: &Cluster, queues: Vec<QueueStats>) {
+    let published = extension::<Published>(node);
+    let mut published = published.0.lock().unwrap_or_else(PoisonError::into_inner);
     for Gauge { names: [total, per_queue], text, value, combine } in GAUGES {
-        node.set_gauge(total, text, queues.iter().map(value).fold(0, combine));
-        let series = queues.iter().map(|queue| (queue.name.as_str(), value(queue)));
-        node.set_labeled_gauge(per_queue, text, "queue", series);
+        if published.as_ref().is_none_or(|before| series(before, value).ne(series(&queues, value))) {
+            node.set_gauge(total, text, queues.iter().map(value).fold(0, combine));
+            node.set_labeled_gauge(per_queue, text, "queue", series(&queues, value));
+        }
     }
+    *published = Some(queues);
+}
+
+fn series(queues: &[QueueStats], value: fn(&QueueStats) -> u64) -> impl Iterator<Item = (&str, u64)> {
+    queues.iter().map(move |queue| (queue.name.as_str(), value(queue)))
 }

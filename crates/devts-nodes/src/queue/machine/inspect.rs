@@ -2,11 +2,10 @@
 
 use super::Queues;
 use super::command::RunLimits;
-use super::jobs::{Jobs, State};
-use super::state::{Holder, QueueState, millis};
-use crate::queue::capacity::{Amount, Usage};
+use super::job::State;
+use super::state::{QueueState, millis};
+use crate::queue::capacity::Usage;
 use crate::queue::header::content;
-use crate::queue::limits::QUEUE_BYTES;
 use crate::queue::report::{DeadJob, JobId, QueueStats};
 use devts::NodeId;
 use devts::toolkit::to_cbor_unchecked;
@@ -52,33 +51,8 @@ impl Queues {
         self.queues.get(queue).map_or(0, elsewhere)
     }
 
-    pub(crate) fn holders(&self, queue: &str) -> BTreeMap<u64, Holder> {
-        self.queues.get(queue).map(|queue| queue.holders.clone()).unwrap_or_default()
-    }
-
-    /// Returns how far a queue's time is ahead of the store's, or `None` if no job depends on that time.
-    pub(crate) fn offset_in_use(&self, queue: &str) -> Option<u64> {
-        let queue = self.queues.get(queue)?;
-        (queue.jobs.len() > queue.jobs.dead().len() as u64).then_some(queue.offset)
-    }
-
     pub(crate) fn usage(&self, name: &str) -> Usage {
-        let amount = |measure: fn(&Jobs) -> (u64, u64)| {
-            let others = self.queues.iter().filter(|(other, _)| *other != name);
-            let sizes = others.map(|(_, queue)| measure(&queue.jobs).1).filter(|bytes| *bytes > 0);
-            let (jobs, bytes) = self.queues.get(name).map(|queue| measure(&queue.jobs)).unwrap_or_default();
-            let shared_by_others = sizes.clone().map(|bytes| bytes.min(QUEUE_BYTES)).sum();
-            Amount { jobs, bytes, others: sizes.count() as u64, shared_by_others }
-        };
-        Usage {
-            unfinished: amount(|jobs| {
-                (jobs.len() - jobs.dead().len() as u64, jobs.bytes() - jobs.dead_bytes())
-            }),
-            dead: amount(|jobs| (jobs.dead().len() as u64, jobs.dead_bytes())),
-            running: self.queues.get(name).map_or(0, |queue| queue.jobs.count_running()),
-            total_bytes: self.queues.values().map(|queue| queue.jobs.bytes()).sum(),
-            raised: self.queues.get(name).and_then(|queue| queue.raised),
-        }
+        self.queues.usage(name)
     }
 
     /// Returns the time of the store at which the oldest dead letter of a queue died.

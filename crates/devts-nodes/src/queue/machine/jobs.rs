@@ -4,117 +4,22 @@
 //! changes only by being removed and inserted again.
 
 use super::command::RunLimits;
-use super::waiting::{Place, Waiting};
+use super::job::{Job, State};
+use super::slot::Slot;
+use super::timeline::Place;
+use super::waiting::Waiting;
 use crate::queue::header::Lane;
 use crate::queue::report::JobId;
-use bytes::Bytes;
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use siphasher::sip::SipHasher13;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What a job is charged beyond its payload and key. It covers the other fields and an error message, so a
-/// failure never needs space that the push has not reserved. Changing it would change what `Push` does.
-const OVERHEAD: usize = 512;
-
-/// Returns the size of a job, as it counts towards the limits.
-pub(crate) fn weight(payload: &[u8], key: &str) -> u64 {
-    (payload.len() + key.len() + OVERHEAD) as u64
-}
-
-/// How many jobs one job can push in bulk, and what it is charged for each. Changing either would change what
-/// `PushAll` does.
-pub(crate) const MAX_CHILDREN: usize = 3_000_000;
-const CHILD_BYTES: u64 = 16;
-
-/// The jobs that a job has pushed in bulk, by their marks.
-type Children = BTreeMap<u64, JobId>;
-
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
-
-/// A stored job. Times are in milliseconds since the Unix epoch. The times of a push and of a death are those
-/// of the store, and all others are those of the queue.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Job {
-    pub(super) payload: Bytes,
-    /// The deduplication key, or empty.
-    pub(super) key: String,
-    pub(super) pushed: u64,
-    pub(super) state: State,
-    /// The attempts in which the handler failed.
-    pub(super) failures: u32,
-    /// The attempts whose worker stopped renewing its claim.
-    pub(super) losses: u32,
-    /// The attempts whose worker could not decode the payload.
-    pub(super) rejections: u32,
-    /// Why the last attempt did not complete.
-    pub(super) error: String,
-    /// Whether the job waits while another one with its key is running.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) is_exclusive: bool,
-    /// Whether the job ends with its current attempt, because it was replaced or an earlier run has completed
-    /// it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) is_replaced: bool,
-    #[serde(default, skip_serializing_if = "is_default")]
-    children: Option<Box<Children>>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum State {
-    Waiting { due: u64 },
-    Running { worker: u64, claim: u64, due: u64, since: u64 },
-    Dead { since: u64 },
-}
-
-impl Job {
-    pub(super) fn new(payload: Bytes, key: String, pushed: u64, due: u64) -> Job {
-        Job {
-            payload,
-            key,
-            pushed,
-            state: State::Waiting { due },
-            failures: 0,
-            losses: 0,
-            rejections: 0,
-            error: String::new(),
-            is_exclusive: false,
-            is_replaced: false,
-            children: None,
-        }
-    }
-
-    pub(super) fn weight(&self) -> u64 {
-        weight(&self.payload, &self.key) + self.count_children() as u64 * CHILD_BYTES
-    }
-
-    pub(super) fn count_children(&self) -> usize {
-        self.children.as_ref().map_or(0, |children| children.len())
-    }
-
-    pub(super) fn child(&self, mark: u64) -> Option<JobId> {
-        self.children.as_ref()?.get(&mark).copied()
-    }
-
-    pub(super) fn add_child(&mut self, mark: u64, id: JobId) {
-        self.children.get_or_insert_default().insert(mark, id);
-    }
-
-    /// Returns a running job to the place in the queue that it was claimed from.
-    pub(super) fn put_back(&mut self) {
-        if let State::Running { due, .. } = self.state {
-            self.state = State::Waiting { due };
-        }
-    }
-
-    fn holds_key(&self) -> bool {
-        !self.key.is_empty() && !matches!(self.state, State::Dead { .. })
-    }
-}
+use std::fmt;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Jobs {
-    by_id: BTreeMap<JobId, Job>,
+    by_id: BTreeMap<JobId, Slot>,
     waiting: Waiting,
     /// By worker.
     running: BTreeSet<(u64, JobId)>,
@@ -122,15 +27,20 @@ pub(super) struct Jobs {
     running_by_lane: BTreeMap<Lane, u64>,
     dead: BTreeSet<JobId>,
     dead_by_time: BTreeSet<(u64, JobId)>,
-    /// Several jobs can have the same key: a running job and its successor, and a dead letter that is retried
-    /// after its key was reused.
-    keys: BTreeSet<(String, JobId)>,
+    /// By the hash of their key. Several jobs can have the same key: a running job and its successor, and a
+    /// dead letter that is retried after its key was reused.
+    keys: BTreeSet<(u64, JobId)>,
     bytes: u64,
     dead_bytes: u64,
 }
 
 const FIRST: JobId = JobId(0);
 const LAST: JobId = JobId(u64::MAX);
+
+/// Keys often come from the users of a service, who must not be able to make many of them collide.
+fn hash_key(key: &str) -> u64 {
+    SipHasher13::new().hash(key.as_bytes())
+}
 
 impl Jobs {
     pub(super) fn insert(&mut self, id: JobId, job: Job) {
@@ -148,14 +58,14 @@ impl Jobs {
             }
         }
         if job.holds_key() {
-            self.keys.insert((job.key.clone(), id));
+            self.keys.insert((hash_key(&job.key), id));
         }
         self.bytes += job.weight();
-        self.by_id.insert(id, job);
+        self.by_id.insert(id, Slot::new(job));
     }
 
     pub(super) fn remove(&mut self, id: JobId) -> Option<Job> {
-        let job = self.by_id.remove(&id)?;
+        let job = self.by_id.remove(&id)?.into_job();
         let lane = Lane::of_payload(&job.payload);
         match job.state {
             State::Waiting { due } => self.waiting.remove(lane, (due, id)),
@@ -172,7 +82,7 @@ impl Jobs {
             }
         }
         if job.holds_key() {
-            self.keys.remove(&(job.key.clone(), id));
+            self.keys.remove(&(hash_key(&job.key), id));
         }
         self.bytes -= job.weight();
         Some(job)
@@ -182,23 +92,25 @@ impl Jobs {
     pub(super) fn update(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
         if let Some(mut job) = self.remove(id) {
             change(&mut job);
-            if !job.is_replaced || matches!(job.state, State::Running { .. }) {
+            if !job.is_replaced || job.is_running() {
                 self.insert(id, job);
             }
         }
     }
 
-    pub(super) fn get(&self, id: JobId) -> Option<&Job> {
-        self.by_id.get(&id)
+    pub(super) fn get(&self, id: JobId) -> Option<Cow<'_, Job>> {
+        self.by_id.get(&id).map(Slot::job)
     }
 
     pub(super) fn is_running(&self, id: JobId) -> bool {
-        self.get(id).is_some_and(|job| matches!(job.state, State::Running { .. }))
+        self.get(id).is_some_and(|job| job.is_running())
     }
 
     /// Returns the waiting and running jobs that have this deduplication key.
-    pub(super) fn with_key(&self, key: &str) -> impl Iterator<Item = JobId> + use<'_> {
-        self.keys.range((key.to_owned(), FIRST)..=(key.to_owned(), LAST)).map(|(_, id)| *id)
+    pub(super) fn with_key(&self, key: &str) -> impl Iterator<Item = JobId> {
+        let hash = hash_key(key);
+        let candidates = self.keys.range((hash, FIRST)..=(hash, LAST)).map(|(_, id)| *id);
+        candidates.filter(move |id| self.get(*id).is_some_and(|job| job.key == key))
     }
 
     /// Returns the waiting job that is due first, with its due time.
@@ -213,10 +125,10 @@ impl Jobs {
         }
         let is_open = |lane| {
             let running = self.running_by_lane.get(&lane).copied().unwrap_or_default();
-            lane == Lane::NONE || limits.per_lane.is_none_or(|limit| running < limit)
+            limits.per_lane.is_none_or(|limit| running < limit)
         };
         let is_blocked =
-            |job: &Job| job.is_exclusive && self.with_key(&job.key).any(|id| self.is_running(id));
+            |job: Cow<'_, Job>| job.is_exclusive && self.with_key(&job.key).any(|id| self.is_running(id));
         self.waiting.first_allowed(is_open, |id| !self.get(id).is_some_and(is_blocked))
     }
 
@@ -259,6 +171,10 @@ impl Jobs {
         self.dead_bytes
     }
 
+    pub(super) fn unfinished_bytes(&self) -> u64 {
+        self.bytes - self.dead_bytes
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.by_id.len() as u64
     }
@@ -270,14 +186,29 @@ impl Jobs {
 
 impl Serialize for Jobs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.by_id.serialize(serializer)
+        serializer.collect_map(self.by_id.iter().map(|(id, slot)| (id, slot.job())))
     }
 }
 
 impl<'de> Deserialize<'de> for Jobs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Jobs, D::Error> {
+        deserializer.deserialize_map(JobsVisitor)
+    }
+}
+
+/// Packs each job as it is decoded, so that the jobs are never all in memory in their larger form.
+struct JobsVisitor;
+
+impl<'de> Visitor<'de> for JobsVisitor {
+    type Value = Jobs;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Jobs, A::Error> {
         let mut jobs = Jobs::default();
-        for (id, job) in BTreeMap::<JobId, Job>::deserialize(deserializer)? {
+        while let Some((id, job)) = entries.next_entry()? {
             jobs.insert(id, job);
         }
         Ok(jobs)

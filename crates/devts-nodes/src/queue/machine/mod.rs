@@ -7,11 +7,15 @@
 pub(super) mod command;
 mod gauges;
 pub(super) mod inspect;
-pub(super) mod jobs;
+pub(super) mod job;
+mod jobs;
 mod push;
+mod queue_map;
+mod slot;
 pub(super) mod state;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod upkeep;
 mod waiting;
 
@@ -21,10 +25,10 @@ use command::{Batch, BatchJob, Command, Exchange, OnConflict, Operation, Reply, 
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor_unchecked;
-use jobs::is_default;
+use job::is_default;
+use queue_map::QueueMap;
 use serde::{Deserialize, Serialize};
 use state::{QueueState, millis};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The state machine that holds all job queues of a store.
@@ -33,7 +37,7 @@ use std::time::Duration;
 /// [`QueuesHandle`](crate::queue::QueuesHandle). See the [module documentation](crate::queue) for an example.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Queues {
-    queues: BTreeMap<String, QueueState>,
+    queues: QueueMap,
     /// The time of the last command. A read can carry an earlier time, at which a new job would seem delayed.
     time: u64,
     /// A job's id is the log index of its push plus this number, which grows when a push adds several jobs.
@@ -50,6 +54,8 @@ impl Machine for Queues {
     fn apply(&mut self, Command(operation): Command, at: &mut At) -> Reply {
         let time = millis(at.time());
         self.time = time;
+        // A push can also add a child to a job of another queue, but no observer reads children.
+        at.mark_changed(operation.queue());
         Reply(match operation {
             Operation::Push { queue, job, bounds } => {
                 let jobs = vec![BatchJob { job, on_conflict: OnConflict::Discard, mark: None }];
@@ -90,7 +96,7 @@ impl Machine for Queues {
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {
-        gauges::publish(node, &self.stats(time));
+        gauges::publish(node, self.stats(time));
         announce::all(node, &self.queues.keys().map(|name| (name.as_str(), self.usage(name))).collect());
     }
 
@@ -109,11 +115,11 @@ impl Machine for Queues {
 
 impl Queues {
     fn exchange(&mut self, queue: &str, exchange: Exchange, limits: RunLimits, at: &At) -> Response {
-        let claims = self.queues.get_mut(queue).map(|queue| queue.exchange(exchange, limits, at));
+        let claims = self.queues.change(queue, |queue| queue.exchange(exchange, limits, at));
         Response::Claims(claims.unwrap_or_default())
     }
 
     fn count(&mut self, queue: &str, change: impl FnOnce(&mut QueueState) -> u64) -> Response {
-        Response::Count(self.queues.get_mut(queue).map_or(0, change))
+        Response::Count(self.queues.change(queue, change).unwrap_or(0))
     }
 }

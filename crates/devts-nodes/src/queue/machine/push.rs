@@ -2,7 +2,8 @@
 
 use super::Queues;
 use super::command::{Batch, BatchJob, Bounds, OnConflict, PushReply, PushResult, Refusal};
-use super::jobs::{Job, Jobs, MAX_CHILDREN};
+use super::job::{Job, MAX_CHILDREN};
+use super::jobs::Jobs;
 use super::state::{QueueState, millis};
 use crate::queue::header::content;
 use crate::queue::report::JobId;
@@ -38,10 +39,9 @@ impl Queues {
             if result.is_queued() {
                 self.extra_ids += u64::from(std::mem::replace(&mut has_used_index, true));
             }
-            if let Some(((queue, id), mark)) = remembered
-                && let Some(queue) = self.queues.get_mut(queue)
-            {
-                queue.jobs.update(*id, |parent| parent.add_child(mark, result.id()));
+            if let Some(((queue, id), mark)) = remembered {
+                let add_child = |parent: &mut Job| parent.add_child(mark, result.id());
+                self.queues.change(queue, |queue| queue.jobs.update(*id, add_child));
             }
             results.push(result);
             Ok(())
@@ -83,45 +83,33 @@ impl Queues {
             });
         }
         // The waiting jobs that have this key are replaced, and so free their space.
-        let freed: u64 = replaced.iter().filter_map(|id| queue.jobs.get(*id)).map(Job::weight).sum();
+        let freed: u64 = replaced.iter().filter_map(|id| queue.jobs.get(*id)).map(|job| job.weight()).sum();
         if queue.jobs.len() - replaced.len() as u64 >= bounds.jobs
             || queue.jobs.bytes() - freed + job.weight() > bounds.bytes
         {
             return Err(Refusal::Full);
         }
-        let total: u64 = self.queues.values().map(|queue| queue.jobs.bytes()).sum();
-        if total - freed + job.weight() > bounds.total_bytes {
+        if self.queues.bytes() - freed + job.weight() > bounds.total_bytes {
             return Err(Refusal::Full);
         }
-        if !self.make_space_for(name, bounds.queues) {
+        if !self.queues.try_add(name, bounds.queues) {
             return Err(Refusal::TooManyQueues);
         }
-        let QueueState { jobs, raised, .. } = self.queues.entry(name.into()).or_default();
-        if jobs.len() == 0 {
-            *raised = None;
-        }
-        for predecessor in &running {
-            jobs.update(*predecessor, |job| {
-                job.is_exclusive = true;
-                job.is_replaced |= on_conflict == OnConflict::Replace;
-            });
-        }
-        replaced.iter().for_each(|id| _ = jobs.remove(*id));
-        job.is_exclusive = !running.is_empty();
-        jobs.insert(id, job);
+        self.queues.change(name, |QueueState { jobs, raised, .. }| {
+            if jobs.len() == 0 {
+                *raised = None;
+            }
+            for predecessor in &running {
+                jobs.update(*predecessor, |job| {
+                    job.is_exclusive = true;
+                    job.is_replaced |= on_conflict == OnConflict::Replace;
+                });
+            }
+            replaced.iter().for_each(|id| _ = jobs.remove(*id));
+            job.is_exclusive = !running.is_empty();
+            jobs.insert(id, job);
+        });
         Ok(PushResult::Queued(id))
-    }
-
-    /// Returns whether a queue with this name exists or can be added. Empty queues are kept for their
-    /// counters, until their places are needed.
-    fn make_space_for(&mut self, name: &str, max_queues: u64) -> bool {
-        if self.queues.contains_key(name) {
-            return true;
-        }
-        if self.queues.len() as u64 >= max_queues {
-            self.queues.retain(|_, queue| queue.jobs.len() > 0);
-        }
-        (self.queues.len() as u64) < max_queues
     }
 }
 

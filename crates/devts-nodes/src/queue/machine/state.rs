@@ -3,7 +3,8 @@
 use super::command::{
     ClaimedJob, Clock, Exchange, Expiry, Outcome, Report, Retention, RunLimits, WorkerClaims,
 };
-use super::jobs::{Job, Jobs, State, is_default};
+use super::job::{Job, State, is_default};
+use super::jobs::Jobs;
 use crate::queue::capacity::Capacity;
 use crate::queue::report::{JobId, Selection};
 use crate::store::At;
@@ -64,6 +65,9 @@ impl QueueState {
         let Exchange { worker, node, reports, limit, is_stopping } = exchange;
         let time = millis(at.time());
         let now = self.now(time);
+        // A late report can complete the last job of another worker.
+        let mut affected: Vec<u64> = reports.iter().filter_map(|report| self.holder_of(report.job)).collect();
+        affected.push(worker);
         for report in reports {
             if self.must_outlast(worker, &report, limits) {
                 self.jobs.update(report.job, |job| job.is_replaced = true);
@@ -79,8 +83,9 @@ impl QueueState {
             self.jobs.update(id, |job| job.state = running);
         }
         self.holders.insert(worker, Holder { node, renewed: at.index(), is_stopping });
-        // A late report can also have completed the last job of another worker.
-        self.holders.retain(|worker, _| self.jobs.held_by(*worker).next().is_some());
+        for idle in affected.iter().filter(|worker| self.jobs.held_by(**worker).next().is_none()) {
+            self.holders.remove(idle);
+        }
         WorkerClaims {
             jobs: self.jobs.held_by(worker).filter_map(|id| self.claimed(id)).collect(),
             upcoming: self
@@ -89,6 +94,11 @@ impl QueueState {
                 .filter(|(due, _)| *due > now)
                 .map(|(due, _)| (due - self.offset, due - now)),
         }
+    }
+
+    fn holder_of(&self, id: JobId) -> Option<u64> {
+        let State::Running { worker, .. } = self.jobs.get(id)?.state else { return None };
+        Some(worker)
     }
 
     fn claimed(&self, id: JobId) -> Option<ClaimedJob> {

@@ -5,7 +5,7 @@ use super::command::{
     Batch, BatchJob, Bounds, ClaimedJob, Clock, Command, Exchange, Expiry, NewJob, OnConflict, Operation,
     Outcome, PushResult, Refusal, Report, Response, Retention, RunLimits,
 };
-use crate::queue::capacity::Capacity;
+use crate::queue::capacity::{Amount, Capacity};
 use crate::queue::header::{Header, Lane};
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::limits;
@@ -150,7 +150,22 @@ fn expired_worker_can_complete_its_job_but_cannot_fail_it() {
     assert_eq!(queue.stats().running, 1);
     queue.report(1, &job, Outcome::Completed);
     assert_eq!((queue.stats().unfinished(), queue.stats().completed, queue.stats().bytes), (0, 1, 0));
-    assert!(queue.queues.holders("mail").is_empty());
+    assert!(queue.queues.all_holders().is_empty());
+}
+
+#[test]
+fn usage_sums_the_other_queues_by_kind() {
+    let mut queue = Fixture::default();
+    let dead = queue.bury("");
+    queue.push("", 0);
+    queue.apply(push_to("other", 488, "", 0));
+    let usage = queue.queues.usage("other");
+    assert_eq!(usage.unfinished, Amount { jobs: 1, bytes: 1000, others: 1, shared_by_others: 513 });
+    assert_eq!(usage.dead, Amount { jobs: 0, bytes: 0, others: 1, shared_by_others: 513 });
+    queue.apply(Operation::DeleteDead { queue: "mail".into(), jobs: dead.into() });
+    let usage = queue.queues.usage("unknown");
+    assert_eq!(usage.unfinished, Amount { jobs: 0, bytes: 0, others: 2, shared_by_others: 1513 });
+    assert_eq!((usage.dead, usage.total_bytes), (Amount::default(), 1513));
 }
 
 #[test]

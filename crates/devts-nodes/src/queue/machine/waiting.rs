@@ -1,21 +1,21 @@
 //! The index of a queue's waiting jobs.
 //!
 //! Jobs are grouped by lane, so that a claim can skip a lane that is at its limit in one step, however many
-//! jobs it has.
+//! jobs it has. Most jobs have no lane, and take only one entry.
 
+use super::timeline::{Place, Timeline};
 use crate::queue::header::Lane;
 use crate::queue::report::JobId;
 use std::collections::BTreeSet;
-
-/// The place of a job in the order of claims: its due time, and then its id.
-pub(super) type Place = (u64, JobId);
 
 const FIRST: Place = (0, JobId(0));
 const LAST: Place = (u64::MAX, JobId(u64::MAX));
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiting {
-    all: BTreeSet<Place>,
+    without_lane: Timeline,
+    with_lane: Timeline,
+    /// The same jobs as in `with_lane`.
     by_lane: BTreeSet<(Lane, Place)>,
     /// The first job of each lane.
     heads: BTreeSet<(Place, Lane)>,
@@ -23,8 +23,11 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn insert(&mut self, lane: Lane, place: Place) {
+        if lane == Lane::NONE {
+            return self.without_lane.insert(place);
+        }
         let head = self.lane(lane).next();
-        self.all.insert(place);
+        self.with_lane.insert(place);
         self.by_lane.insert((lane, place));
         if head.is_none_or(|head| place < head) {
             self.heads.insert((place, lane));
@@ -33,7 +36,10 @@ impl Waiting {
     }
 
     pub(super) fn remove(&mut self, lane: Lane, place: Place) {
-        self.all.remove(&place);
+        if lane == Lane::NONE {
+            return self.without_lane.remove(place);
+        }
+        self.with_lane.remove(place);
         self.by_lane.remove(&(lane, place));
         if self.heads.remove(&(place, lane)) {
             let next = self.lane(lane).next();
@@ -42,10 +48,10 @@ impl Waiting {
     }
 
     pub(super) fn first(&self) -> Option<Place> {
-        self.all.first().copied()
+        self.timelines().filter_map(|timeline| timeline.places().first().copied()).min()
     }
 
-    /// Returns the first job that may start, among the lanes that may start one.
+    /// Returns the first job that may start, among those without a lane and those in an open lane.
     ///
     /// Only running jobs close a lane or block a job, so their number bounds what is skipped.
     pub(super) fn first_allowed(
@@ -53,7 +59,7 @@ impl Waiting {
         is_open: impl Fn(Lane) -> bool,
         may_start: impl Fn(JobId) -> bool,
     ) -> Option<Place> {
-        let mut first: Option<Place> = None;
+        let mut first = self.without_lane.places().iter().copied().find(|(_, id)| may_start(*id));
         for (head, lane) in &self.heads {
             if first.is_some_and(|first| first < *head) {
                 break;
@@ -67,13 +73,18 @@ impl Waiting {
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = JobId> {
-        self.all.iter().map(|(_, id)| *id)
+        self.timelines().flat_map(Timeline::places).map(|(_, id)| *id)
     }
 
     /// Returns the number of jobs that are due at `now`, and the number that are not.
     pub(super) fn count(&self, now: u64) -> (u64, u64) {
-        let delayed = self.all.range((now.saturating_add(1), JobId(0))..).count();
-        ((self.all.len() - delayed) as u64, delayed as u64)
+        let all: u64 = self.timelines().map(|timeline| timeline.places().len() as u64).sum();
+        let due: u64 = self.timelines().map(|timeline| timeline.count_due(now)).sum();
+        (due, all - due)
+    }
+
+    fn timelines(&self) -> impl Iterator<Item = &Timeline> {
+        [&self.without_lane, &self.with_lane].into_iter()
     }
 
     fn lane(&self, lane: Lane) -> impl Iterator<Item = Place> {

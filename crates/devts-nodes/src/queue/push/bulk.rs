@@ -5,7 +5,7 @@ use super::sender::{Mode, Sender};
 use super::target::Target;
 use crate::queue::error::QueueError;
 use crate::queue::machine::command::BatchJob;
-use crate::queue::machine::jobs::weight;
+use crate::queue::machine::job::weight;
 use crate::queue::parent::{Marks, Parent};
 use devts::toolkit::to_cbor;
 use serde::Serialize;

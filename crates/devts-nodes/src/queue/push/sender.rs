@@ -12,7 +12,7 @@ use crate::queue::limits::{QUEUES, SHARED_BYTES};
 use crate::queue::machine::command::{
     Batch, BatchJob, Bounds, NewJob, Operation, PushReply, PushResult, Refusal,
 };
-use crate::queue::machine::jobs::{MAX_CHILDREN, weight};
+use crate::queue::machine::job::{MAX_CHILDREN, weight};
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use crate::store::StoreError;

@@ -3,10 +3,12 @@
 //! It polls the local replica, and contacts the leader only when that replica suggests a problem. Its
 //! commands are conditional, so it does not matter how many instances send the same one.
 
+mod alarms;
 mod claim_expiry;
 mod clock;
 mod unattended;
 
+pub(super) use alarms::{ALARM_LEAD, alarm};
 pub(super) use claim_expiry::LocalWorker;
 
 use super::logging;
@@ -29,7 +31,8 @@ pub(super) fn start(store: &StoreHandle<Queues>) {
     }
     let store = store.clone();
     let task = async move {
-        first(claim_expiry::run(&store), first(clock::run(&store), unattended::run(&store))).await;
+        let timekeeping = first(clock::run(&store), alarms::run(&store));
+        first(claim_expiry::run(&store), first(timekeeping, unattended::run(&store))).await;
     };
     // The task outlives the request that happened to create the first handle.
     devts::traces::untraced(|| node.spawn(task));

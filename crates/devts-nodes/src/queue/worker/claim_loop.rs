@@ -16,6 +16,7 @@ use crate::queue::machine::state::millis;
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use crate::queue::trace::attempt_span;
+use crate::queue::upkeep::{ALARM_LEAD, alarm};
 use crate::store::StoreError;
 use devts::Feed;
 use devts::operations::StopGuard;
@@ -30,10 +31,18 @@ use std::time::Duration;
 
 /// The interval at which a worker that holds jobs renews its claims.
 const RENEWAL: Duration = Duration::from_secs(1);
-/// The longest sleep until a due time. The time of the store can jump meanwhile.
+/// The longest sleep until a due time that is near. The time of the store can jump meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The delay after a call to the store has failed.
 const RETRY: Duration = Duration::from_millis(250);
+
+/// When a worker has to read the replica again, even if that has not changed.
+struct WakeUp {
+    /// If this is zero, an exchange is due.
+    delay: Option<Duration>,
+    /// A distant due time, in the time of the store.
+    alarm: Option<u64>,
+}
 
 pub(super) struct ClaimLoop {
     context: Arc<Context>,
@@ -138,16 +147,16 @@ impl ClaimLoop {
         // before the read ensures that no later change is missed.
         let feed = match changes {
             Some(feed) => feed,
-            None => changes.insert(context.store.observe(self.projection()).await?),
+            None => changes.insert(context.store.observe_key(&context.queue, self.projection()).await?),
         };
         while let Some(Some(_)) = feed.next().now_or_never() {}
         let was_draining = context.is_draining();
         let worker_view = context.store.read_local(self.projection()).await?;
-        let delay = self.time_until_exchange(worker_view).await?;
-        if delay.is_some_and(|delay| delay.is_zero()) {
+        let wake_up = self.next_wake_up(worker_view).await?;
+        if wake_up.delay.is_some_and(|delay| delay.is_zero()) {
             return self.exchange().await;
         }
-        self.wait(feed, delay, was_draining).await
+        self.wait(feed, wake_up, was_draining).await
     }
 
     /// Collects the outcomes of the jobs that have just started, if they end quickly.
@@ -168,24 +177,27 @@ impl ClaimLoop {
         move |queues| queues.worker_view(&queue, worker, limits)
     }
 
-    /// Returns how long it is until claims must be renewed, or until a job can be claimed.
-    async fn time_until_exchange(&mut self, worker_view: WorkerView) -> Result<Option<Duration>, StoreError> {
+    /// Returns when claims must be renewed, or a job can be claimed.
+    async fn next_wake_up(&mut self, worker_view: WorkerView) -> Result<WakeUp, StoreError> {
         let now = self.context.node().now();
         // The replica can know of claims that this worker does not, if a command was applied very late.
         let renewal = worker_view.holds_jobs.then(|| (self.renewed + RENEWAL).saturating_sub(now));
         let has_capacity = self.running.len() < self.slots() && !self.context.is_draining();
+        let mut alarm = None;
         let claim = match (worker_view.first_due.filter(|_| has_capacity), self.not_before) {
             (None, _) => None,
             (Some(due), Some((refused, until))) if due == refused && now < until => Some(until - now),
             (Some(due), _) => {
                 let time = millis(self.context.store.time().await?);
                 let claim_at = due.saturating_add(millis(self.pacing.claim_delay()));
-                Some(Duration::from_millis(claim_at.saturating_sub(time)).min(MAX_SLEEP))
+                let remaining = Duration::from_millis(claim_at.saturating_sub(time));
+                alarm = (remaining > ALARM_LEAD).then_some(claim_at);
+                alarm.is_none().then(|| remaining.min(MAX_SLEEP))
             }
         };
         // Nothing wakes the worker when an abandoned call returns and frees its slot.
         let recheck = (self.slots() < self.concurrency).then_some(MAX_SLEEP);
-        Ok(renewal.into_iter().chain(claim).chain(recheck).min())
+        Ok(WakeUp { delay: renewal.into_iter().chain(claim).chain(recheck).min(), alarm })
     }
 
     /// Returns the concurrency that is left beside the blocking calls whose attempts have ended.
@@ -196,7 +208,7 @@ impl ClaimLoop {
     async fn wait(
         &mut self,
         changes: &mut Feed<WorkerView>,
-        delay: Option<Duration>,
+        wake_up: WakeUp,
         was_draining: bool,
     ) -> Result<(), StoreError> {
         let context = &*self.context;
@@ -209,8 +221,13 @@ impl ClaimLoop {
         };
         let change = async { changes.next().await.map(|_| None).ok_or(StoreError::Stopped) };
         let timer = async {
-            let Some(delay) = delay else { return pending().await };
+            let Some(delay) = wake_up.delay else { return pending().await };
             context.node().sleep(delay).await;
+        };
+        let worker = self.id;
+        let nearly_due = async {
+            let Some(due) = wake_up.alarm else { return pending().await };
+            alarm(context.node(), worker, due).await;
         };
         let stop = async {
             // With running jobs, a stop that was already known would end every wait at once.
@@ -219,7 +236,7 @@ impl ClaimLoop {
                 false => context.draining().await,
             }
         };
-        let woken = first(timer, stop).map(|()| Ok(None));
+        let woken = first(first(timer, nearly_due), stop).map(|()| Ok(None));
         if let Some((job, outcome)) = first(ending, first(change, woken)).await? {
             self.ended(job, outcome);
         }
@@ -231,6 +248,7 @@ impl ClaimLoop {
         let claim = self.running.remove(&job).flatten().unwrap_or_default();
         self.reports.push(Report { job, claim, outcome });
         self.pacing.ended(job);
+        self.context.running.set_busy(!self.running.is_empty());
     }
 
     /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
@@ -328,6 +346,7 @@ impl ClaimLoop {
         let span = attempt_span(&context.queue, id, job.failures.saturating_add(1), &job.payload);
         let future = Box::pin(span.instrument(parent.run(handler::prepare(&mut self.handler, &job))));
         self.running.insert(id, Some(job.claim));
+        context.running.set_busy(true);
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());
         self.outcomes.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));

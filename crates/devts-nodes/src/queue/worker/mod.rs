@@ -98,5 +98,6 @@ async fn work(context: Arc<Context>, concurrency: usize, handler: Handler) {
     let Ok(id) = context.store.node().with(|_, cx| cx.random()).await else { return };
     let _local = LocalWorker::register(context.node(), id);
     let claim_loop = ClaimLoop::new(context.clone(), id, concurrency, handler);
+    // `running::watch` relies on being polled after the claim loop.
     first(claim_loop.run(), first(retention::run(&context), running::watch(&context))).await;
 }

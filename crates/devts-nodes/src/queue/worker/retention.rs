@@ -5,9 +5,11 @@
 
 use super::context::Context;
 use crate::queue::announce::{self, Content};
+use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, Reply, Response, Retention};
 use crate::queue::machine::state::millis;
 use crate::store::StoreError;
+use devts::FeedItem;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -15,11 +17,23 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Runs until the future is dropped. It writes nothing while the dead letters are within their retention.
 pub(super) async fn run(context: &Context) {
     loop {
+        let has_dead_letters = wait_for_dead_letters(context).await.is_ok();
         context.node().sleep(INTERVAL).await;
         // The next round retries after an error. Dead letters block no push meanwhile, not even during an
         // upgrade, and the claim loop logs the trouble with the store.
-        _ = remove_excess(context).await;
+        if has_dead_letters {
+            _ = remove_excess(context).await;
+        }
     }
+}
+
+/// Most queues have no dead letters, and their workers then need not poll.
+async fn wait_for_dead_letters(context: &Context) -> Result<(), StoreError> {
+    let queue = context.queue.clone();
+    let has_dead = move |queues: &Queues| queues.first_death(&queue).is_some();
+    let mut changes = context.store.observe_key(&context.queue, has_dead).await?;
+    while changes.next().await.ok_or(StoreError::Stopped)? != FeedItem::Item(true) {}
+    Ok(())
 }
 
 async fn remove_excess(context: &Context) -> Result<(), StoreError> {

@@ -4,7 +4,9 @@ use super::context::Context;
 use crate::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
 use crate::queue::report::JobId;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 /// When a job without a timeout is overdue, until enough jobs have completed to show what is usual.
@@ -18,9 +20,15 @@ pub(super) struct Running(Mutex<State>);
 struct State {
     attempts: BTreeMap<JobId, Arc<Watch>>,
     history: History,
+    /// Whether the worker has jobs, including those whose tasks have yet to start their attempts.
+    is_busy: bool,
 }
 
 impl Running {
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        self.state().is_busy = is_busy;
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,10 +64,14 @@ impl Drop for Watched<'_> {
     }
 }
 
-/// Runs until the future is dropped.
+/// Runs until the future is dropped. An idle worker has no timer, so that it costs nothing.
+///
+/// The task of the claim loop must poll this future each time that it has polled the loop. Only the loop
+/// makes the worker busy, so no waker is needed to notice that.
 pub(super) async fn watch(context: &Context) {
     let timeout = context.policy.limits.timeout;
     loop {
+        poll_fn(|_| if context.running.state().is_busy { Poll::Ready(()) } else { Poll::Pending }).await;
         context.node().sleep(CHECK_INTERVAL).await;
         let state = context.running.state();
         let expected = state.history.expected(timeout, timeout.unwrap_or(FIRST_GUESS));
