@@ -10,6 +10,7 @@ use super::node::{Kv, KvInfo};
 use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
+use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
 use crate::compat::kv::confirm::ConfirmWrites;
 use crate::limits::WriteError;
 use devts::handlers::Deferred;
@@ -24,6 +25,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(500);
 #[devts::node("kv")]
 impl Node for Kv {
     const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+    const EVENTS_COMMUTE: bool = true;
 
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
         self.notifier.cluster = Some((**cx).clone());
@@ -57,6 +59,11 @@ impl Node for Kv {
         cx: &mut Context<Self>,
     ) -> Vec<Option<RemainingTtl>> {
         self.remaining_ttls(&request, cx.now())
+    }
+
+    #[on]
+    fn get_deviating_ttls(&mut self, request: DeviatingTtlsRequest, cx: &mut Context<Self>) -> DeviatingTtls {
+        self.deviating_ttls(&request, cx)
     }
 
     #[on]

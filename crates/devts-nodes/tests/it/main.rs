@@ -41,6 +41,7 @@ mod queue_upgrade;
 mod raft_core;
 mod reads;
 mod remote_puts;
+mod restarts;
 mod service_reports;
 mod services;
 mod services_isolation;

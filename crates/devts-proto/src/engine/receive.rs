@@ -261,6 +261,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
         Hint::Expired { has_state, positions } => events.learn_expired(env, id, has_state, positions),
         Hint::Ignores(ignores) => events.on_ignores(env, id, ignores),
         Hint::Skip { last } => events.on_skip(env, id, last),
+        Hint::Predecessor { origin, last } => events.on_predecessor(env, origin, last),
         Hint::KeepData(nodes) => env.members.keep_data(nodes),
         Hint::Shape { of, shape } => {
             env.out.extend(link.active_peer().map(|by| Output::Shape { by, of, shape }));

@@ -85,6 +85,38 @@ impl Engine {
         has_stored && !self.env.members.others().chain(&arriving.claims).any(is_donor)
     }
 
+    /// Makes this node continue from its restored positions when it joins, instead of skipping to those of
+    /// its sponsor. Must be called before [`Engine::join`].
+    ///
+    /// The events in between are then delivered like any others, or reported as gaps.
+    pub fn prefer_missed_events(&mut self) {
+        self.join.prefers_events = true;
+    }
+
+    /// Returns whether [`Engine::prefer_missed_events`] has kept this node from skipping to its sponsor's
+    /// positions. It has not if the node [was away](Engine::was_away), or has found no member of its kind.
+    pub fn fetches_missed_events(&self) -> bool {
+        self.join.fetches_events
+    }
+
+    /// Takes the version vector that the sponsor had when it admitted this node. It is empty for a founder.
+    pub fn take_baseline(&mut self) -> Vector {
+        core::mem::take(&mut self.join.baseline)
+    }
+
+    /// Returns the highest sequence number of `origin` that this node can no longer send to a peer.
+    pub fn floor(&self, origin: Life) -> u64 {
+        self.events.history.floor(origin)
+    }
+
+    /// Sets whether the handlers of a member are suspended, because it is starting or stopping.
+    ///
+    /// Such a member acknowledges events that may never reach its disk. If it keeps data, this node retains
+    /// events for its next process as if it had already left.
+    pub fn set_unavailable(&mut self, member: Life, is_unavailable: bool) {
+        self.env.members.set_unavailable(member, is_unavailable);
+    }
+
     /// Returns whether this node was away for so long that the members no longer remember any of its previous
     /// processes. The members may then also have discarded the positions of origins whose events this node
     /// has missed.

@@ -45,11 +45,12 @@ impl Engine {
         let me = self.env.own_life();
         let is_earlier = |claim: &Claim| claim.life.node == me.node && claim.life != me;
         self.join.was_away = !welcome.remembered.iter().any(is_earlier);
-        // Events up to the baseline are not sent to a joiner. Their effects arrive with a snapshot.
+        self.join.baseline = welcome.baseline.iter().copied().filter(|(origin, _)| *origin != me).collect();
         if !self.resumes_from_disk(&arriving[&id]) {
-            for (origin, seq) in welcome.baseline.iter().filter(|(origin, _)| *origin != me) {
-                self.events.history.skip_to(*origin, *seq);
-            }
+            self.start_from_baseline();
+        }
+        if let Some(previous) = welcome.remembered.iter().find(|claim| is_earlier(claim)) {
+            self.note_predecessor(previous);
         }
         self.env.stage = Stage::Member;
         // A member no longer waits for other processes with its id.
@@ -68,6 +69,28 @@ impl Engine {
         for link in self.env.active_links() {
             self.sync_new_link(link, None);
             dial_back::dial_back_if_requested(&mut self.env, &self.join, link);
+        }
+    }
+
+    /// Sets the positions from which this node receives events. The events up to the baseline are skipped,
+    /// because their effects arrive with a snapshot, unless this node fetches those that it has missed.
+    fn start_from_baseline(&mut self) {
+        // After a long absence, the baseline may not list all origins that this node has missed.
+        self.join.fetches_events = self.join.prefers_events && !self.join.was_away;
+        for (origin, last) in &self.join.baseline {
+            let start = if self.join.fetches_events { self.events.last_known(*origin) } else { *last };
+            self.events.history.skip_to(*origin, start.min(*last));
+        }
+    }
+
+    /// Records the last event of this node's previous process, if that is known for certain. It is not after
+    /// a crash without a disk, because the sponsor may not have received the last events yet.
+    fn note_predecessor(&mut self, previous: &Claim) {
+        let life = previous.life;
+        let has_its_disk = self.events.departed.contains_key(&life);
+        if previous.left || has_its_disk {
+            let at_sponsor = self.join.baseline.get(&life).copied().unwrap_or(0);
+            self.events.open_streams.record_final(life, self.events.history.position(life).max(at_sponsor));
         }
     }
 

@@ -90,10 +90,19 @@ impl Members {
         self.persistent_nodes.iter().copied()
     }
 
-    /// Returns whether a node with data on disk has left. It will resume from its disk, so events are
-    /// retained for it as for a failed member.
+    /// Records whether a process is starting or stopping. Has no effect unless its node keeps data on disk.
+    pub(crate) fn set_unavailable(&mut self, life: Life, is_unavailable: bool) {
+        self.unavailable.retain(|other| other.node != life.node);
+        if is_unavailable && self.persistent_nodes.contains(&life.node) {
+            self.unavailable.insert(life);
+        }
+    }
+
+    /// Returns whether a node with data on disk has left, or handles no events at the moment. It will resume
+    /// from its disk, so events are retained for it as for a failed member.
     pub fn awaits_return(&self) -> bool {
-        self.persistent_nodes.iter().any(|node| self.known.get(node).is_some_and(Known::has_left))
+        let is_absent = |known: &Known| known.has_left() || self.unavailable.contains(&known.claim.life);
+        self.persistent_nodes.iter().any(|node| self.known.get(node).is_some_and(is_absent))
     }
 
     /// Returns how many former members are remembered.
@@ -129,6 +138,7 @@ impl Members {
         let forgotten: Vec<Life> = forgotten.map(|(_, (.., life))| life).collect();
         forgotten.iter().for_each(|life| _ = self.known.remove(&life.node));
         self.persistent_nodes.retain(|node| *node == self.me.life.node || self.known.contains_key(node));
+        self.unavailable.retain(|life| self.persistent_nodes.contains(&life.node));
         forgotten
     }
 }

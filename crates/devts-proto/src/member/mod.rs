@@ -104,6 +104,8 @@ pub struct Members {
     peak_size: usize,
     /// The nodes that keep data on disk, possibly including this node.
     persistent_nodes: BTreeSet<NodeId>,
+    /// The processes of those nodes that are starting or stopping.
+    unavailable: BTreeSet<Life>,
 }
 
 impl Members {
@@ -124,6 +126,7 @@ impl Members {
             max,
             peak_size: 1,
             persistent_nodes: BTreeSet::new(),
+            unavailable: BTreeSet::new(),
         }
     }
 

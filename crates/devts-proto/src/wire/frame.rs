@@ -92,6 +92,7 @@ types! {
     Expired = 0xCA,
     Ignores = 0xCB,
     Skip = 0xCC,
+    Predecessor = 0xCD,
 }
 
 /// One protocol message on a link. Event and call payloads share the memory of the received bytes.

@@ -63,6 +63,9 @@ pub enum Hint {
     Ignores(bool),
     /// Takes the place of the sender's own events up to `last`, for a receiver that ignores them.
     Skip { last: u64 },
+    /// The last event of a terminated process, according to the next process of the same node. It precedes
+    /// the first event types of that next process.
+    Predecessor { origin: Life, last: u64 },
 }
 
 /// The result of dialling a node at its advertised address.
@@ -125,6 +128,11 @@ impl Hint {
             Hint::Skip { last } => {
                 put_frame(checksum, out, HintTag::Skip, |out| out.extend_from_slice(&last.to_le_bytes()));
             }
+            Hint::Predecessor { origin, last } => {
+                put_frame(checksum, out, HintTag::Predecessor, |out| {
+                    parts::put_position(out, *origin, *last)
+                });
+            }
         }
     }
 
@@ -157,6 +165,10 @@ impl Hint {
             }
             HintTag::Ignores => Hint::Ignores(parts::flags(&mut reader, 1, "ignores").ok()? == 1),
             HintTag::Skip => Hint::Skip { last: reader.u64().ok()? },
+            HintTag::Predecessor => {
+                let (origin, last) = parts::position(&mut reader).ok()?;
+                Hint::Predecessor { origin, last }
+            }
         };
         reader.end().ok().map(|()| hint)
     }

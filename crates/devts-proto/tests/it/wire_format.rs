@@ -173,6 +173,13 @@ fn bystander_hints_match_golden_bytes() {
 }
 
 #[test]
+fn predecessor_hint_matches_golden_bytes() {
+    let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
+    let body = bytes("0700000000000000 0900000000000000 0500000000000000");
+    assert_golden_hint(Hint::Predecessor { origin, last: 5 }, 0xcd, seal(0xcd, &body));
+}
+
+#[test]
 fn expired_hint_matches_golden_bytes() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };

@@ -287,7 +287,10 @@ impl<N> Events<N> {
     }
 
     /// Returns which state hooks are registered.
-    pub(crate) fn state_hooks(&self) -> StateHooks {
+    pub(crate) fn state_hooks(&self) -> StateHooks
+    where
+        N: Node,
+    {
         StateHooks {
             snapshot: self.snapshot.is_some(),
             restore: self.restore.is_some(),
@@ -296,6 +299,7 @@ impl<N> Events<N> {
             applies_in_steps: [&self.restore, &self.merge]
                 .iter()
                 .any(|hook| matches!(hook, Some(ApplyHook::InSteps(_)))),
+            events_commute: N::EVENTS_COMMUTE,
             schema: self.state.get().map(|state| state.schema.clone()),
         }
     }

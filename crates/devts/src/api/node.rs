@@ -26,6 +26,15 @@ pub trait Node: Sized + Send + 'static {
     /// do not have to remember the option.
     const EVENTS_FROM: Option<&'static [&'static str]> = None;
 
+    /// Whether the state is the same in whichever order the events of different emitters are handled, even
+    /// if they were emitted hours apart. This holds for a sum or a last-writer-wins map with timestamps, but
+    /// not for a value that each event overwrites.
+    ///
+    /// If it is `true`, a node that restarts with its [data](crate::Builder::data) handles the events that it
+    /// has missed instead of fetching a snapshot. Otherwise it does so only if its data is large and all of
+    /// those events have the same emitter. Their handlers run before [`joined`](Node::joined).
+    const EVENTS_COMMUTE: bool = false;
+
     /// Returns the name of this type of node, 1 to 255 bytes long. It is visible to all members, and nodes
     /// only exchange snapshots with nodes of the same kind.
     fn kind() -> &'static str;
@@ -36,7 +45,7 @@ pub trait Node: Sized + Send + 'static {
     /// Called once the node has joined the cluster and restored its state, before it handles new events.
     ///
     /// With [`Builder::data`](crate::Builder::data), this runs after the node has caught up, by replaying the
-    /// events on its own disk and those that only other nodes have persisted.
+    /// events on its own disk and then handling those that it has missed, or restoring a snapshot.
     ///
     /// # Errors
     ///

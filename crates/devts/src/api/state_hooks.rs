@@ -74,6 +74,8 @@ pub(crate) struct StateHooks {
     pub(crate) snapshot: bool,
     pub(crate) restore: bool,
     pub(crate) merge: bool,
+    /// See [`Node::EVENTS_COMMUTE`](crate::Node::EVENTS_COMMUTE).
+    pub(crate) events_commute: bool,
     /// Whether snapshots are encoded outside of turns.
     pub(crate) encodes_in_background: bool,
     /// Whether `restore` or `merge` works in steps. Such a state is valid between any two steps, so it stays

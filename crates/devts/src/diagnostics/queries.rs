@@ -17,6 +17,7 @@ pub(crate) enum Topic {
     Stats,
     Events,
     Echo,
+    Position,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -37,6 +38,22 @@ pub(crate) struct EventsQuery {}
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EchoQuery {
     pub(crate) data: Bytes,
+}
+
+/// Queries the member's last event. The fields identify the requester.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PositionQuery {
+    #[serde(with = "id")]
+    pub(crate) node: NodeId,
+    pub(crate) boot: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// Whether the member's view showed the requester as ready, before the member read `last`.
+    pub(crate) sees_ready: bool,
+    /// The sequence number of the last event that the member has emitted.
+    pub(crate) last: u64,
 }
 
 impl Event for NodesQuery {
@@ -69,6 +86,13 @@ impl Event for EchoQuery {
     type Reply = ();
 }
 
+impl Event for PositionQuery {
+    const NAME: &'static str = "devts.position";
+    const CODEC: Codec = Codec::Cbor;
+    const BACKGROUND: bool = true;
+    type Reply = Position;
+}
+
 impl Topic {
     /// Returns the topic of the query with this wire name.
     pub(crate) fn of(name: &str) -> Option<Topic> {
@@ -78,6 +102,7 @@ impl Topic {
             StatsQuery::NAME => Some(Topic::Stats),
             EventsQuery::NAME => Some(Topic::Events),
             EchoQuery::NAME => Some(Topic::Echo),
+            PositionQuery::NAME => Some(Topic::Position),
             _ => None,
         }
     }
@@ -91,6 +116,7 @@ pub(crate) fn is_query(ty: TypeId) -> bool {
         TypeId::of::<StatsQuery>(),
         TypeId::of::<EventsQuery>(),
         TypeId::of::<EchoQuery>(),
+        TypeId::of::<PositionQuery>(),
         TypeId::of::<AppliedQuery>(),
     ];
     queries.contains(&ty)

@@ -91,7 +91,7 @@ impl Backlog {
 
     fn lane(&self, item: &Item) -> Lane {
         match item {
-            Item::Exchanged | Item::CaughtUp { .. } | Item::Stop => Lane::Events,
+            Item::Exchanged | Item::Awaited(_) | Item::CaughtUp { .. } | Item::Stop => Lane::Events,
             item if item.concerns_events() || item.is_end() => Lane::Events,
             item if item.is_own() => Lane::Own,
             item if related_node(item).is_some_and(|node| self.behind_events.contains_key(&node)) => {

@@ -47,7 +47,7 @@ use stop::DrainLimit;
 use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
-use transfer::{JoinPoint, StateRequest, StateTransfer};
+use transfer::{StateRequest, StateTransfer};
 use unreadable::Unreadable;
 
 /// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
@@ -214,9 +214,7 @@ impl Dispatch {
             return self.hold(item).await;
         }
         match item {
-            Item::Joined { life, donors, baseline, state_existed, was_away } => {
-                self.begin(life, donors, JoinPoint { baseline, state_existed, was_away }).await;
-            }
+            Item::Joined { life, donors, join } => self.begin(life, donors, *join).await,
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
             Item::StateSchema { of, schema } => self.learn_state_schema(of, &schema).await,
             Item::Rank { of, rank } => self.learn_rank(of, rank),
@@ -257,6 +255,7 @@ impl Dispatch {
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
+            Item::Awaited(done) => done.send(true),
             Item::CaughtUp { round } => self.core.catch_up.complete(round),
             Item::Store => self.store_changes(),
             Item::Stopping => self.prepare_stop().await,
@@ -281,9 +280,9 @@ impl Dispatch {
     /// Returns whether an item may run now.
     ///
     /// Handlers, hooks and closures are held back while the node's state is missing or incomplete. The
-    /// exception is the stored events that members exchange during a join, because those events are what
-    /// completes the state.
-    fn may_run(&self, item: &Item) -> bool {
+    /// exception is the stored or missed events that the node fetches during a join, because those events
+    /// are what completes the state.
+    fn may_run(&mut self, item: &Item) -> bool {
         // If two nodes merge each other's state, each donor must first handle the events that it has emitted
         // to itself, so holding those events back would deadlock. Handling them is safe, because a merge
         // never overwrites a change.
@@ -292,12 +291,12 @@ impl Dispatch {
         }
         // Restoring a snapshot would overwrite any change that a handler makes now.
         let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
-        let completes_state = matches!(item, Item::Types { .. }) || item.concerns_events();
-        !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
+        !awaits_snapshot && (self.joined || self.completes_state(item))
     }
 
     async fn hold(&mut self, mut item: Item) {
         let is_peer_event = matches!(item, Item::Peer(_));
+        let concerns_events = item.concerns_events();
         // Return the credit early, so that emitters are not blocked while we wait for a snapshot.
         if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
             self.consumed(via, len, 0);
@@ -307,7 +306,10 @@ impl Dispatch {
             self.held.push_back(item);
         }
         if is_peer_event {
+            self.offer_state_if_needed();
             self.advance().await; // the donors may have changed
+        } else if concerns_events {
+            self.end_catch_up().await; // no later event of its origin may overtake this item
         }
     }
 
@@ -452,6 +454,7 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::OwnCall { .. }
         | Item::Peer(_)
         | Item::Rejected(_)
+        | Item::Awaited(_)
         | Item::CaughtUp { .. } // must not overtake the events before it
         | Item::Store
         | Item::Job(_) => true,

@@ -36,7 +36,6 @@ impl Dispatch {
     pub(super) async fn prepare_stop(&mut self) {
         self.core.outbox().refuse_own_requests();
         if self.joined {
-            self.announce_availability(false);
             self.give_up_transfer().await;
         } else {
             self.ended.get_or_insert(Cause::Requested);

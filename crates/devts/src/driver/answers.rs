@@ -3,7 +3,7 @@
 
 use super::Driver;
 use super::accept::Budget;
-use crate::diagnostics::queries::{Topic, WhyQuery};
+use crate::diagnostics::queries::{Position, PositionQuery, Topic, WhyQuery};
 use crate::diagnostics::remote::{KnownNode, StatsFrom, WhyFrom};
 use crate::diagnostics::why::{Why, standing};
 use devts_codec::encode::{Codec, DecodeError, WithCodec};
@@ -11,6 +11,7 @@ use devts_proto::claim::{Claim, TypeEntry};
 use devts_proto::engine::{Call, Outcome};
 use devts_proto::{Instant, Life, NodeId};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 /// The maximum number of responses per second, and the burst size. In a cluster of 2 000 nodes, each response
@@ -52,7 +53,7 @@ impl Driver {
     pub(super) fn answer_query(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
         let Call::Request { request, ty, body, .. } = call else { return false };
         let Some(topic) = self.answers.topic(from, *ty) else { return false };
-        let may_answer = topic == Topic::Echo || self.answers.budget.take(now);
+        let may_answer = matches!(topic, Topic::Echo | Topic::Position) || self.answers.budget.take(now);
         let (outcome, answer) = match may_answer.then(|| self.answer(now, topic, body)) {
             Some(Ok(answer)) => (Outcome::Ok, answer),
             Some(Err(text)) => (Outcome::Remote, text.into_bytes()),
@@ -68,9 +69,14 @@ impl Driver {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),
             Topic::Why => {
-                let query: Result<WhyQuery, DecodeError> = Codec::Cbor.decode(body);
-                let WhyQuery { node } = query.map_err(|error| format!("cannot decode the query: {error}"))?;
+                let WhyQuery { node } = decoded(body)?;
                 encoded(&WhyFrom::new(self.core.node, &self.why(now, node)))
+            }
+            Topic::Position => {
+                let PositionQuery { node, boot } = decoded(body)?;
+                let view = self.core.views.view();
+                let sees_ready = view.member(node).is_some_and(|member| member.boot == boot && member.ready);
+                encoded(&Position { sees_ready, last: self.core.outbox().count() })
             }
             Topic::Echo => encoded(&()),
             Topic::Events => encoded(&self.core.handled),
@@ -94,6 +100,11 @@ impl Driver {
         };
         std::iter::once(me).chain(others).map(node).collect()
     }
+}
+
+fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    let query: Result<T, DecodeError> = Codec::Cbor.decode(body);
+    query.map_err(|error| format!("cannot decode the query: {error}"))
 }
 
 fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, String> {

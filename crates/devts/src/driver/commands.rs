@@ -3,6 +3,7 @@
 use super::{Driver, Stopping};
 use crate::diagnostics::awaited::NO_STATE;
 use crate::members::info::Published;
+use crate::members::picks::{STARTING, STOPPING, UNAVAILABLE};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -109,6 +110,10 @@ impl Driver {
                 engine.set_ready();
                 self.own_info_changed();
             }
+            Command::SetAvailable(_) if self.stopping.is_some() => {}
+            Command::SetAvailable(is_available) => {
+                engine.set_shape(UNAVAILABLE, if is_available { "" } else { STARTING })
+            }
             Command::RequestSnapshot { donor, request_id, vector, merge } => {
                 engine.ask_state(donor, request_id, vector, merge)
             }
@@ -123,18 +128,12 @@ impl Driver {
                 self.state_requests.answered(to, request_id);
             }
             Command::Restored(vector) => engine.restored(now, &vector),
-            Command::Exchange => self.exchanges_until = Some(now + self.core.config.donor_timeout),
+            Command::Exchange => self.start_exchange(now),
+            Command::AwaitEvents { target, done } => self.await_events(now, target, done),
             Command::Query { topic, body, tx } => tx.send(self.answer(now, topic, &body)),
             Command::Stats(tx) => tx.send(self.stats(now)),
             Command::Why { node, tx } => tx.send(self.why(now, node)),
-            Command::Stop => {
-                self.stopping.get_or_insert(Stopping::new(now, self.core.config.stop_timeout));
-                // Only requests are refused for now. A node that uses Raft needs further sends from its
-                // peers to complete the requests that it has accepted.
-                engine.refuse_requests();
-                self.end_all();
-                self.items.push_back(Item::Stopping);
-            }
+            Command::Stop => self.begin_stop(now),
             Command::Drained => {
                 engine.refuse_calls();
                 let stopping = Stopping::new(now, self.core.config.stop_timeout);
@@ -145,6 +144,16 @@ impl Driver {
                 stopping.deadline = stopping.deadline + for_state;
             }
         }
+    }
+
+    fn begin_stop(&mut self, now: Instant) {
+        self.stopping.get_or_insert(Stopping::new(now, self.core.config.stop_timeout));
+        // Only requests are refused for now. A node that uses Raft needs further sends from its peers to
+        // complete the requests that it has accepted.
+        self.engine.refuse_requests();
+        self.engine.set_shape(UNAVAILABLE, STOPPING);
+        self.end_all();
+        self.items.push_back(Item::Stopping);
     }
 
     /// Releases the outbox capacity of the calls that the engine has accepted, and wakes blocked callers.

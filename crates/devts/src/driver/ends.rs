@@ -25,6 +25,10 @@ impl EndedLives {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    pub(super) fn lives(&self) -> impl Iterator<Item = Life> {
+        self.0.keys().copied()
+    }
 }
 
 impl HeldItems {

@@ -28,6 +28,7 @@ pub(crate) mod resolver;
 mod reunion;
 mod routing;
 mod seeds;
+mod startup;
 mod state_requests;
 mod stats;
 mod statuses;
@@ -63,6 +64,7 @@ use port::Registration;
 use reunion::Reunion;
 use routing::Routing;
 use seeds::Seed;
+use startup::StartupWait;
 use state_requests::StateRequests;
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
@@ -135,8 +137,7 @@ pub(crate) struct Driver {
     duplicate_id: Option<PeerEvent>,
     /// Membership changes that have not been published yet, each with the view version that includes it.
     changes: Vec<(PeerEvent, u64)>,
-    /// The deadline for the exchange of stored events with the other members, while dispatch waits for it.
-    exchanges_until: Option<Instant>,
+    startup_wait: Option<StartupWait>,
     stopping: Option<Stopping>,
     watchdog: Watchdog,
     isolation: Isolation,
@@ -247,7 +248,7 @@ impl Driver {
             initial_members: BTreeSet::new(),
             duplicate_id: None,
             changes: Vec::new(),
-            exchanges_until: None,
+            startup_wait: None,
             stopping: None,
             watchdog: Watchdog::default(),
             isolation: Isolation::default(),
@@ -274,7 +275,9 @@ impl Driver {
             self.engine.handle_timeout(now);
         }
         self.perform_outputs(now);
-        self.end_exchange(now);
+        if self.startup_wait.is_some() {
+            self.check_startup_wait(now);
+        }
         self.catch_up(now);
         // Queue the items before the acknowledgements are written. A call then runs before anything that its
         // sender does in response to the acknowledgement.
@@ -286,16 +289,6 @@ impl Driver {
         self.end_turns(now);
         self.leave_if_done(now);
         more || !self.to_read.is_empty() || self.engine.has_output()
-    }
-
-    /// Resumes dispatch once this node has the stored events of a majority of the expected nodes, or after
-    /// `donor_timeout`.
-    fn end_exchange(&mut self, now: Instant) {
-        let others = self.core.config.engine.expect / 2;
-        if self.exchanges_until.is_some_and(|until| now >= until || self.engine.has_exchanged(others)) {
-            self.exchanges_until = None;
-            self.items.push_back(Item::Exchanged);
-        }
     }
 
     // ---- Timers ----
@@ -322,7 +315,7 @@ impl Driver {
             .min(self.calls.deadline())
             .min(self.state_requests.deadline())
             .min(stop)
-            .min(self.exchanges_until.unwrap_or(Instant::NEVER))
+            .min(self.startup_wait.as_ref().map_or(Instant::NEVER, |wait| wait.until))
     }
 
     fn do_periodic_checks(&mut self, now: Instant) {

@@ -17,7 +17,6 @@ use crate::queues::skipped::Skip;
 use crate::sync::lock;
 use crate::text::one_line;
 use crate::traces::TRACEPARENT;
-use devts_proto::claim::Vector;
 use devts_proto::engine::{
     Call, ChangeKind, CloseReason, DialBack, MemberChange, Output, Refusal, Room, Target, Undeliverable,
 };
@@ -55,7 +54,7 @@ impl Driver {
                     }
                 }
                 Output::Close { link, reason, last } => self.close(link, &reason, &last),
-                Output::Joined { donors } => self.joined(donors),
+                Output::Joined { donors } => self.joined(now, donors),
                 Output::Refused { refusal, text } => self.refused(refusal, &text),
                 Output::SeedRefused { refusal, text } => self.seed_refused(refusal, &text),
                 Output::DialledBack { address, result, .. } => self.dialled_back(address, result),
@@ -168,9 +167,12 @@ impl Driver {
         match key.as_str() {
             "state" => self.pass(Item::StateSchema { of: by, schema: value }),
             GAPS => self.items.extend(value.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
-            UNAVAILABLE => self.core.picks.learn_hint(by, &value, self.core.runtime.now()),
             ENCODING if value.is_empty() => {}
             ENCODING => self.core.awaited.encoding(by.node, self.core.runtime.now()),
+            UNAVAILABLE => {
+                self.engine.set_unavailable(by, !value.is_empty());
+                self.core.picks.learn_hint(by, &value, self.core.runtime.now());
+            }
             NO_STATE => self.core.awaited.announced(by.node, value),
             key if key.starts_with(STATUS) => self.learn_status(by, key, &value),
             _ => self.core.messages.learn(by, key, &value, |node| self.engine.known_of(*node).is_some()),
@@ -219,9 +221,8 @@ impl Driver {
 
     // ---- Membership ----
 
-    /// Handles this node's admission to the cluster. The engine's current version vector becomes the
-    /// *baseline*: the events that it covers were emitted before the join, and will not be delivered.
-    fn joined(&mut self, donors: Vec<NodeId>) {
+    /// Handles this node's admission to the cluster.
+    fn joined(&mut self, now: Instant, donors: Vec<NodeId>) {
         (self.joined, self.just_joined) = (true, true);
         self.engine.seed_node().map(|node| self.core.joined_through.set(node));
         self.log_joined();
@@ -229,31 +230,15 @@ impl Driver {
         let others = self.engine.view().map(|claim| claim.life).filter(|other| *other != life);
         self.initial_members = others.collect();
         self.publish_view();
-        let baseline = self.engine.vector();
-        let origins = baseline.keys().copied().chain(self.core.origins.all());
+        let origins = self.engine.vector().into_keys().chain(self.core.origins.all());
         origins.for_each(|origin| _ = self.review_origin(origin));
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
-        let state_existed = self.state_existed(&baseline);
-        let was_away = self.engine.was_away();
-        self.items.push_back(Item::Joined { life, donors, baseline, state_existed, was_away });
+        let join = Box::new(self.join_point(now));
+        self.items.push_back(Item::Joined { life, donors, join });
         self.items.extend(self.duplicate_id.take().map(Item::Peer));
         // Events that were emitted before the join can be sent now.
         self.core.driver.wake();
-    }
-
-    /// Returns whether, as far as the members know, another node of this kind has ever had a state.
-    ///
-    /// A node with a data directory also assumes so if the cluster has events from a node whose membership
-    /// record is gone, and whose kind is therefore unknown. Otherwise this node's empty state could overwrite
-    /// what other nodes have on disk.
-    fn state_existed(&self, baseline: &Vector) -> bool {
-        let kind = &self.engine.me().kind;
-        let is_forgotten = |(origin, last): (&Life, &u64)| {
-            *last > 0 && self.engine.known_of(origin.node).is_none() && !self.core.origins.is_ignored(*origin)
-        };
-        self.engine.known().any(|known| known.claim.ready && known.claim.kind == *kind)
-            || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
     }
 
     /// Removes events that arrived with the welcome message from the join baseline, which lists the events
@@ -264,8 +249,8 @@ impl Driver {
             return;
         }
         for item in &mut self.items {
-            if let Item::Joined { baseline, .. } = item
-                && let Some(last) = baseline.get_mut(&origin)
+            if let Item::Joined { join, .. } = item
+                && let Some(last) = join.baseline.get_mut(&origin)
             {
                 *last = (*last).min(first - 1);
             }

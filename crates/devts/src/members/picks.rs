@@ -12,9 +12,12 @@ use std::time::Duration;
 /// The key of the hint with which a node notifies its neighbours that it does not serve requests. An empty
 /// value withdraws the hint.
 ///
-/// [`Member::ready`] alone is not enough. A node with a stored state is marked ready, so that it can serve
-/// snapshots, before its `joined` hook has run, and a stopping node stays ready until it leaves.
+/// [`Member::ready`] alone is not enough. A node with a stored state is marked ready before it has caught up
+/// completely, and a stopping node stays ready until it leaves.
 pub(crate) const UNAVAILABLE: &str = "unavailable";
+/// The values of that hint.
+pub(crate) const STARTING: &str = "yes";
+pub(crate) const STOPPING: &str = "stopping";
 
 /// How long an [`UNAVAILABLE`] hint is honoured. Hints expire because the withdrawal is lost if the two nodes
 /// are no longer neighbours by then.
@@ -37,25 +40,42 @@ struct State {
     cursors: BTreeMap<Rotation, u64>,
     /// The initial position of the next new cursor.
     next_start: u64,
-    /// The boot number of each member that has sent [`UNAVAILABLE`], and the expiry time of its hint.
-    unavailable: BTreeMap<NodeId, (u64, Duration)>,
+    unavailable: BTreeMap<NodeId, Unavailable>,
+}
+
+/// The [`UNAVAILABLE`] hint of a member.
+#[derive(Clone, Copy, Debug)]
+struct Unavailable {
+    boot: u64,
+    expiry: Duration,
+    is_stopping: bool,
 }
 
 impl Picks {
     /// Records a member's [`UNAVAILABLE`] hint, or its withdrawal.
     pub(crate) fn learn_hint(&self, member: Life, hint: &str, now: Duration) {
         let unavailable = &mut lock(&self.0).unavailable;
-        unavailable.retain(|node, (_, expiry)| *node != member.node && now < *expiry);
+        unavailable.retain(|node, hint| *node != member.node && now < hint.expiry);
         if !hint.is_empty() {
             evict_for(unavailable, &member.node, |_| true);
-            unavailable.insert(member.node, (member.boot, now + HINT_TTL));
+            let hint =
+                Unavailable { boot: member.boot, expiry: now + HINT_TTL, is_stopping: hint == STOPPING };
+            unavailable.insert(member.node, hint);
         }
+    }
+
+    /// Returns whether a member has announced that it is stopping.
+    pub(crate) fn is_stopping(&self, member: Life) -> bool {
+        lock(&self.0)
+            .unavailable
+            .get(&member.node)
+            .is_some_and(|hint| hint.boot == member.boot && hint.is_stopping)
     }
 
     /// Returns whether another member serves requests, as far as this node knows.
     pub(crate) fn is_available(&self, member: &Member, now: Duration) -> bool {
         let hint = lock(&self.0).unavailable.get(&member.id).copied();
-        member.ready && hint.is_none_or(|(boot, expiry)| boot != member.boot || now >= expiry)
+        member.ready && hint.is_none_or(|hint| hint.boot != member.boot || now >= hint.expiry)
     }
 
     /// Returns the next of the `candidates` for this call site. The rotation is offset by the `picker`'s id,

@@ -208,6 +208,11 @@ pub(crate) fn handled(types: &[TypeEntry]) -> Option<&[TypeEntry]> {
     types.iter().position(|entry| entry.codec == HANDLED).map(|end| &types[..end])
 }
 
+/// Returns whether a node's own table records a decoding failure for any type.
+pub(crate) fn has_undecodable(types: &[TypeEntry]) -> bool {
+    types.iter().any(|entry| entry.codec == UNDECODABLE)
+}
+
 /// Returns whether a node's own table records a decoding failure for this type.
 pub(crate) fn was_undecodable(types: &[TypeEntry], name: &str, version: u16) -> bool {
     let is_marker = |entry: &TypeEntry| {

@@ -99,6 +99,8 @@ pub(crate) enum Command {
     SetInfo(Published),
     SetAddress(SocketAddr),
     SetReady,
+    /// Announces whether a starting node serves requests. Has no effect on a node that is stopping.
+    SetAvailable(bool),
     RequestSnapshot {
         donor: NodeId,
         request_id: u64,
@@ -124,9 +126,15 @@ pub(crate) enum Command {
         why: StateRefusal,
     },
     Restored(Vector),
-    /// Starts the exchange of stored events with the other members. The driver responds with
-    /// [`Exchanged`](super::mailbox::Item::Exchanged).
+    /// Starts the wait for the stored events of the other members, or for the events that this node has
+    /// missed. The driver responds with [`Exchanged`](super::mailbox::Item::Exchanged).
     Exchange,
+    /// Waits until dispatch has handled the events up to `target`. The result is `false` if they have stopped
+    /// arriving.
+    AwaitEvents {
+        target: Vector,
+        done: Sender<bool>,
+    },
     /// A diagnostic query from this node to itself.
     Query {
         topic: Topic,

@@ -35,12 +35,29 @@ pub(crate) struct PeerCall {
     pub(crate) cost: usize,
 }
 
+/// The state of the cluster at the time when this node joined it.
+#[derive(Debug, Default)]
+pub(crate) struct JoinPoint {
+    /// The events emitted before the join that are not sent to this node. Cleared when the join completes.
+    pub(crate) baseline: Vector,
+    /// The sponsor's positions in the origins that are not ignored, if this node fetches the events up to
+    /// them. `baseline` then ends where those events start.
+    pub(crate) target: Option<Vector>,
+    /// Whether any node of this kind has ever had a state. If so, and this node cannot obtain a snapshot, the
+    /// events before the join are recorded as a gap.
+    pub(crate) state_existed: bool,
+    /// Whether this node was offline for so long that other processes may have emitted events, left, and been
+    /// dropped from the cluster's version vectors in the meantime. `baseline` does not list such events.
+    pub(crate) was_away: bool,
+    /// Whether the sponsor is missing events that this node can supply only in a snapshot.
+    pub(crate) is_needed_as_donor: bool,
+}
+
 /// An item for dispatch.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// This node has joined as `life`. Events up to `baseline` will not be delivered. See `JoinPoint` in
-    /// `dispatch::transfer` for the flags.
-    Joined { life: Life, donors: Vec<NodeId>, baseline: Vector, state_existed: bool, was_away: bool },
+    /// This node has joined as `life`.
+    Joined { life: Life, donors: Vec<NodeId>, join: Box<JoinPoint> },
     /// Event types of an origin, starting at index `first`.
     Types { origin: Life, first: u16, entries: Vec<TypeEntry> },
     /// New event types of this node.
@@ -92,8 +109,11 @@ pub(crate) enum Item {
     RetryDonors,
     /// Wakes dispatch at the deadline of a snapshot request. Dispatch checks the requests after every item.
     CheckStateRequests,
-    /// The exchange of stored events has completed or timed out.
+    /// The wait for stored or missed events has completed or timed out.
     Exchanged,
+    /// The awaited events precede this item: see
+    /// [`Command::AwaitEvents`](super::command::Command::AwaitEvents).
+    Awaited(Sender<bool>),
     /// All events that this node was missing in this round of catching up precede this item.
     CaughtUp { round: u64 },
     /// The state may need to be persisted.

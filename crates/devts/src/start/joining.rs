@@ -1,5 +1,6 @@
 //! Waits until a started node has joined, and explains a timeout.
 
+use super::confirmed_events;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::{Cause, Core};
@@ -41,6 +42,9 @@ impl Joining {
         let mut result = None;
         while result.is_none() && !left().is_zero() {
             result = within(&*core.runtime, left(), &mut joined).await;
+        }
+        if matches!(result, Some(Some(Ok(())))) && core.log.is_some() {
+            confirmed_events::wait(&core).await;
         }
         let result = match result {
             Some(Some(Ok(()))) => match dialled_back {

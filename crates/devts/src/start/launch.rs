@@ -21,6 +21,7 @@ use crate::start::recovery;
 use crate::start::supervise::{report_panic, spawn_driver};
 use crate::sync::oneshot::Sender;
 use devts_proto::Instant;
+use devts_proto::claim::TypeEntry;
 use devts_proto::engine::{Engine, Me};
 use devts_rt::{Listener, Runtime, Transport};
 use log::Level;
@@ -84,7 +85,14 @@ pub(super) fn launch(
         handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
     };
     let core = Arc::new(Core::new(parts));
-    declare_handled(&core, &entries);
+    let own_types = declare_handled(&core, &entries);
+    if stored
+        .as_ref()
+        .is_some_and(|stored| recovery::prefers_events(stored, life.node, &own_types, &state_hooks))
+    {
+        engine.prefer_missed_events();
+    }
+    core.add_own_types(own_types);
     if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
         core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
     }
@@ -138,8 +146,8 @@ fn announce_schemas(engine: &mut Engine, info_schema: &str, hooks: &StateHooks) 
 }
 
 /// Registers the node's kind and the event types that it handles. They must be the first entries in its type
-/// table.
-fn declare_handled(core: &Core, entries: &[Entry]) {
+/// table, which is returned.
+fn declare_handled(core: &Core, entries: &[Entry]) -> Vec<TypeEntry> {
     let mut declared = core.outbox();
     declared.types.start_with_kind(core.origins.own().to_entry());
     for ty in entries.iter().filter_map(|entry| entry.ty) {
@@ -148,9 +156,7 @@ fn declare_handled(core: &Core, entries: &[Entry]) {
     if core.log.is_some() {
         declared.types.end_handled();
     }
-    let own_types = declared.types.fresh().to_vec();
-    drop(declared);
-    core.add_own_types(own_types);
+    declared.types.fresh().to_vec()
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@
 //! 2. [`start`] validates them, chooses the node's [`identity`], opens its data directory ([`recovery`]) and
 //!    binds the listener.
 //! 3. [`launch`] builds the components and spawns their tasks, which [`supervise`] watches.
-//! 4. [`joining`] waits until the node is a member and has its state.
+//! 4. [`joining`] waits until the node is a member and has its state, including the [`confirmed_events`].
 
 pub(crate) mod admission;
 pub(crate) mod app;
 pub(crate) mod builder;
+mod confirmed_events;
 mod identity;
 pub(crate) mod inherited;
 mod joining;

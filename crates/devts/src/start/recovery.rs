@@ -1,19 +1,25 @@
 //! Opens a node's data directory and loads the recovered events into the engine. `dispatch::replay` later
 //! replays their turns.
 
+use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
+use crate::message::definitions;
 use crate::node_core::join_error::JoinError;
 use crate::text::date::format_utc;
 use devts_proto::NodeId;
+use devts_proto::claim::TypeEntry;
 use devts_proto::engine::Engine;
 use devts_rt::Runtime;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// With fewer stored bytes than this, a snapshot costs too little to be worth avoiding.
+const SMALL_DATA: usize = 256 << 10;
 
 /// Opens the journal. If a previous process still holds its lock, waits up to `lock_timeout` for it to be
 /// released.
@@ -81,6 +87,26 @@ pub(super) fn resume(engine: &mut Engine, origins: &Origins, stored: &mut Recove
     let log = Log::after(stored);
     log.set_ended(engine.ended().collect());
     Arc::new(log)
+}
+
+/// Returns whether the node should catch up through the events that it has missed instead of a snapshot.
+/// `own_types` is the type table of this process.
+pub(super) fn prefers_events(
+    stored: &Recovered,
+    node: NodeId,
+    own_types: &[TypeEntry],
+    hooks: &StateHooks,
+) -> bool {
+    let mut own_tables = stored.types.iter().filter(|(life, types)| life.node == node && !types.is_empty());
+    // The stored state lacks the effects of the events that the previous binary could not handle.
+    let has_same_handlers = own_tables.next_back().is_some_and(|(_, previous)| {
+        definitions::handled(previous) == definitions::handled(own_types)
+            && !definitions::has_undecodable(previous)
+    });
+    let events = &stored.event_set;
+    let is_complete = !events.is_empty() && !events.gaps.iter().any(|gap| events.is_recent(&gap));
+    let bytes = stored.len + stored.state.as_ref().map_or(0, |state| state.bytes.len());
+    has_same_handlers && is_complete && (hooks.events_commute || bytes >= SMALL_DATA)
 }
 
 /// Loads the recovered positions and events into the engine. This node's disk may hold the only copy of these

@@ -47,6 +47,7 @@ mod macros;
 mod membership;
 mod messages_to_self;
 mod metrics;
+mod missed_events;
 mod multiple_nodes;
 mod old_names;
 mod partition;

@@ -17,6 +17,8 @@ use std::time::Duration;
 const REQUEST_BYTES: usize = 32 << 10;
 /// An upper bound for the size of one entry in a request, without its key.
 const ENTRY_BYTES: usize = 64;
+/// Up to this many entries are queried one by one, without checking their `timestamps` first.
+const FEW_ENTRIES: usize = 100;
 /// The maximum number of members to query. The longest-running ones are preferred.
 const MAX_PEERS: usize = 16;
 
@@ -40,8 +42,17 @@ impl Kv {
 
     /// Starts checking the unarmed deadlines with other members, unless a check is already running.
     pub(crate) fn check_estimates(&mut self, cx: &mut Context<Self>) {
-        if !self.expiry.is_checking && self.map.unarmed().next().is_some() {
-            self.check_next_batch(peers(cx), cx);
+        if self.expiry.is_checking || self.map.unarmed().next().is_none() {
+            return;
+        }
+        let peers = peers(cx);
+        let has_many = self.map.unarmed().nth(FEW_ENTRIES).is_some();
+        match peers.front().copied().filter(|_| has_many) {
+            Some(peer) => {
+                self.expiry.is_checking = true;
+                self.check_timestamps(peer, None, cx, move |kv, cx| kv.check_next_batch(peers, cx));
+            }
+            None => self.check_next_batch(peers, cx),
         }
     }
 

@@ -3,3 +3,4 @@
 pub(super) mod estimates;
 mod expiry;
 pub(crate) mod renewal;
+pub(super) mod timestamps;

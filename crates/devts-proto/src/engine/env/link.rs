@@ -134,6 +134,8 @@ pub(crate) struct Link {
 pub(crate) struct EventFlow {
     /// This node has sent its positions on the link.
     pub(crate) synced: bool,
+    /// The peer has reported its position in this node's events on the link.
+    pub(crate) has_peer_position: bool,
     /// This node has sent its positions for the origins that departed more than `forget_after` ago.
     pub(crate) sent_expired: bool,
     /// Origins that departed more than `forget_after` ago and whose events this node has missed, each with

@@ -196,7 +196,9 @@ pub(crate) fn on_added(env: &mut Env, node: NodeId) {
         return;
     };
     let flow = &mut env.links.get_mut(&link).expect("a peer's active link is in the link table").flow;
-    if flow.synced && !flow.cursors.contains_key(&me) {
+    // Without the peer's position, this would resend the whole event history. Its first `Have` starts the
+    // sending.
+    if flow.synced && flow.has_peer_position && !flow.cursors.contains_key(&me) {
         flow.cursors.insert(me, Cursor::at(peer.acked + 1));
         peer.resume_after(peer.acked);
         // A blocked emitter would not trigger this write itself.

@@ -137,7 +137,11 @@ impl EventDelivery {
     fn on_own_events_acked(&mut self, env: &mut Env, id: LinkId, seq: u64) -> bool {
         let me = env.own_life();
         let Some((link, life)) = env.links.get_mut(&id).and_then(Link::with_peer) else { return false };
-        let starts_sending = env.neighbours.contains(life.node) && !link.flow.cursors.contains_key(&me);
+        let mut starts_sending = false;
+        if !link.flow.cursors.contains_key(&me) {
+            link.flow.has_peer_position = true;
+            starts_sending = env.neighbours.contains(life.node);
+        }
         // A neighbour's first `Have` on a link tells this node where to resume sending.
         if starts_sending {
             link.flow.cursors.insert(me, Cursor::at(seq + 1));

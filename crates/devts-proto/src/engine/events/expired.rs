@@ -101,7 +101,7 @@ impl EventDelivery {
     }
 
     /// Returns this node's position in an origin, even if the origin has been removed from the event history.
-    fn last_known(&self, origin: Life) -> u64 {
+    pub(crate) fn last_known(&self, origin: Life) -> u64 {
         self.history.position(origin).max(self.forgotten.get(origin).unwrap_or(0))
     }
 }

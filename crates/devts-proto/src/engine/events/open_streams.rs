@@ -5,6 +5,10 @@
 //!
 //! If the departed node restarts, it may recover further events of its old process from disk. In that case
 //! the stream is reopened with `Ending`, and closed again before the events of the new process are delivered.
+//!
+//! In a tree, the neighbours cannot tell whether more events are on their way, so a stream stays open for
+//! [`RESPONSE_TIMEOUT`]. That would delay the first events of every restarted node. The new process therefore
+//! states where its predecessor has ended, and forwarders pass that on ahead of its events.
 
 use super::topology::topology;
 use super::{EventDelivery, credit};
@@ -12,7 +16,7 @@ use crate::engine::Output;
 use crate::engine::env::Env;
 use crate::id::{Life, LinkId, NodeId};
 use crate::time::Instant;
-use crate::wire::Frame;
+use crate::wire::{Frame, Hint, Outgoing};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -38,26 +42,46 @@ struct OpenStream {
 
 /// The departed origins whose last events may still arrive.
 #[derive(Debug, Default)]
-pub(crate) struct OpenStreams(BTreeMap<Life, OpenStream>);
+pub(crate) struct OpenStreams {
+    open: BTreeMap<Life, OpenStream>,
+    /// For each node that has restarted, its previous process and the last event of that process.
+    finals: BTreeMap<NodeId, (Life, u64)>,
+}
 
 impl OpenStreams {
+    /// Records the last event of `origin`, unless that of a later process of its node is known.
+    pub(crate) fn record_final(&mut self, origin: Life, last: u64) {
+        let known = self.finals.entry(origin.node).or_insert((origin, last));
+        *known = (origin, last).max(*known);
+    }
+
+    /// Returns whether `origin` is known to have no events after `position`.
+    fn is_final(&self, origin: Life, position: u64) -> bool {
+        self.finals.get(&origin.node).is_some_and(|(life, last)| *life == origin && *last <= position)
+    }
+
+    /// Drops what is known about the nodes that are no longer remembered.
+    pub(super) fn forget_finals(&mut self, env: &Env) {
+        self.finals.retain(|node, _| *node == env.own_life().node || env.members.get(*node).is_some());
+    }
+
     /// Records a member's response: it has the events of `origin` up to `last`.
     pub(crate) fn record_response(&mut self, origin: Life, node: NodeId, last: u64) {
-        if let Some(stream) = self.0.get_mut(&origin) {
+        if let Some(stream) = self.open.get_mut(&origin) {
             stream.last_positions.insert(node, last);
         }
     }
 
     /// Restarts the timeouts, because an event or fragment of `origin` has arrived.
     pub(crate) fn record_progress(&mut self, now: Instant, origin: Life) {
-        if let Some(stream) = self.0.get_mut(&origin) {
+        if let Some(stream) = self.open.get_mut(&origin) {
             stream.since = now;
         }
     }
 
     /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
-        self.0.values_mut().for_each(|stream| stream.since = stream.since + late);
+        self.open.values_mut().for_each(|stream| stream.since = stream.since + late);
     }
 
     /// Returns the time at which the next timeout expires.
@@ -66,7 +90,7 @@ impl OpenStreams {
             let answers = stream.since + RESPONSE_TIMEOUT;
             if now < answers { answers } else { stream.since + ARRIVAL_TIMEOUT }
         };
-        self.0.values().map(due).min().unwrap_or(Instant::NEVER)
+        self.open.values().map(due).min().unwrap_or(Instant::NEVER)
     }
 }
 
@@ -74,7 +98,7 @@ impl EventDelivery {
     /// Handles the departure of an origin by querying the other members for its last events.
     pub(crate) fn on_origin_departed(&mut self, env: &mut Env, origin: Life) {
         let last_positions = self.query_neighbours(env, origin);
-        self.open_streams.0.insert(origin, OpenStream { since: env.now, last_positions });
+        self.open_streams.open.insert(origin, OpenStream { since: env.now, last_positions });
         self.start_repair(env, origin);
     }
 
@@ -84,12 +108,28 @@ impl EventDelivery {
         // In a tree the recovered events can arrive unrequested, possibly after those of the new process.
         let arrives_unrequested = topology(env).has_forwarders() && self.history.position(origin) > 0;
         if arrives_unrequested
-            || self.open_streams.0.contains_key(&origin)
+            || self.open_streams.open.contains_key(&origin)
             || self.repairs.contains_key(&origin)
         {
             self.open_stream(env, origin, last_positions);
         }
         self.start_repair(env, origin);
+    }
+
+    /// Writes where the predecessor of `origin` has ended, if that is known and the cluster is a tree.
+    pub(super) fn write_predecessor(&self, env: &Env, origin: Life, out: &mut Outgoing) {
+        let known = self.open_streams.finals.get(&origin.node).filter(|(previous, _)| *previous < origin);
+        if let Some(&(origin, last)) = known.filter(|_| topology(env).has_forwarders()) {
+            Hint::Predecessor { origin, last }.encode(env.config.checksum, out.buffer());
+        }
+    }
+
+    /// Handles a peer's statement of where a terminated process has ended.
+    pub(crate) fn on_predecessor(&mut self, env: &Env, origin: Life, last: u64) {
+        // A peer could invent any number of unknown nodes.
+        if env.members.get(origin.node).is_some() {
+            self.open_streams.record_final(origin, last);
+        }
     }
 
     /// Reopens the stream of a departed origin because a peer has more of its events.
@@ -100,7 +140,7 @@ impl EventDelivery {
         let next = env.members.alive(origin.node).map(|claim| claim.life).filter(|next| *next != origin);
         let precede = next.is_some_and(|next| self.history.position(next) == 0);
         let Some(link) =
-            env.links.get(&from).filter(|_| precede && !self.open_streams.0.contains_key(&origin))
+            env.links.get(&from).filter(|_| precede && !self.open_streams.open.contains_key(&origin))
         else {
             return;
         };
@@ -110,7 +150,7 @@ impl EventDelivery {
     }
 
     fn open_stream(&mut self, env: &mut Env, origin: Life, last_positions: BTreeMap<NodeId, u64>) {
-        self.open_streams.0.insert(origin, OpenStream { since: env.now, last_positions });
+        self.open_streams.open.insert(origin, OpenStream { since: env.now, last_positions });
         env.out.push_back(Output::Ending { origin });
     }
 
@@ -140,7 +180,7 @@ impl EventDelivery {
     pub(crate) fn repeat_queries(&self, env: &mut Env, link: LinkId, node: NodeId) {
         let unanswered =
             |(_, stream): &(&Life, &OpenStream)| stream.last_positions.get(&node) == Some(&NO_RESPONSE);
-        for (origin, _) in self.open_streams.0.iter().filter(unanswered) {
+        for (origin, _) in self.open_streams.open.iter().filter(unanswered) {
             env.send_frame(link, &self.query(*origin));
         }
     }
@@ -148,14 +188,14 @@ impl EventDelivery {
     /// Outputs `Ended` for each departed origin whose remaining events have all arrived or have timed out.
     /// Returns whether `Ended` was output for any origin.
     pub(crate) fn report_ends(&mut self, env: &mut Env) -> bool {
-        if self.open_streams.0.is_empty() {
+        if self.open_streams.open.is_empty() {
             return false;
         }
         self.extend_timeouts_for_backlog(env);
         let is_complete = |(origin, stream): &(&Life, &OpenStream)| {
             let age = env.now.since(stream.since);
-            let may_respond = age < RESPONSE_TIMEOUT;
             let position = self.history.position(**origin);
+            let may_respond = age < RESPONSE_TIMEOUT && !self.open_streams.is_final(**origin, position);
             // Wait for a member that is still in the view, if it has more events or may still respond to the
             // query.
             let is_ahead = |(node, last): (&NodeId, &u64)| {
@@ -169,7 +209,7 @@ impl EventDelivery {
             !waits || age >= ARRIVAL_TIMEOUT
         };
         let ended: Vec<Life> =
-            self.open_streams.0.iter().filter(is_complete).map(|(origin, _)| *origin).collect();
+            self.open_streams.open.iter().filter(is_complete).map(|(origin, _)| *origin).collect();
         ended.iter().for_each(|origin| self.report_end(env, *origin));
         !ended.is_empty()
     }
@@ -179,7 +219,7 @@ impl EventDelivery {
     ///
     /// If handlers make no progress, the timeout still expires: they may be waiting for this very `Ended`.
     fn extend_timeouts_for_backlog(&mut self, env: &Env) {
-        for (origin, stream) in &mut self.open_streams.0 {
+        for (origin, stream) in &mut self.open_streams.open {
             let asked = self.repairs.get(origin).and_then(|repair| env.links.get(&repair.link?));
             let short = asked.filter(|link| credit::is_low_on_credit(env, link));
             let peer = short.and_then(|link| env.peers.get(&link.active_peer()?.node));
@@ -193,7 +233,7 @@ impl EventDelivery {
     /// Outputs `Ended` for `origin` now if that output is still pending. Must be called before the origin
     /// returns to the view.
     pub(crate) fn report_end(&mut self, env: &mut Env, origin: Life) {
-        if self.open_streams.0.remove(&origin).is_some() {
+        if self.open_streams.open.remove(&origin).is_some() {
             env.out.push_back(Output::Ended { origin });
         }
     }

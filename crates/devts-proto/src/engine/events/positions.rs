@@ -92,6 +92,7 @@ impl EventDelivery {
         self.drop_excess_origins(env);
         self.expire_excess_departed(env);
         self.drop_unused_ages(env);
+        self.open_streams.forget_finals(env);
         for (origin, until) in &self.departed {
             if now + env.config.forget_after >= *until {
                 self.history.drop_events(*origin);

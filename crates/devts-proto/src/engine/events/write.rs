@@ -33,6 +33,9 @@ impl EventDelivery {
             return false;
         }
         *sent = types.len() as u16;
+        if first == 0 {
+            self.write_predecessor(env, origin, out);
+        }
         let entries = types[usize::from(first)..].to_vec();
         Frame::Types { origin, first, entries }.encode(env.config.checksum, out.buffer());
         true

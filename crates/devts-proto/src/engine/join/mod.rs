@@ -18,7 +18,7 @@ use super::env::Env;
 use super::env::link::{DialPurpose, Link, Phase};
 use super::env::peer::Backoff;
 use super::{CloseReason, DialFailure, Output, Stage, Target};
-use crate::claim::Claim;
+use crate::claim::{Claim, Vector};
 use crate::id::{Life, LinkId, NodeId};
 use crate::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -69,6 +69,12 @@ pub(super) struct Join {
     pub(super) partial_welcomes: BTreeMap<LinkId, PartialWelcome>,
     /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
+    /// See [`crate::Engine::prefer_missed_events`].
+    pub(super) prefers_events: bool,
+    /// See [`crate::Engine::fetches_missed_events`].
+    pub(super) fetches_events: bool,
+    /// The sponsor's version vector, until the caller takes it.
+    pub(super) baseline: Vector,
 }
 
 impl Join {
@@ -87,6 +93,9 @@ impl Join {
             dial_back_by: None,
             partial_welcomes: BTreeMap::new(),
             was_away: false,
+            prefers_events: false,
+            fetches_events: false,
+            baseline: Vector::new(),
         }
     }
 }

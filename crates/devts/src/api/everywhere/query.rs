@@ -62,6 +62,8 @@ async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Optio
             Some(Response::Unsupported)
         }
         Err(Stopped) => Some(Response::Stopped),
+        // A stopping member serves no more requests, and its last checkpoint can take seconds.
+        Err(_) if cluster.core.picks.is_stopping(member) => Some(Response::Gone),
         Err(_) => None,
     }
 }

@@ -48,7 +48,7 @@ impl Candidates {
     }
 
     /// Returns the possible donors that have completed their join.
-    fn ready_donors(&self, view: &View) -> impl Iterator<Item = Life> {
+    pub(super) fn ready_donors(&self, view: &View) -> impl Iterator<Item = Life> {
         let ready = view.iter().filter(|member| member.ready).map(Member::life);
         ready.filter(move |life| self.may_be_donor(view, *life))
     }

@@ -12,7 +12,8 @@
 //! higher joiner that is about to have a state sends no such request, so it is still waited for: it is
 //! fetching a snapshot from a ready member, exchanging stored events, or running its `joined` hook.
 //!
-//! A joiner with a recovered state needs no order. It is ready from the start, and its search always ends.
+//! A joiner with a recovered state needs no order. It is ready as soon as no other donor is, and its search
+//! always ends.
 //!
 //! The previous release follows only the second rule. It uses the same order, so two joiners never both
 //! stop waiting for each other.

@@ -9,6 +9,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`receiver`] | requests snapshots, and restores or merges them |
+//! | [`catch_up`] | replaces the snapshot of a restart with the events that the node has missed |
 //! | [`donor`] | answers the requests of other members |
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
 //! | [`search`], [`progress`] | the pending requests of one search, and their timeouts |
@@ -17,6 +18,7 @@
 //! | [`compare`], [`queued`] | whether a snapshot can be taken without losing events |
 
 mod candidates;
+mod catch_up;
 mod compare;
 mod donor;
 mod gaps;
@@ -28,9 +30,10 @@ mod search;
 mod state_types;
 
 use crate::node_core::Core;
+use crate::queues::mailbox::JoinPoint;
 use candidates::Candidates;
+use catch_up::CatchUp;
 use devts_proto::Life;
-use devts_proto::claim::Vector;
 use search::Search;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +46,15 @@ pub(super) struct StateTransfer {
     search: Option<Search>,
     candidates: Candidates,
     join: JoinPoint,
-    /// See [`StateTransfer::is_exchanging`].
+    /// Whether the node has joined without a donor and is exchanging stored events with the other members.
+    ///
+    /// The exchange lasts until this node has received the stored events of a majority of the expected nodes,
+    /// or until `donor_timeout` expires. In the meantime, only events are handled: calls and closures wait.
     is_exchanging: bool,
+    /// Set while the node handles the events that it has missed. Calls and closures wait meanwhile.
+    catch_up: Option<CatchUp>,
+    /// Whether the node has recovered a state, but has not announced itself as ready yet.
+    withholds_state: bool,
     /// The id of this node's last snapshot request. Ids are never reused, so a late response to an earlier
     /// search is ignored.
     last_request: u64,
@@ -58,19 +68,6 @@ pub(super) struct StateTransfer {
     donation: Option<donor::Donation>,
 }
 
-/// The state of the cluster at the time when this node joined it.
-#[derive(Debug, Default)]
-pub(super) struct JoinPoint {
-    /// The events emitted before the join, which are not sent to this node. Cleared when the join completes.
-    pub(super) baseline: Vector,
-    /// Whether any node of this kind has ever had a state. If so, and this node cannot obtain a snapshot, the
-    /// events before the join are recorded as a gap.
-    pub(super) state_existed: bool,
-    /// Whether this node was offline for so long that other processes may have emitted events, left, and been
-    /// dropped from the cluster's version vectors in the meantime. `baseline` does not list such events.
-    pub(super) was_away: bool,
-}
-
 impl StateTransfer {
     pub(super) fn new(core: Arc<Core>) -> StateTransfer {
         StateTransfer {
@@ -78,6 +75,8 @@ impl StateTransfer {
             candidates: Candidates::new(core),
             join: JoinPoint::default(),
             is_exchanging: false,
+            catch_up: None,
+            withholds_state: false,
             last_request: 0,
             next_progress_log: Duration::ZERO,
             has_unstored_merge: false,
@@ -94,15 +93,6 @@ impl StateTransfer {
     /// Returns whether the node is collecting states to merge into its own.
     pub(super) fn is_merging(&self) -> bool {
         self.search.as_ref().is_some_and(|search| search.merging)
-    }
-
-    /// Returns whether the node has joined without a donor and is exchanging stored events with the other
-    /// members.
-    ///
-    /// The exchange lasts until this node has received the stored events of a majority of the expected nodes,
-    /// or until `donor_timeout` expires. In the meantime, only events are handled: calls and closures wait.
-    pub(super) fn is_exchanging(&self) -> bool {
-        self.is_exchanging
     }
 
     /// Discards what is known about a departed process as a donor.

@@ -8,7 +8,6 @@
 //! If the gap has already been reported and the node has a `merge` hook, the search runs in the background
 //! and pauses nothing: see [`super::gaps`].
 
-use super::JoinPoint;
 use super::search::Search;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
@@ -16,11 +15,10 @@ use crate::dispatch::Dispatch;
 use crate::error::Error;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::Member;
-use crate::members::picks::UNAVAILABLE;
 use crate::members::views::View;
 use crate::node_core::join_error::JoinError;
 use crate::queues::command::Command;
-use crate::queues::mailbox::Item;
+use crate::queues::mailbox::{Item, JoinPoint};
 use crate::queues::outbox::Gate;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -40,19 +38,23 @@ const UNREADY_DONOR_TIMEOUT: Duration = Duration::from_millis(500);
 impl Dispatch {
     /// Starts state transfer once the node is a member. If the node has a data directory, expects peers and
     /// finds no donor, it first exchanges the events in its journal with those peers.
-    pub(in crate::dispatch) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, join: JoinPoint) {
-        let JoinPoint { baseline, state_existed, was_away } = join;
+    pub(in crate::dispatch) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, mut join: JoinPoint) {
+        let baseline = &join.baseline;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
         self.core.origins.ignored().into_iter().for_each(|origin| self.note_if_ignored(origin));
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
-        let state_existed = self.has_state() || (state_existed && self.hooks.restore);
-        self.transfer.join = JoinPoint { baseline, state_existed, was_away };
+        join.state_existed = self.has_state() || (join.state_existed && self.hooks.restore);
+        self.transfer.join = join;
         if self.has_state() {
-            self.announce_availability(false);
-            self.core.command(Command::SetReady); // peers may need events that only this disk holds
+            self.core.command(Command::SetAvailable(false));
+            self.transfer.withholds_state = true;
+            self.offer_state_if_needed();
+        }
+        if let Some(target) = self.transfer.join.target.take() {
+            return self.start_catch_up(target);
         }
         let view = self.core.views.view();
         let lives = donors.into_iter().filter_map(|id| Some(view.member(id)?.life()));
@@ -84,12 +86,18 @@ impl Dispatch {
             && view.iter().all(|member| member.address == address)
     }
 
-    /// Announces whether `pick_node` may choose this node. This is separate from readiness: a node that has
-    /// recovered a state from disk is marked as ready early, but becomes available only when its join
-    /// completes.
-    pub(in crate::dispatch) fn announce_availability(&self, is_available: bool) {
-        let value = if is_available { "" } else { "yes" };
-        self.core.command(Command::Announce { key: UNAVAILABLE.into(), value: value.into() });
+    /// Announces a joiner with a recovered state as ready, and thus as a donor, if peers may need that state.
+    ///
+    /// Otherwise it becomes ready only when it has caught up, because `everywhere` waits for ready members.
+    pub(in crate::dispatch) fn offer_state_if_needed(&mut self) {
+        if !self.transfer.withholds_state || self.joined {
+            return;
+        }
+        let has_other_donor = self.transfer.candidates.ready_donors(&self.core.views.view()).next().is_some();
+        if self.transfer.join.is_needed_as_donor || !has_other_donor {
+            self.transfer.withholds_state = false;
+            self.core.command(Command::SetReady);
+        }
     }
 
     /// Returns whether this node has a state that peers may need, because it has recovered one or has
@@ -98,19 +106,27 @@ impl Dispatch {
         self.joined || !self.event_set.is_empty()
     }
 
-    /// Resumes the join after the members have exchanged their stored events.
+    /// Resumes the join after the stored or missed events have arrived, or have timed out.
     pub(in crate::dispatch) async fn exchanged(&mut self) {
         if self.transfer.search.is_some() {
             return self.push_after(RETRY_AFTER, Item::Exchanged); // wait for the current search to finish
         }
         if std::mem::take(&mut self.transfer.is_exchanging) {
-            let view = self.core.views.view();
-            let others = view
-                .iter()
-                .map(Member::life)
-                .filter(|life| self.transfer.candidates.may_be_donor(&view, *life));
-            self.complete(others.collect()).await;
+            self.complete_from_members().await;
+        } else {
+            self.end_catch_up().await;
         }
+    }
+
+    /// Like [`Self::complete`], with all current members of this node's kind as donors.
+    pub(super) async fn complete_from_members(&mut self) {
+        let view = self.core.views.view();
+        let members = view.iter().map(Member::life);
+        let mut donors: Vec<Life> =
+            members.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
+        // The sponsor is known to be reachable, and different joiners tend to have different sponsors.
+        donors.sort_by_key(|donor| self.core.joined_through.get() != Some(&donor.node));
+        self.complete(donors).await;
     }
 
     /// Searches for a snapshot that contains the events emitted before the join, unless the state recovered
@@ -151,6 +167,7 @@ impl Dispatch {
         if !any_ready && !search.has_restored() {
             // All donors are still joining. Send a request anyway, because it notifies them that this node
             // is waiting too: see `super::joiners`.
+            self.offer_state_if_needed();
             next = search.untried(|_| true);
         }
         let Some(donor) = next else { return self.no_donor_left(search).await };
@@ -418,7 +435,6 @@ impl Dispatch {
             None => {
                 self.enter().await;
                 if self.joined {
-                    self.announce_availability(true);
                     if skipped {
                         self.checkpoint(); // recovery would otherwise stop at the hole left by the skipped events
                     }
