@@ -65,7 +65,7 @@ pub(crate) use lifecycle::{Cause, NotReadyReason};
 
 /// The extra outbox capacity for handlers, hooks and closures, which cannot wait for capacity and get `Full`
 /// instead.
-const TURN_EXTRA: usize = 1 << 20;
+pub(crate) const TURN_EXTRA: usize = 1 << 20;
 
 /// The shared state of one node.
 #[derive(Debug)]

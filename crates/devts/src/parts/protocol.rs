@@ -19,12 +19,14 @@ use crate::members::member::PeerEvent;
 use crate::message::event::Event;
 use devts_codec::encode::Codec;
 use devts_proto::Life;
+use devts_proto::claim::GUEST;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long a joining member waits for its peers. The heartbeats of a slower peer bring it up to date later.
+/// A guest gets no heartbeats, so it waits this long for each page.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports how far the sender has numbered its events, so that a receiver notices if the last ones were lost.
@@ -197,8 +199,9 @@ async fn joined<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
         field(part).start(handle.map(field));
     }
     let deadline = handle.now() + HELLO_TIMEOUT;
+    let is_guest = handle.kind() == GUEST;
     let hello = |peer: Life, after: u64| async move {
-        let timeout = deadline.saturating_sub(handle.now());
+        let timeout = if is_guest { HELLO_TIMEOUT } else { deadline.saturating_sub(handle.now()) };
         (peer, after, handle.request(peer.node, Hello { after: Some(after) }, timeout).await)
     };
     let view = handle.view();

@@ -79,38 +79,64 @@ pub struct Changes<T> {
 /// The state of a [`Changes`].
 struct Follower<T> {
     handle: PartHandle<Entries>,
+    topic: Arc<str>,
     /// The snapshot that precedes the subscriber's changes, until it has been read.
     snapshot: Option<Listing<T>>,
-    subscriber: Subscriber<EncodedChange>,
+    /// `None` if the follower has to start with a new snapshot.
+    subscriber: Option<Subscriber<EncodedChange>>,
     decode: Decode<T>,
 }
 
+/// Lists a topic and subscribes to it in one turn, so that no change can fall between the two.
+///
+/// Returns `None` if more guards were dropped than one turn removes. Their entries cannot be hidden as in
+/// `list`, because the subscriber would then get the removal of entries that it has never seen.
+fn subscribe<T>(
+    entries: &mut Entries,
+    topic: Arc<str>,
+    decode: Decode<T>,
+) -> Option<(Listing<T>, Subscriber<EncodedChange>)> {
+    if entries.remove_released() {
+        return None;
+    }
+    let listing = entries.index.listing(&topic, entries.handle().ok()?, decode);
+    Some((listing, entries.index.subscribe(topic)))
+}
+
 impl<T: Send + 'static> Follower<T> {
-    /// Lists a topic and subscribes to it in one turn, so that no change can fall between the two.
-    fn start(handle: PartHandle<Entries>, entries: &mut Entries, topic: Arc<str>, decode: Decode<T>) -> Self {
-        entries.remove_released();
-        let snapshot = Some(entries.index.listing(&topic, &handle, decode));
-        Follower { handle, snapshot, subscriber: entries.index.subscribe(topic), decode }
-    }
-
     async fn next(mut self) -> Option<(Change<T>, Self)> {
-        loop {
-            if let Some(snapshot) = self.snapshot.take() {
-                return Some((Change::Snapshot(Box::pin(snapshot.decode()).await), self));
-            }
-            match poll_fn(|cx| self.subscriber.poll_next(cx)).await? {
-                FeedItem::Item(change) => return Some((self.decode_change(&change), self)),
-                FeedItem::Lagged(_) => self = Box::pin(self.restart()).await?,
-            }
+        if let Some(snapshot) = self.snapshot.take() {
+            return Some((Change::Snapshot(Box::pin(snapshot.decode()).await), self));
         }
+        if let Some(subscriber) = &mut self.subscriber
+            && let FeedItem::Item(change) = poll_fn(|cx| subscriber.poll_next(cx)).await?
+        {
+            return Some((self.decode_change(&change), self));
+        }
+        let roster = Box::pin(self.restart()).await?;
+        Some((Change::Snapshot(roster), self))
     }
 
-    async fn restart(self) -> Option<Self> {
-        let Follower { handle, subscriber, decode, .. } = self;
-        let topic = subscriber.topic.clone();
-        drop(subscriber);
-        let turn = handle.clone().with(move |entries| Follower::start(handle, entries, topic, decode));
-        turn.await.ok()
+    /// Takes a new snapshot, and only at the front of the line. In a busy topic, the follower would otherwise
+    /// fall behind again while it waits. Returns `None` if the node is stopping.
+    async fn restart(&mut self) -> Option<Roster<T>> {
+        self.subscriber = None;
+        let topic = self.topic.clone();
+        let line = self.handle.with(move |entries| entries.index.line(&topic)).await.ok()?;
+        let place = match &line {
+            Some(line) => Some(line.enter(&*self.handle.core.runtime).await),
+            None => None,
+        };
+        loop {
+            let (topic, decode) = (self.topic.clone(), self.decode);
+            let turn = self.handle.with(move |entries| subscribe(entries, topic, decode));
+            let Some((listing, subscriber)) = turn.await.ok()? else { continue };
+            self.subscriber = Some(subscriber);
+            return Some(match place {
+                Some(place) => listing.decode_at(place).await,
+                None => listing.decode().await,
+            });
+        }
     }
 
     fn decode_change(&self, change: &EncodedChange) -> Change<T> {
@@ -131,7 +157,8 @@ impl<T: Send + 'static> Changes<T> {
         topic: Arc<str>,
         decode: Decode<T>,
     ) -> Changes<T> {
-        let follower = Follower::start(handle, entries, topic, decode);
+        let (snapshot, subscriber) = subscribe(entries, topic.clone(), decode).unzip();
+        let follower = Follower { handle, topic, snapshot, subscriber, decode };
         Changes { items: unfold(follower, Follower::next).fuse().boxed() }
     }
 

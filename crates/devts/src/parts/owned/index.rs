@@ -90,15 +90,19 @@ impl Index {
     }
 
     pub(super) fn listing<T>(&self, topic: &str, cluster: &Cluster, decode: Decode<T>) -> Listing<T> {
-        let topic = self.topics.get(topic);
-        let large = topic.filter(|topic| topic.entries.len() > DECODED_AT_ONCE);
         Listing {
             cluster: cluster.clone(),
-            entries: topic.map(|topic| topic.entries.clone()).unwrap_or_default(),
+            entries: self.topics.get(topic).map(|topic| topic.entries.clone()).unwrap_or_default(),
             hidden: BTreeSet::new(),
-            line: large.map(|topic| topic.line.get_or_init(Arc::default).clone()),
+            line: self.line(topic),
             decode,
         }
+    }
+
+    /// Returns the line of a topic's readers, if it is too large to be decoded at once.
+    pub(super) fn line(&self, topic: &str) -> Option<Arc<Line>> {
+        let large = self.topics.get(topic).filter(|topic| topic.entries.len() > DECODED_AT_ONCE)?;
+        Some(large.line.get_or_init(Arc::default).clone())
     }
 
     pub(crate) fn subscribe(&self, topic: Arc<str>) -> Subscriber<EncodedChange> {

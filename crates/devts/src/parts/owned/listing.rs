@@ -2,7 +2,7 @@
 
 use super::changes::{Decode, Entry, Roster};
 use super::index::EntryId;
-use super::line::Line;
+use super::line::{Line, Place};
 use super::sorted::SortedEntries;
 use super::stored::StoredEntry;
 use crate::api::cluster::Cluster;
@@ -44,6 +44,11 @@ impl<T> Listing<T> {
     pub async fn decode(self) -> Roster<T> {
         let Some(line) = &self.line else { return self.decode_now() };
         let place = line.enter(&*self.cluster.core.runtime).await;
+        self.decode_at(place).await
+    }
+
+    /// Decodes the entries for a reader that has reached the front of the line.
+    pub(super) async fn decode_at(&self, place: Place<'_>) -> Roster<T> {
         let mut keys = Vec::with_capacity(self.entries.len());
         for chunk in self.entries.chunks() {
             self.decode_into(&mut keys, chunk);

@@ -14,6 +14,7 @@ use super::handle::{PartHandle, warn_unsent};
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
 use crate::message::event::Event;
+use crate::node_core::TURN_EXTRA;
 use crate::sync::lock;
 use crate::sync::scope::{Scope, untraced};
 use crate::toolkit::poll_detached;
@@ -30,6 +31,9 @@ pub(super) const EVENT_OVERHEAD: usize = 128;
 /// By how much a backlog may exceed its capacity. [`congestion`](super::congestion) divides this among the
 /// topics.
 const EXCESS_MAX: usize = 1 << 20;
+/// The excess of the outbox from which events stay queued. A task that sends in a loop keeps the outbox just
+/// above its capacity, which must not stop them. The rest of the allowance is left to the node's handlers.
+const OUTBOX_EXCESS_MAX: usize = TURN_EXTRA / 2;
 /// After this time, the events before a probe no longer count against the window.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -131,7 +135,8 @@ impl<P: 'static> PartHandle<P> {
 
     fn fill_window(&self, peer: Life, backlog: &mut Backlog) {
         while !backlog.queue.is_empty() {
-            if backlog.sent_bytes >= backlog.window.size() || self.core.outbox().excess(peer.node) > 0 {
+            let is_window_full = backlog.sent_bytes >= backlog.window.size();
+            if is_window_full || self.core.outbox().excess(peer.node) >= OUTBOX_EXCESS_MAX {
                 if backlog.probes == 0 {
                     self.probe(peer, backlog);
                 }

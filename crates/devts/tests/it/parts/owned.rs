@@ -1,9 +1,14 @@
 //! Tests of `Owned`.
 
 use super::{Board, MILLISECOND, SECOND, Scenario, drain, scenario};
-use devts::parts::{Change, Changes, Encoded, Owned, PartError};
+use devts::parts::{Change, Changes, Encoded, EntryGuard, Owned, PartError};
 use devts::sim::{Fault, MachineId};
-use devts::{Bytes, Node};
+use devts::{Bytes, Event, Node};
+use futures_util::FutureExt;
+use futures_util::future::select;
+use serde::{Deserialize, Serialize};
+use std::pin::pin;
+use std::time::Duration;
 
 fn describe(changes: &mut Changes<u32>) -> Vec<String> {
     let describe = |change| match change {
@@ -196,6 +201,111 @@ fn value_of_another_type_is_listed_with_its_error_and_counted_once() {
             assert!(texts.with(|texts, _| texts.0.list("room")).await??["ada"][0].value.is_err());
         }
         assert_eq!(texts.with(|texts, _| texts.0.stats().undecodable).await?, 1);
+        Ok(())
+    });
+}
+
+/// Inserts the keys `0..count` on node 0, each with a value of `len` bytes.
+async fn crowd(s: &Scenario<Untyped>, count: usize, len: usize) -> Vec<EntryGuard<Encoded>> {
+    s.with(0, move |Untyped(part)| {
+        (0..count).map(|key| part.insert("room", &key.to_string(), &blob(len)).unwrap()).collect()
+    })
+    .await
+}
+
+/// Slows the link between the first two machines. `rate` is in bytes per second.
+fn slow_link(latency: Duration, rate: Option<u64>) -> Fault {
+    let (from, to) = (MachineId(0).into(), MachineId(1).into());
+    Fault::Slow { from, to, both: true, latency, jitter: Duration::ZERO, rate }
+}
+
+#[test]
+fn changes_pass_a_task_that_keeps_the_outgoing_buffer_full() {
+    #[derive(Serialize, Deserialize, Event)]
+    #[event("test.bulk")]
+    struct Bulk(Bytes);
+
+    #[derive(Default)]
+    struct Uploader(Owned<u32>);
+    #[devts::node("uploader", parts(0 = "uploader"))]
+    impl Node for Uploader {
+        #[on]
+        fn bulk(&mut self, _: Bulk) {}
+    }
+
+    scenario(2, async |s: Scenario<Uploader>| {
+        s.0.apply(&slow_link(MILLISECOND, Some(1 << 20)))?;
+        let (node, peer) = (s.node(0), s.node(1).id());
+        let upload = async {
+            loop {
+                node.send(peer, Bulk(Bytes::from(vec![0; 16 << 10]))).await.unwrap();
+            }
+        };
+        let insert = async {
+            s.sleep(SECOND).await;
+            let _ada = s.with(0, |node| node.0.insert("room", "ada", &1)).await.unwrap();
+            s.sleep(15 * SECOND).await;
+            assert_eq!(s.with(1, |node| node.0.stats().entries).await, 1);
+        };
+        select(pin!(upload), pin!(insert)).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn distant_guest_lists_every_page_of_the_entries() {
+    scenario(1, async |s: Scenario<Untyped>| {
+        let _guards = crowd(&s, 40, 128 << 10).await;
+        let join = |seed| {
+            s.0.world().apply(&slow_link(100 * MILLISECOND, None)).unwrap();
+            devts::join(seed, Untyped::default()).guest()
+        };
+        let guest = s.join_beside(0, join).await?;
+        assert_eq!(guest.with(|node, _| node.0.list("room")).await??.len(), 40);
+        Ok(())
+    });
+}
+
+#[test]
+fn slow_subscriber_does_not_fall_behind_again_while_it_waits_for_other_readers() {
+    scenario(1, async |s: Scenario<Untyped>| {
+        let mut guards = crowd(&s, 600, 0).await;
+        let overflow = async || {
+            for extra in 0..20 {
+                guards[0].update(&blob((250 << 10) + extra)).await.unwrap();
+            }
+        };
+        let mut changes = s.with(0, |node| node.0.follow("room")).await?;
+        changes.next().await;
+        overflow().await;
+        let mut other_reader = Box::pin(s.with(0, |node| node.0.listing("room")).await?.decode());
+        assert!((&mut other_reader).now_or_never().is_none());
+        for _ in 0..3 {
+            assert!(changes.next().now_or_never().is_none());
+            s.sleep(MILLISECOND).await;
+        }
+        overflow().await;
+        drop(other_reader);
+        assert!(matches!(changes.next().await, Some(Change::Snapshot(all)) if all.len() == 600));
+        guards.pop();
+        assert!(matches!(changes.next().await, Some(Change::Removed { key, .. }) if key == "599"));
+        Ok(())
+    });
+}
+
+#[test]
+fn snapshot_has_no_entry_whose_guard_was_dropped() {
+    scenario(1, async |s: Scenario<Untyped>| {
+        let mut guards = crowd(&s, 4000, 0).await;
+        let kept = guards.pop();
+        let follow = s.with(0, move |node| {
+            drop(guards);
+            node.0.follow("room")
+        });
+        let mut changes = follow.await?;
+        assert!(matches!(changes.next().await, Some(Change::Snapshot(all)) if all.keys().eq(["3999"])));
+        drop(kept);
+        assert!(matches!(changes.next().await, Some(Change::Removed { key, .. }) if key == "3999"));
         Ok(())
     });
 }
