@@ -55,6 +55,16 @@ fn valid_input_expands_without_errors() {
 }
 
 #[test]
+fn handler_is_inline_unless_the_user_decides_otherwise() {
+    let inline_count = |attribute: TokenStream| {
+        let input = quote!(impl Node for K { #attribute #[on] fn set(&mut self, _: Set) {} });
+        node::node(quote!("k"), input).to_string().matches("# [inline]").count()
+    };
+    let attributes = [quote!(), quote!(#[inline]), quote!(#[inline(never)]), quote!(#[cold])];
+    assert_eq!(attributes.map(inline_count), [1, 1, 0, 0]);
+}
+
+#[test]
 fn cfg_of_handler_is_copied_to_generated_code() {
     let output = node::node(quote!("register"), node_input()).to_string();
     assert_eq!(output.matches("# [cfg (test)]").count(), 3, "method, table and impl: {output}");

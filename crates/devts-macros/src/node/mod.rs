@@ -167,7 +167,23 @@ fn classify_method(mut method: ImplItemFn, parsed: &mut NodeImpl, errors: &mut E
         state => State::read(*state, mark, &method, &parsed.states).map(|state| parsed.states.push(state)),
     };
     errors.keep(added);
+    if *role == Role::On {
+        offer_for_inlining(&mut method);
+    }
     parsed.methods.push(method);
+}
+
+/// Marks a handler `#[inline]`, unless the user has made a choice.
+///
+/// The loop that calls the handler is generic code of `devts`, so it can end up in another codegen unit than
+/// the handler. Without the attribute, the cost of an event would change with unrelated code.
+fn offer_for_inlining(method: &mut ImplItemFn) {
+    let is_choice = |attribute: &Attribute| {
+        ["inline", "cold", "cfg_attr"].iter().any(|name| attribute.path().is_ident(name))
+    };
+    if !method.attrs.iter().any(is_choice) {
+        method.attrs.push(parse_quote!(#[inline]));
+    }
 }
 
 /// Keeps a method without an attribute in the trait impl, or reports an error if the macro generates a method
