@@ -1,5 +1,5 @@
 //! Counts the CPU instructions per event, per request and per `Kv` operation, and fails if a count exceeds
-//! its baseline in `kept.md`.
+//! its reference or its baseline in `kept.md`.
 //!
 //! Two nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
 //! events, so that the difference excludes setup costs. The counts include the simulated network.
@@ -9,25 +9,25 @@
 //! counts each byte of a long memory copy as one instruction.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --bin instructions            # compare with the baseline
+//! cargo run --release -p devts-rigs --bin instructions            # compare with both
 //! cargo run --release -p devts-rigs --bin instructions -- --write # update the baseline
 //! ```
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
+mod kept;
 mod kv;
 
 use devts::{Bytes, Error, Event, Node, Result};
 use devts_sim::{Mode, Settings, World};
 use futures_util::future::try_join_all;
+use kept::Kept;
 use serde::{Deserialize, Serialize};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The file with the counts of the last release and the current baseline.
+/// The file with the reference and the baseline.
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/instructions/kept.md");
-/// The factor by which a count may exceed its baseline.
-const TOLERANCE: f64 = 1.03;
 
 /// The name of each workload and its number of operations per run.
 const LOADS: [(&str, u64); 7] = [
@@ -50,40 +50,41 @@ fn main() -> Result {
     }
 }
 
-/// Compares all counts with the baseline, or updates the baseline if `write` is set.
+/// Compares all counts with the reference and with the baseline. With `write`, the counts replace the
+/// baseline.
 fn compare(write: bool) -> Result {
-    let kept = std::fs::read_to_string(KEPT)?;
+    let mut kept: Kept = std::fs::read_to_string(KEPT)?.parse()?;
     let rustc = rustc()?;
-    let renew =
-        format!("Run `{} --write` to update the baseline.", std::env::args().next().unwrap_or_default());
-    if !write && !kept.contains(&rustc) {
-        println!("SKIPPED: the baseline was not recorded with {rustc}. {renew}");
+    if !kept.is_from(&rustc) {
+        let problem =
+            format!("the reference was not counted with {rustc}: {KEPT} says how to count it again");
+        if write {
+            return Err(Error::msg(format!("cannot update the baseline, because {problem}")));
+        }
+        println!("SKIPPED: {problem}");
         return Ok(());
     }
-    let mut table = String::from("| one | last release | kept |\n|---|---:|---:|\n");
-    let mut risen = String::new();
+    let mut regressions = String::new();
     // Start all runs in parallel, because valgrind takes seconds to start.
     let runs = LOADS.into_iter().enumerate();
     let runs = runs.map(|(load, (_, count))| Ok([start(load, count)?, start(load, 2 * count)?]));
     for ((name, count), runs) in LOADS.into_iter().zip(runs.collect::<Result<Vec<_>>>()?) {
         let [once, twice] = runs.map(instructions);
-        let now = (twice? - once?) / count as f64;
-        let cells = kept.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
-        let cells = cells.into_iter().find(|cells| cells.get(1) == Some(&name)).unwrap_or_default();
-        let [released, before] = [2, 3].map(|at| cells.get(at).copied().unwrap_or("unknown"));
-        println!("{name}: {released} in the last release, {before} in the baseline, {now:.0} now");
-        table += &format!("| {name} | {released} | {now:.0} |\n");
-        if !before.parse().is_ok_and(|before: f64| now <= before * TOLERANCE) {
-            risen += &format!("\n{name}: {now:.0} instructions, up from {before}");
+        let now = ((twice? - once?) / count as f64).round();
+        let row = kept.row(name)?;
+        println!("{}", row.describe(now));
+        if write {
+            row.baseline = now;
         }
+        regressions.extend(row.regression(now).map(|regression| format!("\n{regression}")));
     }
     if write {
-        return Ok(std::fs::write(KEPT, format!("{table}\n{rustc}\n"))?);
+        std::fs::write(KEPT, kept.to_string())?;
     }
-    if risen.is_empty() {
+    if regressions.is_empty() {
         Ok(())
     } else {
-        Err(Error::msg(format!("instruction counts have regressed:{risen}\n{renew}")))
+        Err(Error::msg(format!("instruction counts have regressed:{regressions}")))
     }
 }
 
