@@ -9,11 +9,17 @@
 //! cargo run --release -p devts-bench -- store DIR # three-node `Store` writes, compared with etcd
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
-//! cargo run --release -p devts-bench --features redis -- web # sessions, rate limits and jobs, against Redis
+//!
+//! cargo run --release -p devts-bench --features redis -- http    # an axum service, against Redis
+//! cargo run --release -p devts-bench --features redis -- restart # a rolling restart of that service
+//! cargo run --release -p devts-bench --features redis -- traffic # bytes per login, by number of instances
+//! cargo run --release -p devts-bench --features redis -- web     # single nodes without HTTP, against Redis
 //! ```
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
 mod bars;
+#[cfg(feature = "redis")]
+mod chart;
 mod child;
 mod cluster;
 mod core;
@@ -69,8 +75,18 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == web::SUBCOMMAND => web::run(rest),
         #[cfg(feature = "redis")]
         Some((first, rest)) if first == web::MEMBER_SUBCOMMAND => web::run_member(rest),
+        #[cfg(feature = "redis")]
+        Some((first, rest)) if first == web::http::SUBCOMMAND => web::http::run(rest),
+        #[cfg(feature = "redis")]
+        Some((first, rest)) if first == web::restart::SUBCOMMAND => web::restart::run(rest),
+        #[cfg(feature = "redis")]
+        Some((first, rest)) if first == web::traffic::SUBCOMMAND => web::traffic::run(rest),
+        #[cfg(feature = "redis")]
+        Some((first, _)) if first == web::service::SUBCOMMAND => web::service::run(),
         #[cfg(not(feature = "redis"))]
-        Some((first, _)) if first == "web" => Err("web needs a build with `--features redis`".into()),
+        Some((first, _)) if ["http", "restart", "traffic", "web"].contains(&first.as_str()) => {
+            Err(format!("{first} needs a build with `--features redis`").into())
+        }
         _ => measure(&arguments),
     };
     match result {

@@ -58,14 +58,14 @@ pub(crate) fn memory() -> crate::Result<(u64, u64)> {
 
 /// Returns the total and the anonymous resident memory of a process, in bytes.
 pub(crate) fn memory_of(process: u32) -> crate::Result<(u64, u64)> {
+    Ok((status_bytes(process, "VmRSS:")?, status_bytes(process, "RssAnon:")?))
+}
+
+/// Returns an amount of memory from the status of a process.
+pub(crate) fn status_bytes(process: u32, field: &str) -> crate::Result<u64> {
     let path = format!("/proc/{process}/status");
     let status = std::fs::read_to_string(&path)?;
-    let field = |name: &str| -> crate::Result<u64> {
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .ok_or_else(|| format!("missing field {name} in {path}"))?;
-        Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
-    };
-    Ok((field("VmRSS:")?, field("RssAnon:")?))
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let line = line.ok_or_else(|| format!("missing field {field} in {path}"))?;
+    Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
 }

@@ -26,8 +26,13 @@ devts-bench: compares devts with plain framed TCP, using processes on loopback
 devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
 devts-bench store DIRECTORY: measures writes to a three-node Store, and to etcd if it is installed
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
-devts-bench web: compares sessions, rate limits and jobs with Redis (needs `--features redis`, see web --help)
-devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss";
+devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss
+
+These need `--features redis`, and each has its own --help:
+devts-bench http: compares an axum service on `Services` with the same service on Redis
+devts-bench restart: restarts the three instances of that service under load, and fails if a request fails
+devts-bench traffic: counts the bytes per login and the gossip, by number of instances
+devts-bench web: compares `Kv`, rate limits and jobs with Redis, without HTTP and encryption";
 
 /// The encoded event sizes to measure.
 pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];

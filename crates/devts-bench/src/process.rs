@@ -69,6 +69,24 @@ impl Process {
         self.child.id()
     }
 
+    /// Asks the process to stop gracefully, with SIGTERM.
+    #[cfg(feature = "redis")]
+    pub(crate) fn terminate(&self) -> Result {
+        use rustix::process::{Pid, Signal, kill_process};
+        Ok(kill_process(Pid::from_child(&self.child), Signal::TERM)?)
+    }
+
+    /// Returns whether the process has exited, or an error if it has exited with a failure.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_exited(&mut self) -> Result<bool> {
+        match self.child.try_wait()? {
+            Some(status) if !status.success() => {
+                Err(format!("process {} has failed: {status}", self.id()).into())
+            }
+            status => Ok(status.is_some()),
+        }
+    }
+
     /// Reads the next line of output as a port number.
     pub(crate) fn port(&mut self) -> Result<u16> {
         Ok(self.line()?.parse()?)

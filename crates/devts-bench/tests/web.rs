@@ -1,23 +1,78 @@
-//! Runs `web` briefly. Its workloads verify their own results, and fail the run otherwise. Performance is not
-//! checked. These tests need `--features redis` and redis-server.
+//! Runs the benchmarks of web services briefly. They verify their own results, and fail the run otherwise.
+//! Performance is not checked. These tests need `--features redis`, redis-server and wrk.
 
+use std::path::PathBuf;
 use std::process::Command;
 
-#[test]
-fn short_run_reports_and_plots_every_workload_and_removes_its_files() {
-    let directory = std::env::temp_dir().join(format!("devts-bench-test-{}", std::process::id()));
-    let plot = directory.join("web.svg");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
-    command.args(["web", "--quick", "--sessions", "5000", "--dir"]).arg(&directory).arg("--svg").arg(&plot);
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+/// Runs a command line that must succeed, and returns its table. `DIR` and `SVG` stand for a directory, which
+/// the run must leave empty, and for a plot, which is returned too.
+fn run(line: &str) -> (String, String) {
+    let name = line.split(' ').next().expect("the line starts with a subcommand");
+    let directory = std::env::temp_dir().join(format!("devts-bench-test-{name}-{}", std::process::id()));
+    std::fs::create_dir(&directory).expect("the directory is new");
+    let path = directory.join("plot.svg");
+    let arguments = line.split(' ').map(|argument| match argument {
+        "DIR" => directory.clone(),
+        "SVG" => path.clone(),
+        _ => PathBuf::from(argument),
+    });
+    let output = Command::new(env!("CARGO_BIN_EXE_devts-bench")).args(arguments).output().expect("it starts");
+    let table = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
+    let plot = std::fs::read_to_string(&path).unwrap_or_default();
+    let _ = std::fs::remove_file(path);
+    std::fs::remove_dir(directory).expect("the run has removed its files");
+    (table, plot)
+}
 
-    let table = String::from_utf8_lossy(&output.stdout);
+/// Returns the cells of the row that starts with `name`.
+fn cells<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
+    let row = table.lines().find_map(|line| line.strip_prefix(&format!("| {name} |")));
+    row.unwrap_or_else(|| panic!("no row {name} in:\n{table}")).split('|').map(str::trim).collect()
+}
+
+#[test]
+fn web_reports_and_plots_every_workload() {
+    let (table, plot) = run("web --quick --sessions 5000 --dir DIR --svg SVG");
     let rows = table.lines().filter(|line| line.contains("**")).count();
-    assert_eq!(rows, 7 * 2 + 2 + 1 + 2, "calls with 1 and 64 tasks, memory, jobs, subscribers:\n{table}");
-    assert_eq!(std::fs::read_to_string(&plot).unwrap().matches("<rect").count(), rows + 1);
-    std::fs::remove_file(plot).unwrap();
-    std::fs::remove_dir(directory).unwrap();
+    assert_eq!(rows, 5 * 2 + 2 + 1 + 2, "calls with 1 and 64 tasks, memory, jobs, subscribers:\n{table}");
+    assert_eq!(plot.matches("<rect").count(), rows + 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn http_reports_and_plots_every_route() {
+    let (table, plot) = run("http --quick --sessions 300 --dir DIR --svg SVG");
+    assert_eq!(table.lines().filter(|line| line.contains("**")).count(), 6, "{table}");
+    assert_eq!(plot.matches("<rect").count(), 6 * 2 + 1, "a rate and a latency for each route");
+}
+
+#[test]
+#[ignore = "slow"]
+fn rolling_restart_fails_no_request() {
+    let (table, _) = run("restart --sessions 1000 --dir DIR");
+    for instance in 1..=3 {
+        let [requests, failed, ..] = cells(&table, &format!("Restart of instance {instance}"))[..] else {
+            panic!("{table}");
+        };
+        assert!(requests != "0" && failed == "0", "{table}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn traffic_counts_at_least_the_replicated_sessions() {
+    let (table, plot) = run("traffic --instances 2 --svg SVG");
+    let bytes: u64 = cells(&table, "2")[0].replace([' ', 'B'], "").parse().unwrap();
+    assert!(bytes >= 200, "{table}");
+    assert_eq!(plot.matches("<circle").count(), 2 * 2, "two panels with two series each");
+}
+
+#[test]
+fn option_of_another_subcommand_is_refused() {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_devts-bench")).args(["restart", "--quick"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("unknown option --quick"));
 }
 
 #[test]

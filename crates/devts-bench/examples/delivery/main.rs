@@ -14,13 +14,14 @@
 )]
 
 mod beside;
+#[path = "../../src/chart.rs"]
+mod chart;
 mod large;
-mod plot;
 
 use beside::{BULK, RATE};
+use chart::{Panel, Scale, Series};
 use devts::Result;
 use large::{EMITTERS, Large};
-use plot::{Panel, Scale, Series};
 use std::path::Path;
 use std::time::Duration;
 
@@ -102,5 +103,5 @@ fn picture(measured: &[Large]) -> String {
             line("1 % die a minute", "#dc2626", true, |large| large.last_beside_deaths),
         ],
     };
-    plot::svg(&[panel])
+    chart::svg(&[panel])
 }

@@ -1,19 +1,25 @@
-//! Compares what a web service does on each request in devts and in Redis.
+//! The benchmarks of web services. [`http`], [`restart`] and [`traffic`] measure a whole service.
 //!
-//! This process plays one instance of the service. It is a member of a devts cluster of three processes, and
-//! a client of Redis servers that it starts on loopback. Every workload checks its results on both sides.
+//! The subcommand `web`, in this file, compares single nodes with Redis. This process is then a member of a
+//! devts cluster of three processes, and a client of Redis servers that it starts on loopback. Every workload
+//! checks its results on both sides.
 
+mod client;
 mod cluster;
+pub(crate) mod http;
+mod instances;
 mod jobs;
 mod options;
 mod plot;
 mod rate_limit;
 mod report;
+pub(crate) mod restart;
 mod rounds;
 mod server;
-mod session_store;
+pub(crate) mod service;
 mod sessions;
 mod subscribers;
+pub(crate) mod traffic;
 
 pub(crate) use cluster::{MEMBER_SUBCOMMAND, run_member};
 
@@ -26,12 +32,18 @@ use std::time::Instant;
 /// The subcommand for this benchmark.
 pub(crate) const SUBCOMMAND: &str = "web";
 
+const HELP: &str = "\
+devts-bench web: compares three devts processes with Redis, on loopback. It needs redis-server in PATH
+
+--quick         run three short rounds per workload instead of five longer ones
+--sessions N    number of sessions [default: 200000]
+--only A,B      run only these workloads: sliding, read, touch, login, memory, rate-limit, queue, subscribers
+--dir PATH      where to keep the data of the queues. Choose a real disk [default: the temporary directory]
+--svg PATH      also plot the ratios";
+
 /// Runs `web [OPTIONS]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(options) = Options::parse(arguments)? else {
-        println!("{}", options::HELP);
-        return Ok(());
-    };
+    let Some(options) = Options::parse(arguments, HELP, 200_000)? else { return Ok(()) };
     let start = Instant::now();
     println!("{} sessions, {}\n", options.sessions, server::version()?);
     let scratch = Scratch::create(&options.directory)?;
@@ -51,9 +63,6 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> Result {
     if sessions::WORKLOADS.into_iter().any(|workload| options.runs(workload)) {
         sessions::measure(options, scratch, report).await?;
-    }
-    if options.runs(Workload::SessionStore) {
-        session_store::measure(options, scratch, report).await?;
     }
     if options.runs(Workload::RateLimit) {
         rate_limit::measure(options, scratch, report).await?;

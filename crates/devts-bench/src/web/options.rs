@@ -1,19 +1,9 @@
-//! Parses the command line of `web`.
+//! Parses the command lines of `web`, `http`, `restart` and `traffic`.
 
 use crate::Result;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
-
-pub(super) const HELP: &str = "\
-devts-bench web: compares three devts processes with Redis, on loopback. It needs redis-server in PATH
-
---quick         run three short rounds per workload instead of five longer ones
---sessions N    number of sessions [default: 200000]
---only A,B      run only these workloads: sliding, read, touch, login, memory, session-store, rate-limit,
-                queue, subscribers
---dir PATH      where to keep the data of the queues. Choose a real disk [default: the temporary directory]
---svg PATH      also plot the ratios";
 
 /// A workload that `--only` can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +13,6 @@ pub(super) enum Workload {
     Touch,
     Login,
     Memory,
-    SessionStore,
     RateLimit,
     Queue,
     Subscribers,
@@ -37,7 +26,6 @@ impl Workload {
             "touch" => Workload::Touch,
             "login" => Workload::Login,
             "memory" => Workload::Memory,
-            "session-store" => Workload::SessionStore,
             "rate-limit" => Workload::RateLimit,
             "queue" => Workload::Queue,
             "subscribers" => Workload::Subscribers,
@@ -53,30 +41,42 @@ pub(super) struct Options {
     pub(super) sessions: u64,
     pub(super) directory: PathBuf,
     pub(super) svg: Option<PathBuf>,
+    /// The sizes of the clusters, if the user has chosen them.
+    pub(super) instances: Option<Vec<usize>>,
     only: Option<Vec<Workload>>,
 }
 
 impl Options {
-    /// Parses the arguments. Returns `None` for `--help`.
-    pub(super) fn parse(arguments: &[String]) -> Result<Option<Options>> {
+    /// Parses the arguments of a subcommand, which accepts the options that its `help` lists. For `--help`,
+    /// prints that text and returns `None`.
+    pub(super) fn parse(arguments: &[String], help: &str, sessions: u64) -> Result<Option<Options>> {
         let directory = std::env::temp_dir();
-        let mut options = Options { quick: false, sessions: 200_000, directory, svg: None, only: None };
+        let mut options =
+            Options { quick: false, sessions, directory, svg: None, instances: None, only: None };
         let mut rest = arguments.iter();
         while let Some(flag) = rest.next() {
-            let mut value = || rest.next().ok_or_else(|| format!("{flag} requires a value, see web --help"));
+            let mut value = || rest.next().ok_or_else(|| format!("{flag} requires a value, see --help"));
+            let positive = |text: &str| {
+                text.parse().map(NonZeroU64::get).map_err(|error| format!("invalid {flag}: {error}"))
+            };
+            let is_listed = help.lines().any(|line| line.split(' ').next() == Some(flag));
             match flag.as_str() {
-                "--quick" => options.quick = true,
-                "--sessions" => {
-                    let sessions = value()?.parse::<NonZeroU64>();
-                    options.sessions = sessions.map_err(|error| format!("invalid {flag}: {error}"))?.get();
+                "--quick" if is_listed => options.quick = true,
+                "--sessions" if is_listed => options.sessions = positive(value()?)?,
+                "--instances" if is_listed => {
+                    let sizes = value()?.split(',').map(|size| Ok(positive(size)?.try_into()?));
+                    options.instances = Some(sizes.collect::<Result<_>>()?);
                 }
-                "--only" => {
+                "--only" if is_listed => {
                     options.only = Some(value()?.split(',').map(Workload::parse).collect::<Result<_>>()?);
                 }
-                "--dir" => options.directory = value()?.into(),
-                "--svg" => options.svg = Some(value()?.into()),
-                "--help" | "-h" => return Ok(None),
-                _ => return Err(format!("unknown option {flag}, see web --help").into()),
+                "--dir" if is_listed => options.directory = value()?.into(),
+                "--svg" if is_listed => options.svg = Some(value()?.into()),
+                "--help" | "-h" => {
+                    println!("{help}");
+                    return Ok(None);
+                }
+                _ => return Err(format!("unknown option {flag}, see --help").into()),
             }
         }
         Ok(Some(options))

@@ -33,7 +33,9 @@ fn write_all(out: &mut String, rows: &[Row]) -> std::fmt::Result {
     )?;
     writeln!(out, r#"<rect width="{WIDTH}" height="{height}" fill="white"/>"#)?;
     panel(out, 0.0, "Throughput of devts over the baseline (higher is better)", &rates)?;
-    panel(out, panel_height(&rates), "Memory and time of devts over the baseline (lower is better)", &costs)?;
+    let cost = if costs.iter().any(|row| row.unit == Unit::Bytes) { "Memory and time" } else { "Latency" };
+    let title = format!("{cost} of devts over the baseline (lower is better)");
+    panel(out, panel_height(&rates), &title, &costs)?;
     writeln!(out, "</svg>")
 }
 

@@ -63,7 +63,7 @@ impl Row {
         Spread::of(self.pairs.iter().map(|pair| pair.devts / pair.baseline))
     }
 
-    fn median(&self, side: fn(&Pair) -> f64) -> String {
+    pub(super) fn median(&self, side: fn(&Pair) -> f64) -> String {
         self.unit.format(Spread::of(self.pairs.iter().map(side)).median)
     }
 }

@@ -56,6 +56,8 @@ impl Drop for Scratch {
 #[derive(Debug)]
 pub(super) struct Redis {
     pub(super) client: Client,
+    /// The URL of the primary.
+    pub(super) url: String,
     primary: Process,
     replicas: Vec<Process>,
 }
@@ -82,11 +84,8 @@ impl Redis {
 
     fn primary(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Redis> {
         let primary = spawn(scratch, port, settings)?;
-        Ok(Redis {
-            client: Client::open(format!("redis://127.0.0.1:{port}"))?,
-            primary,
-            replicas: Vec::new(),
-        })
+        let url = format!("redis://127.0.0.1:{port}");
+        Ok(Redis { client: Client::open(url.as_str())?, url, primary, replicas: Vec::new() })
     }
 
     /// Returns the process id of the primary.

@@ -104,7 +104,8 @@ impl Panel {
         }
         let mut across: Vec<f64> = self.points().map(|(across, _)| across).collect();
         across.sort_by(f64::total_cmp);
-        across.dedup();
+        // Labels that would overlap are left out.
+        across.dedup_by(|next, kept| frame.x(*next) - frame.x(*kept) < 1.5 * APART);
         for value in across {
             let x = frame.x(value);
             let y = BASE + 18.0;

@@ -1,0 +1,135 @@
+//! Starts three instances of the [service](super::service) as child processes, and fills them with sessions.
+
+use super::client::Client;
+use super::server::Scratch;
+use super::service::{self, HTTP_ADDRESS, REDIS_URL, SESSION_CAPACITY};
+use crate::Result;
+use crate::process::Process;
+use devts::security::Keyring;
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, TcpListener};
+use std::process::Command;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// The number of instances of a service.
+pub(super) const INSTANCES: usize = 3;
+/// The longest wait for an instance to become ready or to exit.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
+/// The interval at which that wait checks the instance.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of sessions that one request creates.
+const BATCH: u64 = 500;
+
+/// An instance, which is killed on drop.
+#[derive(Debug)]
+pub(super) struct Instance {
+    /// The HTTP port.
+    pub(super) port: u16,
+    pub(super) process: Process,
+    variables: Vec<(&'static str, OsString)>,
+}
+
+impl Instance {
+    fn start(mut variables: Vec<(&'static str, OsString)>) -> Result<Instance> {
+        let port = stable_port()?;
+        variables.push((HTTP_ADDRESS, loopback(port).into()));
+        Ok(Instance { port, process: spawn(&variables)?, variables })
+    }
+
+    /// Starts a new process with the same ports and data directory.
+    pub(super) fn start_again(&mut self) -> Result {
+        self.process = spawn(&self.variables)?;
+        Ok(())
+    }
+
+    /// Waits until all parts of the instance work.
+    pub(super) fn wait_until_ready(&mut self) -> Result {
+        let start = Instant::now();
+        while let Err(reason) =
+            Client::connect(self.port).and_then(|mut client| client.get("/ready/all", None))
+        {
+            if self.process.has_exited()? || start.elapsed() > TIMEOUT {
+                return Err(
+                    format!("the instance on port {} has not become ready: {reason}", self.port).into()
+                );
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+/// Starts a cluster with a key and data directories. `capacity` replaces the default number of sessions.
+pub(super) fn on_devts(scratch: &Scratch, capacity: Option<u64>) -> Result<Vec<Instance>> {
+    let key = Keyring::generate()?;
+    let addresses = (0..INSTANCES).map(|_| stable_port().map(loopback)).collect::<Result<Vec<_>>>()?;
+    start_all(|index| {
+        let mut variables = vec![
+            ("DEVTS_BIND", addresses[index].as_str().into()),
+            ("DEVTS_SEEDS", addresses.join(",").into()),
+            ("DEVTS_EXPECT", INSTANCES.to_string().into()),
+            ("DEVTS_KEYS", key.as_str().into()),
+            ("DEVTS_DATA", scratch.path(&format!("instance-{index}")).into()),
+        ];
+        variables.extend(capacity.map(|capacity| (SESSION_CAPACITY, capacity.to_string().into())));
+        variables
+    })
+}
+
+/// Starts instances that share the Redis server at `url`.
+pub(super) fn on_redis(url: &str) -> Result<Vec<Instance>> {
+    start_all(|_| vec![(REDIS_URL, url.into())])
+}
+
+fn start_all(variables: impl Fn(usize) -> Vec<(&'static str, OsString)>) -> Result<Vec<Instance>> {
+    let instances = (0..INSTANCES).map(|index| Instance::start(variables(index)));
+    let mut instances = instances.collect::<Result<Vec<_>>>()?;
+    instances.iter_mut().try_for_each(Instance::wait_until_ready)?;
+    Ok(instances)
+}
+
+fn spawn(variables: &[(&'static str, OsString)]) -> Result<Process> {
+    let mut command = Command::new(std::env::current_exe()?);
+    // An inherited variable could connect the instance to the user's own cluster or Redis server.
+    command.arg(service::SUBCOMMAND).env_clear().envs(variables.iter().cloned());
+    Process::spawn(command)
+}
+
+/// Creates `count` sessions, an equal share on each instance. Returns the cookies of each share.
+pub(super) fn fill(instances: &[Instance], count: u64) -> Result<Vec<Vec<String>>> {
+    let share = |index: u64| (count + index) / INSTANCES as u64;
+    std::thread::scope(|scope| {
+        let ports = (0..).zip(instances.iter().map(|instance| instance.port));
+        let threads = ports.map(|(index, port)| scope.spawn(move || fill_through(port, share(index))));
+        let threads: Vec<_> = threads.collect();
+        threads.into_iter().map(|thread| thread.join().expect("the client does not panic")).collect()
+    })
+}
+
+fn fill_through(port: u16, count: u64) -> Result<Vec<String>> {
+    let mut client = Client::connect(port)?;
+    let mut cookies = Vec::new();
+    for created in (0..count).step_by(BATCH as usize) {
+        if created > 0 && created.is_multiple_of(100 * BATCH) {
+            eprintln!("the instance on port {port} has created {created} of {count} sessions");
+        }
+        let response = client.get(&format!("/fill/{}", BATCH.min(count - created)), None)?;
+        cookies.extend(response.body.lines().map(str::to_owned));
+    }
+    Ok(cookies)
+}
+
+fn loopback(port: u16) -> String {
+    format!("{}:{port}", Ipv4Addr::LOCALHOST)
+}
+
+/// Returns a free port below the ephemeral range, so that no outgoing connection takes it during a restart.
+fn stable_port() -> Result<u16> {
+    static TRIED: AtomicU16 = AtomicU16::new(0);
+    // Benchmarks that run at the same time start at different ports.
+    let first = 20_000 + (std::process::id() % 500) as u16 * 20;
+    let mut candidates = (0..1_000).map(|_| first + TRIED.fetch_add(1, Relaxed));
+    let free = candidates.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+    free.ok_or_else(|| format!("cannot find a free port from {first} on").into())
+}

@@ -1,0 +1,128 @@
+//! Restarts the instances of the [service](super::service) one after another, while users keep making
+//! requests.
+
+mod balancer;
+mod users;
+
+use super::instances::{self, INSTANCES, Instance, POLL_INTERVAL, TIMEOUT};
+use super::options::Options;
+use super::server::Scratch;
+use crate::Result;
+use crate::meter::status_bytes;
+use crate::table::thousands;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use users::{Tally, Users};
+
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "restart";
+
+const HELP: &str = "\
+devts-bench restart: restarts three instances of an axum service one after another, under load. They have a
+cluster key and data directories. The command fails if a request fails
+
+--sessions N    number of sessions before the load starts [default: 1000000]
+--dir PATH      where to keep the data. Choose a real disk [default: the temporary directory]";
+
+/// The capacity for the logins during the run. An eviction would look like a lost session.
+const SPARE_CAPACITY: u64 = 1_000_000;
+/// For how long all instances serve requests at the end of each phase.
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// What a restart has cost.
+struct Restart {
+    /// From SIGTERM to the exit.
+    stop: Duration,
+    /// From the start of the process until it is ready.
+    start: Duration,
+    /// The peak memory of the process that has exited, in bytes.
+    peak_memory: u64,
+}
+
+/// Runs `restart [OPTIONS]`.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let Some(options) = Options::parse(arguments, HELP, 1_000_000)? else { return Ok(()) };
+    let start = Instant::now();
+    let scratch = Scratch::create(&options.directory)?;
+    eprintln!("starting the instances, and creating {} sessions", options.sessions);
+    let mut instances = instances::on_devts(&scratch, Some(options.sessions + SPARE_CAPACITY))?;
+    let cookies = instances::fill(&instances, options.sessions)?.concat();
+    println!("{} sessions, with a cluster key and data directories\n", options.sessions);
+    println!(
+        "| Phase | Requests | Failed | Longest read | Longest write | Stop | Time to ready | Peak memory |"
+    );
+    println!("|---|---:|---:|---:|---:|---:|---:|---:|");
+
+    let users = Users::start(instances.iter().map(|instance| instance.port), cookies)?;
+    let mut failed = 0;
+    for restarted in std::iter::once(None).chain((0..INSTANCES).map(Some)) {
+        instances.iter().try_for_each(reset_peak_memory)?;
+        let phase =
+            restarted.map_or("No restart".into(), |index| format!("Restart of instance {}", index + 1));
+        eprintln!("measuring: {phase}");
+        let restart = restarted.map(|index| restart(&mut instances[index])).transpose()?;
+        sleep(SETTLE);
+        let tally = users.take_tally();
+        failed += tally.failed;
+        print_row(&phase, &tally, restart.as_ref(), &instances)?;
+    }
+    // A request that is stuck would otherwise never be counted.
+    failed += users.stop().failed;
+    eprintln!("measured in {:.0} s", start.elapsed().as_secs_f64());
+    if failed > 0 { Err(format!("{failed} requests have failed").into()) } else { Ok(()) }
+}
+
+fn restart(instance: &mut Instance) -> Result<Restart> {
+    let signalled = Instant::now();
+    instance.process.terminate()?;
+    let mut peak = 0;
+    while !instance.process.has_exited()? {
+        if signalled.elapsed() > TIMEOUT {
+            return Err(format!("an instance has not exited within {TIMEOUT:?} of SIGTERM").into());
+        }
+        // The status of a process that is exiting no longer lists its memory.
+        peak = peak_memory(instance).unwrap_or(peak);
+        sleep(POLL_INTERVAL);
+    }
+    let stop = signalled.elapsed();
+    let started = Instant::now();
+    instance.start_again()?;
+    instance.wait_until_ready()?;
+    Ok(Restart { stop, start: started.elapsed(), peak_memory: peak })
+}
+
+fn print_row(phase: &str, tally: &Tally, restart: Option<&Restart>, instances: &[Instance]) -> Result {
+    let mut peak = restart.map_or(0, |restart| restart.peak_memory);
+    for instance in instances {
+        let memory = peak_memory(instance);
+        peak = peak.max(
+            memory.map_err(|error| format!("the instance on port {} has exited: {error}", instance.port))?,
+        );
+    }
+    let milliseconds = |time: Duration| thousands(time.as_secs_f64() * 1e3);
+    let seconds =
+        |time: Option<Duration>| time.map_or(String::new(), |time| format!("{:.1} s", time.as_secs_f64()));
+    println!(
+        "| {phase} | {} | {} | {} ms | {} ms | {} | {} | {} MiB |",
+        thousands(tally.requests as f64),
+        thousands(tally.failed as f64),
+        milliseconds(tally.longest_read),
+        milliseconds(tally.longest_write),
+        seconds(restart.map(|restart| restart.stop)),
+        seconds(restart.map(|restart| restart.start)),
+        thousands((peak >> 20) as f64),
+    );
+    Ok(())
+}
+
+/// Returns the highest resident memory of an instance since [`reset_peak_memory`], in bytes.
+fn peak_memory(instance: &Instance) -> Result<u64> {
+    status_bytes(instance.process.id(), "VmHWM:")
+}
+
+fn reset_peak_memory(instance: &Instance) -> Result {
+    let path = format!("/proc/{}/clear_refs", instance.process.id());
+    // Linux resets the peak when this file receives the command 5.
+    std::fs::write(&path, "5")
+        .map_err(|error| format!("cannot reset the peak memory in {path}: {error}").into())
+}
