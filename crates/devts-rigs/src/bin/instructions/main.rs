@@ -180,9 +180,18 @@ struct Counter {
 }
 
 impl Counter {
+    /// Always inlined, because the cost of a call would otherwise come and go with the partitioning of this
+    /// program into codegen units, and look like a change in devts.
+    #[inline(always)]
     fn count(&mut self) -> Result {
         self.left -= 1;
-        if self.left == 0 { Ok(self.done.try_send(())?) } else { Ok(()) }
+        if self.left == 0 { self.finish() } else { Ok(()) }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn finish(&self) -> Result {
+        Ok(self.done.try_send(())?)
     }
 }
 
