@@ -42,13 +42,12 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) fn respond(self, kv: &Kv, reply: Reply<Vec<SavedEntry>>, cx: &Context<Kv>) {
         let map = kv.store();
-        let now = cx.now();
         let wall = cx.wall();
         let mut last = None;
         let visited = map.entries_after("", self.after.as_deref()).take(KEYS_PER_STEP);
         let entries = visited.inspect(|(key, _)| last = Some(*key)).filter_map(|(key, entry)| {
             let value = entry.value.clone()?;
-            let remaining = map.entry_with_ttl(key, now).and_then(|(_, remaining)| remaining);
+            let remaining = map.remaining_ttl(key, cx);
             let expires_at = remaining.map(|remaining| Stamp::at(wall.saturating_add(remaining)).millis());
             Some(SavedEntry { key: key.to_owned(), value, expires_at })
         });

@@ -380,7 +380,7 @@ impl KvHandle {
     /// This method is cancel safe. It has no side effects.
     pub async fn get_with_ttl(&self, key: &str) -> Result<Option<(Bytes, Option<Duration>)>, KvError> {
         self.read(key, |map, key, cluster| {
-            let (entry, remaining) = map.entry_with_ttl(key, cluster.now())?;
+            let (entry, remaining) = map.entry_with_ttl(key, cluster)?;
             // An entry outlives its deadline until a node emits the tombstone.
             Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
         })

@@ -65,7 +65,7 @@ impl Kv {
     ///
     /// The same as [`Kv::put`].
     pub fn rename(&mut self, from: &str, to: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
-        let Some((entry, Some(remaining))) = self.map.entry_with_ttl(from, cx.now()) else {
+        let Some((entry, Some(remaining))) = self.map.entry_with_ttl(from, cx) else {
             return Ok(false);
         };
         if from == to {

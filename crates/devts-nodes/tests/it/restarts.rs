@@ -249,6 +249,63 @@ fn starting_node_delays_no_write_and_has_every_confirmed_write_when_it_serves() 
 }
 
 #[test]
+#[ignore = "slow"]
+fn missed_writes_do_not_get_their_full_ttl_again() {
+    Replicas::run(
+        3,
+        |_| {},
+        async |replicas| {
+            replicas.kv(2).put("stored", "Ada").everywhere().await?;
+            replicas.take_down(2, true).await?;
+            let deadline = replicas.world.now() + TTL;
+            // Too many entries for the check of their deadlines to finish before the join does.
+            for batch in 0..17 {
+                let fillers = (0..500).map(|number| (format!("filler/{batch}/{number}"), ""));
+                replicas.kv(0).put_all(fillers).ttl(TTL).everywhere().await?;
+            }
+            replicas.kv(0).put("token", "Ada").ttl(TTL).everywhere().await?;
+            replicas.world.sleep(20 * SECOND).await;
+            replicas.slow_down(MachineId(0), 2, 50 * MILLISECOND, None)?;
+            replicas.slow_down(MachineId(1), 2, 50 * MILLISECOND, None)?;
+            let restarted = replicas.start(2).await?;
+            assert!(restarted.node().with(|kv, cx| kv.rename("token", "moved", cx)).await??);
+            replicas.world.sleep(SECOND).await;
+            let remaining = replicas.kv(0).get_with_ttl("moved").await?.unwrap().1.unwrap();
+            let error = (replicas.world.now() + remaining).abs_diff(deadline);
+            assert!(error < 2 * SECOND, "the deadline is off by {error:?}");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn stopping_node_does_not_serve_a_value_whose_removal_is_confirmed() {
+    Replicas::run(
+        3,
+        |_| {},
+        async |replicas| {
+            let stopping = replicas.kv(2);
+            stopping.put("session", "Ada").everywhere().await?;
+            assert!(stopping.get("session").await?.is_some());
+            // The stop takes as long as node 1 needs to acknowledge the last write.
+            replicas.slow_down(MachineId(1), 2, 700 * MILLISECOND, None)?;
+            stopping.put("last", "Ada").await?;
+            let stop = pin!(stopping.node().stop());
+            let read = pin!(async {
+                let first = stopping.get("session").await;
+                replicas.kv(0).revoke(["session"]).everywhere().await?;
+                Result::<_>::Ok([first, stopping.get("session").await])
+            });
+            let Either::Right((reads, _)) = select(stop, read).await else { panic!("the stop was too fast") };
+            for read in reads? {
+                assert!(read.is_err(), "{read:?}");
+            }
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn stopping_node_delays_no_write() {
     Replicas::run(
         3,

@@ -26,8 +26,10 @@ impl EndedLives {
         self.0.is_empty()
     }
 
-    pub(super) fn lives(&self) -> impl Iterator<Item = Life> {
-        self.0.keys().copied()
+    /// Returns how many of the incarnations may still deliver or hold back events that are not ignored.
+    pub(super) fn count_awaited(&self, is_ignored: impl Fn(Life) -> bool) -> usize {
+        let is_needed = |item: &Item| item.life().is_some_and(|life| !is_ignored(life));
+        self.0.iter().filter(|(life, held)| !is_ignored(**life) || held.items.iter().any(is_needed)).count()
     }
 }
 

@@ -17,7 +17,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct StartupWait {
     goal: Goal,
-    /// The number of awaited events that had not arrived at the last check.
+    /// The number of awaited events and ends of departed origins that had not arrived at the last check.
     missing: u64,
     pub(super) until: Instant,
 }
@@ -76,7 +76,17 @@ impl Driver {
         }
     }
 
-    pub(super) fn await_events(&mut self, now: Instant, target: Vector, done: Sender<bool>) {
+    pub(super) fn await_events(&mut self, now: Instant, mut target: Vector, done: Sender<bool>) {
+        // A departed emitter cannot be queried, and the sponsor may have been missing its last events too.
+        let view = self.core.views.view();
+        let is_departed =
+            |origin: Life| view.member(origin.node).is_none_or(|member| member.life() != origin);
+        for (origin, last) in self.engine.peer_positions().flat_map(|(_, positions)| positions) {
+            if is_departed(*origin) && !self.engine.is_expired(*origin) {
+                let known = target.entry(*origin).or_default();
+                *known = (*last).max(*known);
+            }
+        }
         self.start_wait(Goal::Confirmed(target, done), now + STALL_TIMEOUT);
     }
 
@@ -91,22 +101,26 @@ impl Driver {
         if matches!(wait.goal, Goal::Replay(_) | Goal::Missed(_)) {
             self.prepay_events();
         }
+        let is_last_step = matches!(wait.goal, Goal::Confirmed(..));
         let is_reached = match &mut wait.goal {
             Goal::Exchange => self.engine.has_exchanged(self.core.config.engine.expect / 2),
             Goal::Replay(_) => false,
             Goal::Missed(target) | Goal::Confirmed(target, _) => {
-                let missing = self.count_missing(target);
-                if std::mem::replace(&mut wait.missing, missing) != missing {
-                    wait.until = now + STALL_TIMEOUT;
-                }
                 // The last events of a departed origin may still arrive, and hold back those of its
                 // successor.
-                missing == 0 && self.ended_lives.lives().all(|life| self.core.origins.is_ignored(life))
+                let ending = self.ended_lives.count_awaited(|life| self.core.origins.is_ignored(life));
+                let missing = self.count_missing(target).saturating_add(ending as u64);
+                let has_progressed = std::mem::replace(&mut wait.missing, missing) != missing;
+                // No snapshot replaces the events of the last step, and the engine limits the wait for an end.
+                if has_progressed || (is_last_step && ending > 0) {
+                    wait.until = now + STALL_TIMEOUT;
+                }
+                missing == 0
             }
         };
         match wait.goal {
             _ if !is_reached && now < wait.until => self.startup_wait = Some(wait),
-            Goal::Confirmed(_, done) if wait.missing > 0 => done.send(false),
+            Goal::Confirmed(_, done) if !is_reached => done.send(false),
             Goal::Confirmed(_, done) => self.items.push_back(Item::Awaited(done)),
             _ => self.items.push_back(Item::Exchanged),
         }

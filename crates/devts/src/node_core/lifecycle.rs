@@ -9,6 +9,7 @@ use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::SeqCst;
 use std::task::Poll;
 
 /// Why a node stops or has stopped.
@@ -94,8 +95,9 @@ impl Core {
     }
 
     /// Returns whether the node is stopping or has stopped.
+    #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
-        lock(&self.lifecycle).stage != Stage::Running
+        self.is_stopping.load(SeqCst)
     }
 
     /// Returns whether the node has stopped on request, without any failure.
@@ -149,6 +151,7 @@ impl Core {
         let running = lifecycle.stage == Stage::Running;
         if running {
             lifecycle.stage = Stage::Stopping(cause);
+            self.is_stopping.store(true, SeqCst);
             let woken = lifecycle.waiters.take();
             drop(lifecycle);
             woken.wake();
@@ -205,6 +208,7 @@ impl Core {
             Stage::Stopping(cause) | Stage::Stopped(cause) => cause.clone(),
         };
         lifecycle.stage = Stage::Stopped(cause);
+        self.is_stopping.store(true, SeqCst);
         let woken = lifecycle.waiters.take();
         drop(lifecycle);
         woken.wake();

@@ -132,6 +132,8 @@ pub(crate) struct Core {
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
+    /// Whether `lifecycle` is past its running stage. Every shared read checks this, so it takes no lock.
+    is_stopping: AtomicBool,
     join: Mutex<Option<Sender<Result<(), JoinError>>>>,
     dialled_back: Mutex<Option<Sender<Result<(), JoinError>>>>,
     /// Whether `join` has succeeded.
@@ -249,6 +251,7 @@ impl Core {
             lifecycle: Mutex::default(),
             join: Mutex::new(Some(parts.join)),
             dialled_back: Mutex::new(Some(parts.dialled_back)),
+            is_stopping: AtomicBool::new(false),
             has_joined: AtomicBool::new(false),
             event_sourced: AtomicBool::new(false),
             has_default_rejected_hook: AtomicBool::new(false),

@@ -72,7 +72,9 @@ impl<T> Slot<T> {
     /// Calls `read` with the published value and `argument`. If there is none, hands `argument` back.
     pub(super) fn read<A, R>(&self, core: &Core, argument: A, read: impl FnOnce(&T, A) -> R) -> Result<R, A> {
         // A turn could read until it has changed the value. Refusing consistently exposes the mistake early.
-        if core.in_turn() {
+        // `everywhere` does not wait for a stopping node, so its value may lack confirmed events. The read
+        // then becomes a turn, which such a node refuses.
+        if core.in_turn() || core.is_stopping() {
             return Err(argument);
         }
         match self.value.read().unwrap_or_else(PoisonError::into_inner).as_deref() {

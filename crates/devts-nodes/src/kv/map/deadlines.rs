@@ -38,7 +38,7 @@ pub(crate) struct Deadline {
     /// Whether this node expires the entry at that time. An estimate is armed only after it has been compared
     /// with the deadlines of other members, because a node that restarts with a wrong wall clock would
     /// otherwise delete live entries on all nodes.
-    pub(super) is_armed: bool,
+    pub(crate) is_armed: bool,
 }
 
 impl Deadline {

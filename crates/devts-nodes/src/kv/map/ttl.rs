@@ -16,11 +16,20 @@ impl KvMap {
         self.table.get(key).filter(|slot| slot.entry().version == version)?.deadline()
     }
 
-    /// Returns the current write of a key, and how long it has left at `now` if it has a TTL.
-    pub(crate) fn entry_with_ttl(&self, key: &str, now: Duration) -> Option<(&Entry, Option<Duration>)> {
+    /// Returns the current write of a key, and how long it has left if it has a TTL.
+    pub(crate) fn entry_with_ttl(&self, key: &str, node: &Cluster) -> Option<(&Entry, Option<Duration>)> {
         let slot = self.table.get(key)?;
-        let remaining = slot.deadline().map(|deadline| deadline.at().saturating_sub(now));
-        Some((slot.entry(), remaining.or_else(|| slot.entry().lifetime())))
+        let entry = slot.entry();
+        let (Some(deadline), Some(ttl)) = (slot.deadline(), entry.lifetime()) else {
+            return Some((entry, entry.lifetime()));
+        };
+        let mut remaining = deadline.at().saturating_sub(node.now());
+        // An assumed deadline is late on purpose, so that a wrong clock deletes nothing. Until it has been
+        // checked, the timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
+        if deadline.source == DeadlineSource::Assumed && !deadline.is_armed {
+            remaining = remaining.min(entry.ttl_start().saturating_add(ttl).saturating_sub(node.wall()));
+        }
+        Some((entry, Some(remaining)))
     }
 
     /// Returns how long a key has left until it expires, or `None` if it has no value or no TTL. `node` must
@@ -28,7 +37,7 @@ impl KvMap {
     ///
     /// The result is zero in the short time between the deadline and the removal of the entry.
     pub fn remaining_ttl(&self, key: &str, node: &Cluster) -> Option<Duration> {
-        self.entry_with_ttl(key, node.now())?.1
+        self.entry_with_ttl(key, node)?.1
     }
 
     /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.

@@ -64,12 +64,13 @@ impl Reference {
 impl Kv {
     pub(crate) fn deviating_ttls(&self, range: &DeviatingTtlsRequest, cluster: &Cluster) -> DeviatingTtls {
         let reference = Reference { wall: cluster.wall(), now: cluster.now() };
+        // An estimate that has not been compared with those of other members rests on one wall clock.
         let deviates = |(key, entry): &(&str, &Entry)| {
             entry.lifetime().is_some()
                 && !self
                     .map
                     .deadline(key, entry.version)
-                    .is_some_and(|deadline| reference.agrees(entry, deadline))
+                    .is_some_and(|deadline| deadline.is_armed && reference.agrees(entry, deadline))
         };
         let mut entries = self.entries_in(range);
         let scanned = entries.by_ref().take(MAX_SCAN);
