@@ -150,10 +150,11 @@ impl StoredSession {
 
     pub(super) fn encode(&self) -> Result<Bytes> {
         let failed = |why: &dyn Display| Error::Encode(format!("cannot store the session as JSON: {why}"));
-        // Only the decoder limits nesting. A session beyond that limit would fail every later request.
-        if self.data.values().any(|value| is_deeper_than(value, MAX_DEPTH)) {
-            return Err(failed(&format_args!("a value exceeds the recursion limit of {MAX_DEPTH} levels")));
-        }
+        // A session that the decoder refuses would fail every later request.
+        self.data
+            .values()
+            .try_for_each(|value| check_decodable(value, MAX_DEPTH))
+            .map_err(|why| failed(&why))?;
         let mut bytes = Vec::with_capacity(USUAL_SIZE);
         serde_json::to_writer(&mut bytes, self).map_err(|error| failed(&error))?;
         // The map keeps this allocation, so it must have no spare capacity.
@@ -179,8 +180,7 @@ impl StoredSession {
 
     /// Returns whether this value clears a field of `current`. Many applications log out that way.
     pub(super) fn may_log_out(&self, current: &StoredSession) -> bool {
-        let is_cleared = |name| self.data.get(name).is_none_or(Value::is_null);
-        current.data.iter().any(|(name, value)| !value.is_null() && is_cleared(name))
+        current.data.iter().any(|(name, value)| is_cleared(value, self.data.get(name)))
     }
 
     /// Returns whether this value differs from `current` only because another request has changed the session
@@ -197,12 +197,26 @@ fn user_data(record: &Record) -> impl Iterator<Item = (&String, &Value)> {
     record.data.iter().filter(|(name, _)| *name != BASELINE_KEY)
 }
 
-fn is_deeper_than(value: &Value, levels: usize) -> bool {
-    let is_too_deep = |inner| is_deeper_than(inner, levels - 1);
-    match value {
-        Value::Array(items) => levels == 0 || items.iter().any(is_too_deep),
-        Value::Object(fields) => levels == 0 || fields.values().any(is_too_deep),
+/// Returns whether a value, or any field inside it, is missing or `null` in `new`.
+fn is_cleared(old: &Value, new: Option<&Value>) -> bool {
+    match (old, new) {
+        (Value::Null, _) => false,
+        (_, None | Some(Value::Null)) => true,
+        (Value::Object(fields), Some(new)) => fields.iter().any(|(name, old)| is_cleared(old, new.get(name))),
         _ => false,
+    }
+}
+
+/// Finds the two things that `serde_json` encodes but cannot decode.
+fn check_decodable(value: &Value, levels: usize) -> std::result::Result<(), &'static str> {
+    match value {
+        Value::Array(_) | Value::Object(_) if levels == 0 => Err("a value exceeds the recursion limit"),
+        Value::Array(items) => items.iter().try_for_each(|item| check_decodable(item, levels - 1)),
+        Value::Object(fields) if fields.keys().any(|name| name.starts_with("$serde_json::private")) => {
+            Err("the names of fields that start with `$serde_json::private` are reserved")
+        }
+        Value::Object(fields) => fields.values().try_for_each(|field| check_decodable(field, levels - 1)),
+        _ => Ok(()),
     }
 }
 

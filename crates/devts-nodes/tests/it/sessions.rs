@@ -216,7 +216,8 @@ fn oversized_and_too_deeply_nested_sessions_are_refused() {
         let id = three.log_in(AHEAD).await?;
         let large = serde_json::Value::from("x".repeat(1 << 20));
         let nested = (0..200).fold(serde_json::Value::Null, |inner, _| vec![inner].into());
-        for (value, reason) in [(large, "shorten it"), (nested, "recursion limit")] {
+        let reserved = serde_json::json!({"$serde_json::private::RawValue": "x"});
+        for (value, reason) in [(large, "shorten it"), (nested, "recursion limit"), (reserved, "reserved")] {
             let session = three.request(BEHIND, id).await?;
             session.insert_value("user", value).await?;
             let error = session.save().await.unwrap_err().to_string();

@@ -219,6 +219,24 @@ fn logouts_and_writes_of_the_map_survive_a_power_loss_at_once() {
 }
 
 #[test]
+fn logout_in_a_nested_field_survives_a_power_loss_at_once() {
+    for seed in SEEDS {
+        Site::run(1, seed, async |site| {
+            let session = site.session(0, None);
+            for user in [Some(7), None] {
+                site.world.sleep(SECOND).await;
+                session.insert("account", serde_json::json!({"user": user})).await?;
+                session.save().await?;
+            }
+            site.restart_all(Fault::power_off).await?;
+            let account = site.session(0, session.id()).get_value("account").await?;
+            assert_eq!(account, Some(serde_json::json!({"user": null})));
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn with_always_fsync_logins_survive_a_power_loss_at_once() {
     for seed in SEEDS {
         Site::run(1, seed, async |site| {

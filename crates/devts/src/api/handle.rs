@@ -310,29 +310,28 @@ impl<N: Send + 'static> NodeHandle<N> {
     async fn wait_for_turn(self, waiting: PendingJob<N>) -> std::result::Result<(), TurnError> {
         self.check_can_wait()?;
         let slot = QueueSlot::take(&self.cluster.core).await?;
-        let (tx, rx) = oneshot::oneshot();
+        let (synced, is_synced) = oneshot::oneshot();
+        let (panicked, panic_text) = oneshot::oneshot();
         let queued = waiting.0.clone();
         self.push(Box::new(move |node, cx| {
             Box::pin(async move {
                 let _slot = slot;
                 let Some(job) = lock(&queued).take() else { return };
                 match AssertUnwindSafe(job(node, cx)).catch_unwind().await {
-                    Ok(()) => cx.core().after_sync(|is_synced| {
-                        tx.send(if is_synced { Ok(()) } else { Err(TurnError::Unacknowledged) });
-                    }),
+                    Ok(()) => cx.core().send_when_synced(synced),
                     Err(panic) => {
-                        tx.send(Err(TurnError::Panicked { text: turn::text(&*panic) }));
+                        panicked.send(turn::text(&*panic));
                         resume_unwind(panic); // the dispatch task applies `OnPanic`
                     }
                 }
             })
         }));
-        let result = rx.await.unwrap_or(Err(TurnError::Stopped));
-        if result.is_err() {
-            // A closure that panicked may have emitted events before.
-            self.cluster.core.synced().await;
+        if let Some(is_synced) = is_synced.await {
+            return if is_synced { Ok(()) } else { Err(TurnError::Unacknowledged) };
         }
-        result
+        // A closure that panicked may have emitted events before.
+        self.cluster.core.synced().await;
+        Err(panic_text.await.map_or(TurnError::Stopped, |text| TurnError::Panicked { text }))
     }
 
     fn check_can_wait(&self) -> std::result::Result<(), TurnError> {

@@ -119,24 +119,19 @@ pub(crate) async fn run(host: Arc<impl WriterHost>, log: Arc<Log>, mut journal: 
 
 /// Waits for work. From `deadline` on, it returns a batch that needs an fsync, even an empty one.
 async fn next_batch(runtime: &dyn Runtime, log: &Log, deadline: Option<Duration>) -> Batch {
-    loop {
-        let work = pin!(async {
-            if log.wait_for_work(Urgency::Background).await == Urgency::Background {
-                within(runtime, LINGER, pin!(log.wait_for_work(Urgency::Write))).await;
-            }
-        });
-        match deadline {
-            Some(deadline) => _ = within(runtime, deadline.saturating_sub(runtime.now()), work).await,
-            None => work.await,
+    let work = pin!(async {
+        if log.wait_for_work(Urgency::Background).await == Urgency::Background {
+            within(runtime, LINGER, pin!(log.wait_for_work(Urgency::Write))).await;
         }
         // Tasks that are ready to run go first, so that their events share this write and its frames.
         yield_once().await;
-        let mut batch = log.take();
-        batch.needs_fsync |= deadline.is_some_and(|deadline| runtime.now() >= deadline);
-        // A handler may have started in the meantime, which holds the records back again.
-        if batch.needs_fsync || !batch.steps.is_empty() {
-            return batch;
-        }
+        log.next().await
+    });
+    let Some(deadline) = deadline else { return work.await };
+    let batch = within(runtime, deadline.saturating_sub(runtime.now()), work).await;
+    match batch {
+        Some(batch) if runtime.now() < deadline => batch,
+        batch => Batch { needs_fsync: true, ..batch.unwrap_or_else(|| log.take()) },
     }
 }
 

@@ -332,11 +332,11 @@ impl Core {
         }
     }
 
-    /// Calls `run` with the result that [`Core::synced`] would have.
-    pub(crate) fn after_sync(&self, run: impl FnOnce(bool) + Send + 'static) {
+    /// Sends the result that [`Core::synced`] would have.
+    pub(crate) fn send_when_synced(&self, sender: Sender<bool>) {
         match &self.log {
-            Some(log) => log.after_sync(run),
-            None => run(true),
+            Some(log) => log.send_when_synced(sender),
+            None => sender.send(true),
         }
     }
 

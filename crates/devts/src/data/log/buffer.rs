@@ -2,11 +2,11 @@
 
 use super::deferral::DeferringTurns;
 use crate::data::record::{Records, TypeTables};
+use crate::sync::oneshot::Sender;
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 use std::time::Duration;
 
 /// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and the
@@ -131,20 +131,8 @@ pub(super) struct Buffer {
     pub(super) skipped_in_state: u64,
     pub(super) closed: bool,
     pub(super) waiters: Waiters,
-    /// Sorted by the events that they wait for.
-    pub(super) callbacks: VecDeque<Callback>,
-}
-
-/// Code that runs once this node's events up to `last` are durable, or the log is closed.
-pub(super) struct Callback {
-    pub(super) last: u64,
-    pub(super) run: Box<dyn FnOnce(bool) + Send>,
-}
-
-impl fmt::Debug for Callback {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Callback").field("last", &self.last).finish_non_exhaustive()
-    }
+    /// The callers of turns, each with the last event that it waits for. Sorted by that event.
+    pub(super) callers: VecDeque<(u64, Sender<bool>)>,
 }
 
 impl Buffer {
@@ -210,6 +198,16 @@ impl Buffer {
             self.records.types(origin, *written as u16, &types[*written..]);
             *written = types.len();
         }
+    }
+
+    /// Takes everything that no handler holds back.
+    pub(super) fn take_batch(&mut self) -> Batch {
+        let needs_fsync = self.urgency() == Some(Urgency::Fsync);
+        if !self.is_held {
+            self.end_records();
+        }
+        self.busy |= !self.steps.is_empty();
+        Batch { steps: std::mem::take(&mut self.steps), emitted: self.passed, needs_fsync }
     }
 
     /// Moves the buffered records into a step.

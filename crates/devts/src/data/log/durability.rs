@@ -2,8 +2,9 @@
 //! other tasks wait for them.
 
 use super::Log;
-use super::buffer::{Batch, Buffer, Callback, Step, Urgency};
+use super::buffer::{Batch, Buffer, Step, Urgency};
 use crate::sync::lock;
+use crate::sync::oneshot::Sender;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -55,16 +56,22 @@ impl Log {
         self.until(|buffer| buffer.durable >= last).await
     }
 
-    /// Calls `run` with the result that [`Log::synced`] would have. This spares a task from being woken only to
-    /// start that wait.
-    pub(crate) fn after_sync(&self, run: impl FnOnce(bool) + Send + 'static) {
+    /// Sends the result that [`Log::synced`] would have. This spares a task from being woken only to start that
+    /// wait.
+    pub(crate) fn send_when_synced(&self, sender: Sender<bool>) {
         let mut buffer = lock(&self.buffer);
         let (last, is_durable) = (buffer.emitted, buffer.durable >= buffer.emitted);
         if is_durable || buffer.closed {
             drop(buffer);
-            return run(is_durable);
+            return sender.send(is_durable);
         }
-        buffer.callbacks.push_back(Callback { last, run: Box::new(run) });
+        // While the disk hangs, callers that give up must not accumulate.
+        if buffer.callers.len() == buffer.callers.capacity() {
+            buffer.callers.retain(|(_, caller)| !caller.is_closed());
+            let waiting = buffer.callers.len();
+            buffer.callers.reserve(waiting);
+        }
+        buffer.callers.push_back((last, sender));
     }
 
     /// Like [`Log::synced`], but does not wait for events whose fsync is deferred.
@@ -118,15 +125,20 @@ impl Log {
         .await
     }
 
+    /// Waits for any work, and takes it before the next handler can hold it back.
+    pub(crate) async fn next(&self) -> Batch {
+        poll_fn(|cx| {
+            self.writer.register(cx.waker());
+            let mut buffer = lock(&self.buffer);
+            buffer.awaited = Urgency::Background;
+            if buffer.urgency().is_some() { Poll::Ready(buffer.take_batch()) } else { Poll::Pending }
+        })
+        .await
+    }
+
     /// Takes the work, which may be none.
     pub(crate) fn take(&self) -> Batch {
-        let mut buffer = lock(&self.buffer);
-        let needs_fsync = buffer.urgency() == Some(Urgency::Fsync);
-        if !buffer.is_held {
-            buffer.end_records();
-        }
-        buffer.busy |= !buffer.steps.is_empty();
-        Batch { steps: std::mem::take(&mut buffer.steps), emitted: buffer.passed, needs_fsync }
+        lock(&self.buffer).take_batch()
     }
 
     /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is left.
@@ -177,10 +189,10 @@ impl Log {
         change(&mut buffer);
         let woken = buffer.waiters.take();
         let durable = buffer.durable;
-        let due = buffer.callbacks.partition_point(|callback| callback.last <= durable || buffer.closed);
-        let callbacks: Vec<Callback> = buffer.callbacks.drain(..due).collect();
+        let due = buffer.callers.partition_point(|(last, _)| *last <= durable || buffer.closed);
+        let callers: Vec<_> = buffer.callers.drain(..due).collect();
         drop(buffer);
-        callbacks.into_iter().for_each(|Callback { last, run }| run(last <= durable));
+        callers.into_iter().for_each(|(last, caller)| caller.send(last <= durable));
         woken.wake();
     }
 }
