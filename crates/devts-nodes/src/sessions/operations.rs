@@ -10,7 +10,6 @@ use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use async_trait::async_trait;
 use devts::toolkit::warn_throttled;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions_core::session::{Id, Record};
@@ -109,8 +108,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
         if current.is_unused() {
             Box::pin(self.mark_as_used(current.found.key)).await;
         }
-        let mut data = HashMap::with_capacity(current.stored.data().len() + 1);
-        data.extend(current.stored.into_data());
+        let data = current.stored.into_data().into_iter().collect();
         let mut record = Record { id: *id, data, expiry_date: date_after(current.found.remaining) };
         let value = String::from_utf8_lossy(&current.found.value);
         self.baseline(&keys, &value, current.endings).add_to(&mut record);
