@@ -23,15 +23,26 @@ const NAME: &str = "restore or merge";
 
 impl Dispatch {
     pub(super) async fn apply_state(&mut self, merging: bool, state: Bytes) -> Outcome {
-        if let Some(decode) = self.node.decoder(merging) {
+        let len = state.len();
+        let outcome = match self.node.decoder(merging) {
             // Boxed, so that this rare path does not enlarge the future of every item.
-            return Box::pin(self.apply_in_steps(merging, decode, state)).await;
+            Some(decode) => Box::pin(self.apply_in_steps(merging, decode, state)).await,
+            None => self.apply_at_once(merging, &state),
+        };
+        if let (Ok(Ok(())), Some(log)) = (&outcome, &self.core.log) {
+            log.applied_snapshot(len);
         }
+        outcome
+    }
+
+    fn apply_at_once(&mut self, merging: bool, state: &Bytes) -> Outcome {
         let mark = TurnMarker::new(&self.core);
-        timed(&self.core, &mut self.now, NAME, || guard(mark, || self.node.apply_at_once(merging, &state)))
+        timed(&self.core, &mut self.now, NAME, || guard(mark, || self.node.apply_at_once(merging, state)))
     }
 
     async fn apply_in_steps(&mut self, merging: bool, decode: DecodeFn, state: Bytes) -> Outcome {
+        // The records of earlier turns must not wait for the last step.
+        self.core.log.iter().for_each(|log| log.release());
         let decode = move || catch_unwind(|| decode(&state)).map_err(|panic| text(&*panic));
         let decoding = on_disk(self.core.runtime.clone(), decode);
         let mut rest = match self.run_closures_during(merging, decoding).await? {

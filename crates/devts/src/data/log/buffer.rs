@@ -123,7 +123,8 @@ pub(super) struct Buffer {
     /// Whether a checkpoint is needed because the records alone cannot rebuild the state: the disk was full,
     /// or a checkpoint failed or was deferred.
     pub(super) incomplete: bool,
-    /// How many batches of handled events were not recorded because the disk was full.
+    /// How many batches of handled events were not recorded, because the disk was full or because they came
+    /// in a snapshot.
     pub(super) skipped: u64,
     /// The value of `skipped` when the latest checkpoint was started, and when the latest durable checkpoint
     /// was started.

@@ -46,6 +46,14 @@ impl Log {
         });
     }
 
+    /// Notes that the node has restored or merged a snapshot of this size. The journal does not have its events,
+    /// so a stop must wait for the next checkpoint, and fail without it.
+    pub(crate) fn applied_snapshot(&self, len: usize) {
+        let mut buffer = lock(&self.buffer);
+        buffer.skipped += 1;
+        buffer.state = buffer.state.max(len);
+    }
+
     /// Returns the size of the last checkpoint, or `None` while one is in progress.
     pub(crate) fn checkpoint_len(&self) -> Option<usize> {
         let buffer = lock(&self.buffer);

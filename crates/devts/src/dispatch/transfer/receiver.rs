@@ -334,7 +334,7 @@ impl Dispatch {
         let len = state.len();
         let result = self.apply_state(merging, state).await;
         match self.finish_turn(result) {
-            None if self.ended.is_some() && had_state => return,
+            _ if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
                 self.merged(snapshot, forgotten).await;
                 match in_background {
