@@ -26,7 +26,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The status that a `Kv` publishes when its map has stopped changing. Nodes with equal digests held the same
-/// map then. It appears within a second in a small cluster, and within a few seconds in a large one.
+/// map then. It normally appears within a second in a small cluster, and at worst after about a second per
+/// member.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
 // The last release recognises this type by the names and types of its fields, so they must not change.

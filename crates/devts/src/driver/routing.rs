@@ -107,6 +107,22 @@ impl Driver {
         !table.is_empty() && !definitions::types_in(table).any(|(ty, _)| is_used(&ty.name))
     }
 
+    /// Returns whether another member of its kind retains the events of `origin`. Otherwise this node may be the
+    /// only one that can resend them after `origin` has exited.
+    fn has_replica(&self, origin: Life) -> bool {
+        let Some(known) = self.engine.known_of(origin.node) else { return false };
+        self.engine.view().any(|other| other.life.node != origin.node && other.kind == known.claim.kind)
+    }
+
+    /// Reviews all origins after a member has come or gone, which may have been the replica of one. Events are
+    /// skipped only in a full mesh.
+    pub(super) fn review_replicas(&mut self) {
+        if self.routing.skips_unhandled && self.engine.view().nth(self.core.config.engine.full_mesh).is_none()
+        {
+            self.review_origins();
+        }
+    }
+
     /// Returns whether this node handles or follows one of these events.
     fn needs_any(&self, origin: Life, mut events: &[u8]) -> bool {
         let table = self.engine.types_of(origin);
@@ -177,7 +193,11 @@ impl Driver {
     pub(super) fn review_origin(&mut self, origin: Life) -> Option<Route> {
         let route = self.core.origins.classify(origin, self.kind_of(origin)?, self.is_followed(origin));
         match route {
-            Route::OtherKind if self.routing.skips_unhandled && self.has_only_unused_types(origin) => {
+            Route::OtherKind
+                if self.routing.skips_unhandled
+                    && self.has_only_unused_types(origin)
+                    && self.has_replica(origin) =>
+            {
                 self.engine.ignore_known_types(origin)
             }
             _ => self.engine.ignore(origin, route == Route::Nowhere),

@@ -22,6 +22,7 @@ in_virtual_time!(
     default_of_a_type_applies_unless_the_option_is_set_or_the_node_is_a_guest,
     snapshots_pass_between_nodes_with_and_without_a_filter,
     node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows,
+    node_gets_the_unhandled_events_of_an_emitter_without_a_replica,
     hanging_handler_does_not_delay_emitters_of_another_kind,
     hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
 );
@@ -204,6 +205,7 @@ async fn invalid_name_is_refused(runtime: ArcRuntime) {
 
 async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows(runtime: ArcRuntime) {
     let writer = ledger(&runtime, ()).await.unwrap();
+    ledger(&runtime, writer.address()).await.unwrap();
     let handler = chat(&runtime, writer.address()).await.unwrap();
     let subscriber = chat(&runtime, writer.address()).await.unwrap();
     let delivered = async || handler.stats().await.unwrap().counted.engine.events_delivered;
@@ -219,6 +221,26 @@ async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_f
     assert_eq!(notes.next().await, Some(FeedItem::Item(Note(10))));
     writer.emit(said("the first of its type")).await.unwrap();
     until(&runtime, async || handler.with(|chat, _| chat.0).await.unwrap() == 1).await;
+}
+
+/// The node may be the only one that can resend these events after their emitter has exited.
+async fn node_gets_the_unhandled_events_of_an_emitter_without_a_replica(runtime: ArcRuntime) {
+    let writer = ledger(&runtime, ()).await.unwrap();
+    let replica = ledger(&runtime, writer.address()).await.unwrap();
+    let bystander = chat(&runtime, writer.address()).await.unwrap();
+    let received_of_ten = async || {
+        let delivered = async || bystander.stats().await.unwrap().counted.engine.events_delivered;
+        runtime.sleep(2 * SECOND).await;
+        let before = delivered().await;
+        for number in 0..10 {
+            writer.emit(Note(number)).await.unwrap();
+            runtime.sleep(SECOND).await;
+        }
+        delivered().await - before
+    };
+    assert_eq!(received_of_ten().await, 2);
+    replica.stop().await.unwrap();
+    assert_eq!(received_of_ten().await, 10);
 }
 
 async fn events_of_a_guest_are_not_ignored(runtime: ArcRuntime) {
