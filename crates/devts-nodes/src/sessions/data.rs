@@ -19,7 +19,8 @@ pub(super) const BASELINE_KEY: &str = "devts.loaded";
 
 /// The value of a session without data.
 pub(super) const EMPTY: &str = r#"{"data":{}}"#;
-/// How deeply a value in a session may be nested. `serde_json` decodes 127 levels, of which the session needs two.
+/// How deeply a value in a session may be nested. `serde_json` decodes 127 levels, of which the session needs
+/// two.
 const MAX_DEPTH: usize = 125;
 /// The buffer for encoding a session starts with this many bytes.
 const USUAL_SIZE: usize = 512;
@@ -83,8 +84,8 @@ pub(super) struct Baseline<'a> {
     pub(super) load_id: u64,
     /// The hashed key of the session.
     pub(super) key: &'a str,
-    /// The encoded [`StoredSession`]. It is [`EMPTY`] if the request has created an empty session, which was not
-    /// stored.
+    /// The encoded [`StoredSession`]. It is [`EMPTY`] if the request has created an empty session, which was
+    /// not stored.
     pub(super) value: &'a str,
     /// The numbers of the endings of its user, all of which the session has survived.
     pub(super) endings: Vec<u64>,

@@ -229,14 +229,14 @@ impl SessionStore {
         created.await.map_err(|error| backend_error("create", error))
     }
 
-    /// Renews the value that the replica has by now, which may be newer than `current`. Returns `false` if there
-    /// is none.
+    /// Renews the value that the replica has by now, which may be newer than `current`. Returns `false` if
+    /// there is none.
     async fn renew(&self, current: &LiveSession, ttl: Duration) -> Result<bool> {
         self.kv.renew(&current.found.key, ttl).await.map_err(|error| backend_error("renew", error))
     }
 
-    /// Handles the save of a record whose data differs from `current`. Returns `false` if the key has lost its
-    /// value since.
+    /// Handles the save of a record whose data differs from `current`. Returns `false` if the key has lost
+    /// its value since.
     async fn save_change(
         &self,
         record: &Record,

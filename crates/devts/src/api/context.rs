@@ -176,8 +176,8 @@ impl<N> Context<N> {
     /// a gap being reported.
     ///
     /// In the handler of a peer's event, the call defers the fsync of that event too, and its write by up to
-    /// 5 ms. The events that a handler of another event emits are always fsynced first. The next event that is
-    /// not deferred makes all earlier ones durable.
+    /// 5 ms. The events that a handler of another event emits are always fsynced first. The next event that
+    /// is not deferred makes all earlier ones durable.
     ///
     /// # Examples
     ///

@@ -21,7 +21,8 @@ const RESERVE: u64 = 4 << 20;
 /// A deferred fsync starts after this time, or once more than this many bytes are waiting for it.
 const FSYNC_DELAY: Duration = Duration::from_millis(500);
 const MAX_DEFERRED: usize = 512 << 10;
-/// How long records that no task waits for are collected before they are written. Each write wakes two threads.
+/// How long records that no task waits for are collected before they are written. Each write wakes two
+/// threads.
 const LINGER: Duration = Duration::from_millis(5);
 
 /// The node for which the journal writer works.

@@ -68,7 +68,7 @@ impl Driver {
                 Output::Member(change) => {
                     self.review_origin(change.member.life);
                     if matches!(change.kind, ChangeKind::Joined | ChangeKind::Left | ChangeKind::Failed) {
-                        self.review_replicas();
+                        self.review_sibling(&change.member);
                     }
                     self.note_reunion(now, &change);
                     self.member_changed(now, &change);

@@ -11,7 +11,7 @@ use crate::message::definitions::{self, namespace};
 use crate::queues::mailbox::Item;
 use crate::queues::skipped::{QueuedSkip, Skip};
 use bytes::Bytes;
-use devts_proto::claim::{EVENT_HEADER, event_at};
+use devts_proto::claim::{Claim, EVENT_HEADER, event_at};
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -107,18 +107,17 @@ impl Driver {
         !table.is_empty() && !definitions::types_in(table).any(|(ty, _)| is_used(&ty.name))
     }
 
-    /// Returns whether another member of its kind retains the events of `origin`. Otherwise this node may be the
-    /// only one that can resend them after `origin` has exited.
-    fn has_replica(&self, origin: Life) -> bool {
+    /// Returns whether a node of this process has the kind of `origin`, and so retains its events. Otherwise
+    /// this node may be the only one that can resend them after all nodes of that kind have stopped.
+    fn has_sibling_like(&self, origin: Life) -> bool {
         let Some(known) = self.engine.known_of(origin.node) else { return false };
-        self.engine.view().any(|other| other.life.node != origin.node && other.kind == known.claim.kind)
+        let address = self.engine.me().address;
+        self.engine.view().any(|other| other.address == address && other.kind == known.claim.kind)
     }
 
-    /// Reviews all origins after a member has come or gone, which may have been the replica of one. Events are
-    /// skipped only in a full mesh.
-    pub(super) fn review_replicas(&mut self) {
-        if self.routing.skips_unhandled && self.engine.view().nth(self.core.config.engine.full_mesh).is_none()
-        {
+    /// Reviews all origins if this member, which has come or gone, is a node of this process.
+    pub(super) fn review_sibling(&mut self, member: &Claim) {
+        if self.routing.skips_unhandled && member.address == self.engine.me().address {
             self.review_origins();
         }
     }
@@ -196,7 +195,7 @@ impl Driver {
             Route::OtherKind
                 if self.routing.skips_unhandled
                     && self.has_only_unused_types(origin)
-                    && self.has_replica(origin) =>
+                    && self.has_sibling_like(origin) =>
             {
                 self.engine.ignore_known_types(origin)
             }

@@ -111,7 +111,8 @@ impl Driver {
                 let ending = self.ended_lives.count_awaited(|life| self.core.origins.is_ignored(life));
                 let missing = self.count_missing(target).saturating_add(ending as u64);
                 let has_progressed = std::mem::replace(&mut wait.missing, missing) != missing;
-                // No snapshot replaces the events of the last step, and the engine limits the wait for an end.
+                // No snapshot replaces the events of the last step, and the engine limits the wait for an
+                // end.
                 if has_progressed || (is_last_step && ending > 0) {
                     wait.until = now + STALL_TIMEOUT;
                 }

@@ -2,6 +2,7 @@
 
 use crate::api::events::Entry;
 use crate::api::state_hooks::StateHooks;
+use crate::config::Config;
 use crate::data::{Journal, Recovered, writer};
 use crate::diagnostics::remote::HandledEvent;
 use crate::dispatch::Dispatch;
@@ -24,6 +25,7 @@ use devts_proto::Instant;
 use devts_proto::claim::TypeEntry;
 use devts_proto::engine::{Engine, Me};
 use devts_rt::{Listener, Runtime, Transport};
+use futures_util::future::AbortHandle;
 use log::Level;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,9 +50,7 @@ pub(super) fn launch(
     let origins = options.origins();
     let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
-    let mut config = options.config;
-    config.engine.checksum = crc32c::crc32c_append;
-    config.engine.encrypted = options.security.as_ref().is_some_and(Protection::encrypts);
+    let config = complete_config(options.config, options.security.as_ref());
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
     announce_schemas(&mut engine, &schema, &state_hooks);
     let may_start_alone = options.start_alone == Some(true);
@@ -86,10 +86,8 @@ pub(super) fn launch(
     };
     let core = Arc::new(Core::new(parts));
     let own_types = declare_handled(&core, &entries);
-    if stored
-        .as_ref()
-        .is_some_and(|stored| recovery::prefers_events(stored, life.node, &own_types, &state_hooks))
-    {
+    let prefers_events = |stored| recovery::prefers_events(stored, life.node, &own_types, &state_hooks);
+    if stored.as_ref().is_some_and(prefers_events) {
         engine.prefer_missed_events();
     }
     core.add_own_types(own_types);
@@ -101,15 +99,26 @@ pub(super) fn launch(
     if let Some((journal, log)) = journal.zip(log) {
         core.tasks.spawn(writer::run(core.clone(), log, journal));
     }
-    let task_core = core.clone();
-    let dispatch = core.tasks.spawn(async move {
-        report_panic(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
-    });
+    let dispatch = spawn_dispatch(&core, dispatch);
     let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
     let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
     spawn_driver(&core, driver);
     Ok(core)
+}
+
+/// Fills in the settings of the engine that users do not choose.
+fn complete_config(mut config: Config, security: Option<&Protection>) -> Config {
+    config.engine.checksum = crc32c::crc32c_append;
+    config.engine.encrypted = security.is_some_and(Protection::encrypts);
+    config
+}
+
+fn spawn_dispatch(core: &Arc<Core>, dispatch: Dispatch) -> AbortHandle {
+    let task_core = core.clone();
+    core.tasks.spawn(async move {
+        report_panic(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
+    })
 }
 
 /// Accepts connections on the node's own port, or registers the node with the port of its process.

@@ -72,7 +72,8 @@ impl Waiting {
         first
     }
 
-    /// Returns the ids in no particular order. The order differs between releases, so no command may depend on it.
+    /// Returns the ids in no particular order. The order differs between releases, so no command may depend
+    /// on it.
     pub(super) fn ids(&self) -> impl Iterator<Item = JobId> {
         self.timelines().flat_map(Timeline::places).map(|(_, id)| *id)
     }

@@ -155,9 +155,9 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
     /// prefix.
     ///
-    /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](crate::FeedItem::Lagged) in place of
-    /// the oldest changes. If the node catches up from a snapshot, the number of missed changes is unknown.
-    /// The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
+    /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](crate::FeedItem::Lagged) in
+    /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is
+    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
     ///
     /// # Examples
     ///

@@ -1,11 +1,12 @@
 //! The tail: a copy of the records that the journal has buffered for its next commit.
 //!
 //! It is written without an fsync, so it survives the end of the process but not a power loss. The segments
-//! cannot take such writes: a power loss may keep a later one and lose an earlier one, which recovery could not
-//! tell from corruption.
+//! cannot take such writes: a power loss may keep a later one and lose an earlier one, which recovery could
+//! not tell from corruption.
 //!
-//! The file is a sequence of frames without a header, and is overwritten from its start after each commit. The
-//! checksums are seeded with the [`Position`] that the frames continue, so a commit invalidates all of them.
+//! The file is a sequence of frames without a header, and is overwritten from its start after each commit.
+//! The checksums are seeded with the [`Position`] that the frames continue, so a commit invalidates all of
+//! them.
 
 use crate::data::directory::create;
 use crate::data::format::{FRAME, intact_frames, seal};

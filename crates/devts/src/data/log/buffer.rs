@@ -9,8 +9,8 @@ use devts_proto::claim::TypeEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and the
-/// records whose fsync is deferred together fit into the journal's reserved disk space.
+/// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and
+/// the records whose fsync is deferred together fit into the journal's reserved disk space.
 pub(super) const MAX_BUFFERED: usize = 1 << 20;
 
 /// A unit of work for the journal writer.

@@ -46,8 +46,8 @@ impl Log {
         });
     }
 
-    /// Notes that the node has restored or merged a snapshot of this size. The journal does not have its events,
-    /// so a stop must wait for the next checkpoint, and fail without it.
+    /// Notes that the node has restored or merged a snapshot of this size. The journal does not have its
+    /// events, so a stop must wait for the next checkpoint, and fail without it.
     pub(crate) fn applied_snapshot(&self, len: usize) {
         let mut buffer = lock(&self.buffer);
         buffer.skipped += 1;

@@ -1,13 +1,13 @@
-//! Tracks which records may wait for their fsync, as [`Context::without_fsync`](crate::Context::without_fsync)
-//! allows.
+//! Tracks which records may wait for their fsync, as
+//! [`Context::without_fsync`](crate::Context::without_fsync) allows.
 
 use super::Log;
 use crate::sync::lock;
 use std::cell::Cell;
 
 thread_local! {
-    /// The address of the `Log` for which this thread is inside `without_fsync`, or 0. Other threads emit at the
-    /// same time, and their events must not be affected.
+    /// The address of the `Log` for which this thread is inside `without_fsync`, or 0. Other threads emit at
+    /// the same time, and their events must not be affected.
     static DEFERRING: Cell<usize> = const { Cell::new(0) };
 }
 

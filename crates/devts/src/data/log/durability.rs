@@ -56,8 +56,8 @@ impl Log {
         self.until(|buffer| buffer.durable >= last).await
     }
 
-    /// Sends the result that [`Log::synced`] would have. This spares a task from being woken only to start that
-    /// wait.
+    /// Sends the result that [`Log::synced`] would have. This spares a task from being woken only to start
+    /// that wait.
     pub(crate) fn send_when_synced(&self, sender: Sender<bool>) {
         let mut buffer = lock(&self.buffer);
         let (last, is_durable) = (buffer.emitted, buffer.durable >= buffer.emitted);
@@ -141,7 +141,8 @@ impl Log {
         lock(&self.buffer).take_batch()
     }
 
-    /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is left.
+    /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is
+    /// left.
     pub(crate) fn written_without_fsync(&self, emitted: u64) {
         self.change(|buffer| buffer.durable = emitted);
     }
