@@ -23,21 +23,12 @@ const NAME: &str = "restore or merge";
 
 impl Dispatch {
     pub(super) async fn apply_state(&mut self, merging: bool, state: Bytes) -> Outcome {
-        let len = state.len();
-        let outcome = match self.node.decoder(merging) {
+        if let Some(decode) = self.node.decoder(merging) {
             // Boxed, so that this rare path does not enlarge the future of every item.
-            Some(decode) => Box::pin(self.apply_in_steps(merging, decode, state)).await,
-            None => self.apply_at_once(merging, &state),
-        };
-        if let (Ok(Ok(())), Some(log)) = (&outcome, &self.core.log) {
-            log.applied_snapshot(len);
+            return Box::pin(self.apply_in_steps(merging, decode, state)).await;
         }
-        outcome
-    }
-
-    fn apply_at_once(&mut self, merging: bool, state: &Bytes) -> Outcome {
         let mark = TurnMarker::new(&self.core);
-        timed(&self.core, &mut self.now, NAME, || guard(mark, || self.node.apply_at_once(merging, state)))
+        timed(&self.core, &mut self.now, NAME, || guard(mark, || self.node.apply_at_once(merging, &state)))
     }
 
     async fn apply_in_steps(&mut self, merging: bool, decode: DecodeFn, state: Bytes) -> Outcome {

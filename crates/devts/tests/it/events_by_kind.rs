@@ -22,7 +22,7 @@ in_virtual_time!(
     default_of_a_type_applies_unless_the_option_is_set_or_the_node_is_a_guest,
     snapshots_pass_between_nodes_with_and_without_a_filter,
     node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows,
-    node_gets_the_unhandled_events_of_an_emitter_without_a_replica,
+    node_gets_the_unhandled_events_of_a_kind_that_its_process_lacks,
     hanging_handler_does_not_delay_emitters_of_another_kind,
     hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
 );
@@ -204,10 +204,9 @@ async fn invalid_name_is_refused(runtime: ArcRuntime) {
 }
 
 async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_follows(runtime: ArcRuntime) {
-    let writer = ledger(&runtime, ()).await.unwrap();
-    ledger(&runtime, writer.address()).await.unwrap();
-    let handler = chat(&runtime, writer.address()).await.unwrap();
-    let subscriber = chat(&runtime, writer.address()).await.unwrap();
+    let process = devts::Process::from_vars([("DEVTS_SEEDS", "")]).unwrap();
+    let writer = process.join(Ledger::default()).runtime(runtime.clone()).await.unwrap();
+    let handler = process.join(Chat::default()).await.unwrap();
     let delivered = async || handler.stats().await.unwrap().counted.engine.events_delivered;
     for number in 0..10 {
         writer.emit(Note(number)).await.unwrap();
@@ -216,31 +215,30 @@ async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_f
     runtime.sleep(SECOND).await;
     assert_eq!(delivered().await, 2, "the first events show that the node has no `rejected` hook");
 
-    let mut notes = subscriber.follow::<Note>();
-    writer.emit(Note(10)).await.unwrap();
-    assert_eq!(notes.next().await, Some(FeedItem::Item(Note(10))));
     writer.emit(said("the first of its type")).await.unwrap();
     until(&runtime, async || handler.with(|chat, _| chat.0).await.unwrap() == 1).await;
+
+    let subscriber = process.join(Chat::default()).name("follows").await.unwrap();
+    for number in 10..15 {
+        writer.emit(Note(number)).await.unwrap();
+        runtime.sleep(SECOND).await;
+    }
+    runtime.sleep(SECOND).await;
+    let mut notes = subscriber.follow::<Note>();
+    writer.emit(Note(15)).await.unwrap();
+    assert_eq!(notes.next().await, Some(FeedItem::Item(Note(15))));
 }
 
-/// The node may be the only one that can resend these events after their emitter has exited.
-async fn node_gets_the_unhandled_events_of_an_emitter_without_a_replica(runtime: ArcRuntime) {
+/// The node may be the only one that can resend these events after all nodes of their kind have stopped.
+async fn node_gets_the_unhandled_events_of_a_kind_that_its_process_lacks(runtime: ArcRuntime) {
     let writer = ledger(&runtime, ()).await.unwrap();
-    let replica = ledger(&runtime, writer.address()).await.unwrap();
+    ledger(&runtime, writer.address()).await.unwrap();
     let bystander = chat(&runtime, writer.address()).await.unwrap();
-    let received_of_ten = async || {
-        let delivered = async || bystander.stats().await.unwrap().counted.engine.events_delivered;
-        runtime.sleep(2 * SECOND).await;
-        let before = delivered().await;
-        for number in 0..10 {
-            writer.emit(Note(number)).await.unwrap();
-            runtime.sleep(SECOND).await;
-        }
-        delivered().await - before
-    };
-    assert_eq!(received_of_ten().await, 2);
-    replica.stop().await.unwrap();
-    assert_eq!(received_of_ten().await, 10);
+    for number in 0..10 {
+        writer.emit(Note(number)).await.unwrap();
+        runtime.sleep(SECOND).await;
+    }
+    assert_eq!(bystander.stats().await.unwrap().counted.engine.events_delivered, 10);
 }
 
 async fn events_of_a_guest_are_not_ignored(runtime: ArcRuntime) {

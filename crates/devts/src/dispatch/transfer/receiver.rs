@@ -333,6 +333,9 @@ impl Dispatch {
         }
         let len = state.len();
         let result = self.apply_state(merging, state).await;
+        if let (Ok(Ok(())), Some(log)) = (&result, &self.core.log) {
+            log.applied_snapshot(len);
+        }
         match self.finish_turn(result) {
             _ if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
