@@ -6,7 +6,7 @@ use devts::rt::Runtime;
 use devts::{Result, sim};
 use devts_nodes::backup::Backups;
 use devts_nodes::store::{Store, StoreHandle, status};
-use futures_util::future::{try_join_all, try_join3};
+use futures_util::future::{join_all, try_join3};
 
 const SEEDS: &str = "n1:4000,n2:4000,n3:4000";
 
@@ -20,7 +20,8 @@ async fn start(hosts: &[sim::Machine], name: Option<&str>, port: u16) -> Result<
         }
         Ok(node.await?.into())
     };
-    try_join_all(hosts[..3].iter().map(start_node)).await
+    // A join that is dropped after the failure of another would release its port only later.
+    join_all(hosts[..3].iter().map(start_node)).await.into_iter().collect()
 }
 
 #[test]
