@@ -258,7 +258,7 @@ impl Kv {
     }
 
     /// Sets whether the writes to the keys with a prefix are confirmed before their fsync, which makes them
-    /// several times as fast. By default, no write is.
+    /// faster. By default, no write is.
     ///
     /// This applies to [`create`](crate::KvHandle::create), [`update`](crate::KvHandle::update), renewals,
     /// expiries and evictions. They are in the journal when they return, so they survive a crash of all

@@ -115,7 +115,7 @@ impl SessionStore {
     }
 
     /// Makes every login, change and renewal wait for an fsync on this instance, as logouts do. They then
-    /// survive a power loss of all instances at once, and take several times as long.
+    /// survive a power loss of all instances at once, and take longer.
     ///
     /// The setting applies to all stores of this node. Use the same on every instance.
     #[must_use]
