@@ -54,9 +54,11 @@ fn keep_probing(backend: &Weak<Backend>) {
 /// Sends the requests of one user to the instances in service, round-robin.
 #[derive(Debug)]
 pub(super) struct Balancer {
-    /// Each instance with the idle connection to it, and the epoch in which that connection was opened.
-    backends: Vec<(Arc<Backend>, Option<(u64, Client)>)>,
+    backends: Vec<(Arc<Backend>, Option<IdleConnection>)>,
 }
+
+/// A connection, and the epoch in which it was opened.
+type IdleConnection = (u64, Client);
 
 impl Balancer {
     pub(super) fn new(backends: &[Arc<Backend>]) -> Balancer {

@@ -93,8 +93,9 @@ mod tests {
     fn dropped_observers_are_removed_although_their_keys_never_change() {
         let mut observers = Observers::default();
         let feed = Arc::new(());
-        observers.add(Some(0), Box::new(Silent(feed.clone())));
+        observers.add(Some(0), Box::new(Silent(Arc::clone(&feed))));
         (1..100).for_each(|key| observers.add(Some(key), Box::new(Silent(Arc::default()))));
         assert!(observers.by_scope.len() <= 3 && observers.by_scope.contains_key(&Some(0)));
+        drop(feed);
     }
 }
