@@ -49,6 +49,7 @@ mod cron;
 pub(crate) mod error;
 #[cfg(test)]
 mod from_seeds;
+mod id;
 mod lease;
 pub(crate) mod lease_state;
 mod machine;

@@ -280,6 +280,23 @@ impl<M: Machine> StoreHandle<M> {
         self.client.time().await
     }
 
+    /// Returns a number that identifies the store and its history. It is never 0.
+    ///
+    /// It is the same on all nodes, also after they have been replaced one by one. It changes when the store
+    /// is restored, recovered or created again, after which [log indexes](crate::store::At::index) can
+    /// repeat. The call contacts no other node.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn id(&self) -> Result<u64, StoreError> {
+        self.client.store_id().await
+    }
+
     /// Runs a closure on the state machine, and returns its result.
     ///
     /// The read is linearizable: the state includes every command that completed, on any node, before this

@@ -141,6 +141,12 @@ impl Client {
         Box::pin(async { Ok(self.node().with(|server, cx| server.time(cx)).await?) })
     }
 
+    /// Returns the id of the store, once this node has a replica of it.
+    pub(crate) async fn store_id(&self) -> Result<u64, StoreError> {
+        let deadline = self.node().now() + self.call_timeout;
+        self.read_at(1, deadline, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
+    }
+
     /// Performs a linearizable read of the state.
     pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
     where

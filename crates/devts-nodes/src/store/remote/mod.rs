@@ -10,6 +10,9 @@ mod route;
 
 use crate::compat::store::error_code;
 use crate::kv::remote::{RETRY_DELAY, RemoteChanges};
+use crate::store::error::StoreError;
+use crate::store::id::store_id;
+use crate::store::server::restore::survey::SurveyRequest;
 use crate::store::status::StatusRequest;
 use crate::store::storage::backup::Piece;
 use crate::store::storage::map::Versioned;
@@ -53,7 +56,7 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
-/// [`StoreError`](crate::store::StoreError), followed by an error code. Use
+/// [`StoreError`], followed by an error code. Use
 /// [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
 ///
 /// # Cancel safety
@@ -100,6 +103,21 @@ impl RemoteStore {
     pub fn within(mut self, timeout: Duration) -> RemoteStore {
         self.timeout = timeout;
         self
+    }
+
+    /// Returns the id of the store, like [`StoreHandle::id`](super::StoreHandle::id).
+    pub async fn id(&self) -> Result<u64, RequestError> {
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        loop {
+            if let Some(id) = store_id(&self.request(Effect::Read, |_| SurveyRequest {}).await?.founders) {
+                return Ok(id);
+            }
+            if self.cluster.now() >= deadline {
+                let text = error_code::encode(&StoreError::NoMajority).to_string();
+                return Err(RequestError::Remote { to: self.node().await?, text });
+            }
+            self.cluster.sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Returns the value and the version of a key. The read is linearizable.

@@ -22,6 +22,7 @@ pub(crate) mod snapshot;
 mod status;
 mod usage;
 
+use crate::store::id::store_id;
 use crate::store::lease_state::jobs::ScheduledJobs;
 use crate::store::lease_state::ownership::Ownership;
 use crate::store::machine::clock::Clocks;
@@ -154,6 +155,10 @@ impl Server {
     /// Returns the index of the last applied entry, or 0 if this node has no replica.
     pub(crate) fn applied(&self) -> u64 {
         self.replica.as_ref().map_or(0, Replica::applied)
+    }
+
+    pub(crate) fn store_id(&self) -> Option<u64> {
+        store_id(self.replica.as_ref()?.founders())
     }
 
     /// Returns the map, if the entry at `index` has been applied.
