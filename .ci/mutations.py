@@ -2,6 +2,7 @@
 `mutate.py` plants them."""
 
 PROTO, DEVTS, STORE = "crates/devts-proto/src", "crates/devts/src", "crates/devts-nodes/src/store"
+STREAMS = "crates/devts-nodes/src/streams"
 
 # Found by random runs.
 MUTATIONS = [
@@ -606,6 +607,19 @@ TESTED = [
      "            if !ignores {", "            if false {",
      "a node that stops ignoring an origin does not request the events of the skips in flight",
      "-p devts-proto --test it bystander_that_stops_ignoring_gets_every_later_event"),
+    # ---- streams
+    ("stream-trim-is-not-told", f"{STREAMS}/mirror.rs",
+     "                followed.lose_up_to(message.trimmed);\n", "",
+     "a subscriber skips the messages that its stream has trimmed, without `Lagged`",
+     "-p devts-nodes --lib subscriber_receives_the_exact_suffix_or_learns_of_the_loss"),
+    ("stream-uncopied-loss-is-not-told", f"{STREAMS}/mirror.rs",
+     "if is_new_store || floor > self.log.last() {", "if is_new_store {",
+     "messages that are evicted before an instance has copied them are lost in silence",
+     "-p devts-nodes --lib subscriber_receives_the_exact_suffix_or_learns_of_the_loss"),
+    ("stream-cursor-of-any-store", f"{STREAMS}/mirror.rs",
+     "cursor.store != position.store || ", "",
+     "a cursor from before a restore is taken for a position in the new store",
+     "-p devts-nodes --test it subscribers_lag_after_a_restore"),
 ]
 
 # Not found by any test yet.

@@ -1,5 +1,5 @@
-//! Ready-made nodes for [`devts`]: sessions, rate limits, presence, topics, job queues, leases and replicated
-//! maps that run inside your own service.
+//! Ready-made nodes for [`devts`]: sessions, rate limits, presence, topics, streams, job queues, leases and
+//! replicated maps that run inside your own service.
 //!
 //! They use only the public API of `devts`, and run on tokio, on smol and in the simulator.
 //!
@@ -30,6 +30,7 @@
 //! | `sessions` | [`Kv`] | `sessions::SessionStore` |
 //! | [rate limits](rate_limit), [`presence`], [`topics`] | [`Hub`] | [`HubHandle`] |
 //! | [job queues](queue) | [`store::Store`] with [`queue::Queues`] | [`queue::QueuesHandle`] |
+//! | [`streams`], which `Services` does not start | [`store::Store`] with [`streams::History`] | [`streams::Streams`] |
 //! | leases and cron schedules | any [`store::Store`] | [`store::StoreHandle`] |
 //!
 //! The [`backup`] module saves and restores all of them.
@@ -97,7 +98,7 @@
 //! # Feature flags
 //!
 //! - `axum`: enables `tower`, reads client addresses from axum's `ConnectInfo`, and makes
-//!   `rate_limit::ClientAddress` an extractor. It needs tokio.
+//!   `rate_limit::ClientAddress` an extractor. It also serves streams as server-sent events. It needs tokio.
 //! - `page`: adds the `page` module, a live web page about the cluster that can be mounted in an axum
 //!   application.
 //! - `sessions`: adds the `sessions` module, a session store for `tower-sessions`, and `Services::sessions`.
@@ -128,6 +129,7 @@ mod services;
 #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
 pub mod sessions;
 pub mod store;
+pub mod streams;
 pub mod topics;
 
 pub use clock::Stamp;

@@ -4,9 +4,10 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
 use crate::kv::backup::{Import, SavedEntry};
-use crate::store::{Condition, Section};
-use devts::NodeId;
+use crate::store::{Condition, Section, Store};
+use crate::streams::History;
 use devts::toolkit::unblock_disk;
+use devts::{Node, NodeId};
 use std::fmt;
 use std::time::Duration;
 
@@ -71,7 +72,8 @@ impl Backups {
     /// Restores a backup into a running cluster that has no data yet, and waits until its stores can serve.
     ///
     /// The stores may be waiting for their first start, or be empty. Keys that a `Kv` already has, or has
-    /// deleted, are left as they are. TTLs keep their original deadlines.
+    /// deleted, are left as they are. TTLs keep their original deadlines. [Streams](crate::streams) are
+    /// replaced even if they have messages.
     ///
     /// # Errors
     ///
@@ -104,9 +106,11 @@ impl Backups {
         if selected.is_empty() {
             return Err(BackupError::Refused { why: "the backup has no data of the selected kind".into() });
         }
+        // Streams work as soon as the new instances run, and their first message must not block the restore.
+        let overwrites = |kind: &str| overwrite || kind == <Store<History> as Node>::kind();
         for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {
             let nodes = self.survey_for_first_start(kind).await?;
-            if !overwrite && nodes.iter().any(|node| node.survey.has_data) {
+            if !overwrites(kind) && nodes.iter().any(|node| node.survey.has_data) {
                 return Err(BackupError::NotEmpty { kind: kind.clone() });
             }
         }
@@ -120,7 +124,7 @@ impl Backups {
                 let section = section.clone();
                 let file = unblock_disk(&self.cluster, move || section.to_file()).await;
                 let nodes = self.survey_for_first_start(&kind).await?;
-                let condition = if overwrite { Condition::Always } else { Condition::NoData };
+                let condition = if overwrites(&kind) { Condition::Always } else { Condition::NoData };
                 self.replace_store(&kind, &nodes, &file, |_| condition).await?;
             } else {
                 restored.add_map(self.import(&kind, section, overwrite).await?);

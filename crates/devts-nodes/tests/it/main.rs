@@ -83,6 +83,7 @@ mod store_status;
 mod store_timers;
 mod store_traffic;
 mod store_upgrades;
+mod streams;
 mod updates;
 mod workers;
 mod write_traffic;

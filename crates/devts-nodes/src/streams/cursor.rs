@@ -1,0 +1,109 @@
+//! `Cursor`: a position in the order of all messages, and its text.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The position of a subscriber. It is valid for every stream, on every instance, and across deployments.
+///
+/// A cursor is displayed and serialized as 32 hexadecimal digits. Any text converts to a cursor: one that is
+/// malformed, or is from another cluster or from before a restore, makes a subscription yield
+/// [`Lagged`](super::StreamItem::Lagged).
+///
+/// A cursor is not a permission, because a client can make up an earlier one. See [`Cursor::not_before`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct Cursor {
+    /// The id of the store, which is never 0. Indexes of different stores are unrelated.
+    pub(super) store: u64,
+    /// The subscriber has received the messages up to this index of the Raft log.
+    pub(super) index: u64,
+}
+
+impl Cursor {
+    /// Starts a subscription at the oldest message that is still retained.
+    pub const OLDEST: Cursor = Cursor { store: 0, index: 1 };
+    /// A cursor that belongs to no store.
+    pub(super) const INVALID: Cursor = Cursor { store: 0, index: 0 };
+
+    /// Returns `bound` if this cursor is earlier. Use it to hide the messages from before a user joined a
+    /// room.
+    ///
+    /// A bound from before the store was restored or replaced has no effect.
+    ///
+    /// ```
+    /// use devts_nodes::streams::{Cursor, Streams, Subscription};
+    ///
+    /// fn follow(streams: &Streams, requested: Cursor, joined_at: Cursor) -> Subscription<String> {
+    ///     streams.subscribe("room/7", requested.not_before(joined_at))
+    /// }
+    /// ```
+    #[must_use]
+    pub fn not_before(self, bound: Cursor) -> Cursor {
+        if self == Cursor::OLDEST || self.precedes(bound) { bound } else { self }
+    }
+
+    /// Returns whether both cursors belong to the same store, and this one is earlier.
+    pub(super) fn precedes(self, other: Cursor) -> bool {
+        self.store == other.store && self.index < other.index
+    }
+
+    /// The length is fixed, so that a truncated cursor cannot be mistaken for an earlier one.
+    fn parse(text: &str) -> Option<Cursor> {
+        let is_well_formed = text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let bits = u128::from_str_radix(text, 16).ok().filter(|_| is_well_formed)?;
+        Some(Cursor { store: (bits >> 64) as u64, index: bits as u64 })
+    }
+}
+
+impl From<&str> for Cursor {
+    fn from(text: &str) -> Cursor {
+        Cursor::parse(text.trim()).unwrap_or(Cursor::INVALID)
+    }
+}
+
+impl From<String> for Cursor {
+    fn from(text: String) -> Cursor {
+        text.as_str().into()
+    }
+}
+
+impl From<Cursor> for String {
+    fn from(cursor: Cursor) -> String {
+        cursor.to_string()
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:016x}", self.store, self.index)
+    }
+}
+
+impl fmt::Debug for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Cursor({self})")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Cursor;
+
+    /// Browsers and databases keep this text across upgrades.
+    #[test]
+    fn text_is_stable_and_only_whole_cursors_are_valid() {
+        let text = "00000000000000ab0000000000000107";
+        let cursor = Cursor { store: 0xab, index: 0x107 };
+        assert_eq!((Cursor::from(text), cursor.to_string().as_str()), (cursor, text));
+        for malformed in ["", "7", &text[..31], &text.replacen('0', "+", 1), &"é".repeat(16)] {
+            assert_eq!(Cursor::from(malformed), Cursor::INVALID, "{malformed}");
+        }
+    }
+
+    #[test]
+    fn lower_bound_replaces_only_earlier_cursors() {
+        let [early, bound, late] = [1, 2, 3].map(|index| Cursor { store: 9, index });
+        let limited = [Cursor::OLDEST, early, late, Cursor::INVALID].map(|cursor| cursor.not_before(bound));
+        assert_eq!(limited, [bound, bound, late, Cursor::INVALID]);
+    }
+}

@@ -1,0 +1,68 @@
+//! The task that keeps a process's [`Mirror`] up to date with its replica of the store.
+
+use super::machine::History;
+use super::mirror::Mirror;
+use crate::attempt::first;
+use crate::store::{StoreError, StoreHandle};
+use futures_util::FutureExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the replica is checked without a new message. That finds expired messages and a restore.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Ends the subscriptions when the task ends, even if it is aborted.
+struct CloseOnDrop(Arc<Mirror>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// Starts the task. It runs until `shutdown` completes or the node stops.
+pub(super) fn start(
+    store: StoreHandle<History>,
+    mirror: Arc<Mirror>,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) {
+    let node = store.node().clone();
+    let mirror = CloseOnDrop(mirror);
+    let task = async move {
+        let mirror = mirror; // moves the whole guard into the task, and not only its field
+        first(shutdown, run(&store, &mirror.0)).await;
+    };
+    devts::traces::untraced(|| node.spawn(task));
+}
+
+async fn run(store: &StoreHandle<History>, mirror: &Mirror) {
+    loop {
+        // An error means that the node has no replica at the moment. The store logs why.
+        _ = follow(store, mirror).await;
+        store.node().sleep(POLL_INTERVAL / 10).await;
+    }
+}
+
+async fn follow(store: &StoreHandle<History>, mirror: &Mirror) -> Result<(), StoreError> {
+    let node = store.node();
+    let mut appends = store.observe(|history| history.log.last()).await?;
+    while !matches!(node.with_timeout(POLL_INTERVAL, appends.next()).await, Ok(None)) {
+        // One update covers all appends so far.
+        while let Some(Some(_)) = appends.next().now_or_never() {}
+        update(store, mirror).await?;
+        node.set_gauge("devts_stream_subscribers", "subscriptions to streams on this node", mirror.readers());
+    }
+    Ok(())
+}
+
+async fn update(store: &StoreHandle<History>, mirror: &Mirror) -> Result<(), StoreError> {
+    let id = store.id().await?;
+    let copied =
+        mirror.position().filter(|position| position.store == id).map_or(0, |position| position.index);
+    let changes = store.read_local(move |history| history.log.changes_since(copied)).await?;
+    // Otherwise the store was replaced in between, and the changes could be from either.
+    if store.id().await? == id {
+        mirror.update(id, changes);
+    }
+    Ok(())
+}

@@ -1,0 +1,206 @@
+//! `Mirror`: a process's copy of the log, from which its subscribers read.
+//!
+//! A subscriber is only a cursor into the copy, whether it is catching up or live. It has no queue, and costs
+//! the store's node nothing. The copy shares its messages with the state machine.
+
+use super::cursor::Cursor;
+use super::log::{Changes, Log};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+#[derive(Debug, Default)]
+pub(super) struct Mirror(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The id of the store that `log` is a copy of. `None` until the first update.
+    store: Option<u64>,
+    log: Log,
+    /// The latest cursor that a call on this process has returned. The copy may not have reached it yet.
+    returned: Option<Cursor>,
+    /// Invariant: each has a reader.
+    followed: BTreeMap<String, Followed>,
+    readers: u64,
+    next_reader: u64,
+    is_closed: bool,
+}
+
+/// A stream that has subscribers.
+#[derive(Debug)]
+struct Followed {
+    /// The index after which the copy has every message of the stream. Unlike the log's floor, it does not
+    /// rise when other streams lose messages, so a subscriber of a quiet stream never lags.
+    complete_after: u64,
+    readers: usize,
+    /// The readers that have read everything, by id.
+    waiting: BTreeMap<u64, Waker>,
+}
+
+/// The next thing for a subscriber.
+#[derive(Debug, PartialEq)]
+pub(super) enum Step {
+    Message(Bytes),
+    Lagged,
+    Waiting,
+    Closed,
+}
+
+/// One subscriber of a stream. Dropping it unsubscribes.
+#[derive(Debug)]
+pub(super) struct Reader {
+    mirror: Arc<Mirror>,
+    pub(super) stream: String,
+    id: u64,
+}
+
+impl Mirror {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns how far the copy has got.
+    pub(super) fn position(&self) -> Option<Cursor> {
+        self.lock().position()
+    }
+
+    /// Returns the latest position that this process knows.
+    pub(super) fn present(&self) -> Option<Cursor> {
+        self.lock().present()
+    }
+
+    /// Records a cursor that is about to be returned, so that a later subscription starts after it.
+    pub(super) fn record_returned(&self, cursor: Cursor) {
+        let returned = &mut self.lock().returned;
+        *returned = Some(returned.map_or(cursor, |earlier| cursor.not_before(earlier)));
+    }
+
+    pub(super) fn readers(&self) -> u64 {
+        self.lock().readers
+    }
+
+    pub(super) fn reader(self: &Arc<Mirror>, stream: String) -> Reader {
+        let state = &mut *self.lock();
+        let complete_after = state.log.complete_after(&stream);
+        let unread = Followed { complete_after, readers: 0, waiting: BTreeMap::new() };
+        state.followed.entry(stream.clone()).or_insert(unread).readers += 1;
+        state.readers += 1;
+        state.next_reader += 1;
+        Reader { mirror: self.clone(), stream, id: state.next_reader }
+    }
+
+    /// Applies the changes since [`position`](Mirror::position), or all messages of another store.
+    ///
+    /// The changes must be those of one moment. Only a later message tells that an earlier one was trimmed,
+    /// so a reader could pass a hole in a part of them.
+    pub(super) fn update(&self, store: u64, changes: Changes) {
+        // A woken task may run at once, so the lock is released first.
+        let woken = self.lock().update(store, changes);
+        woken.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ends all current and future subscriptions.
+    pub(super) fn close(&self) {
+        let mut woken = Vec::new();
+        let mut state = self.lock();
+        state.is_closed = true;
+        state.followed.values_mut().for_each(|followed| followed.take_waiting(&mut woken));
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl State {
+    fn position(&self) -> Option<Cursor> {
+        Some(Cursor { store: self.store?, index: self.log.last() })
+    }
+
+    fn present(&self) -> Option<Cursor> {
+        match (self.position(), self.returned) {
+            (Some(position), Some(returned)) => Some(position.not_before(returned)),
+            (position, returned) => position.or(returned),
+        }
+    }
+
+    fn update(&mut self, store: u64, Changes { messages, floor }: Changes) -> Vec<Waker> {
+        let mut woken = Vec::new();
+        let is_new_store = self.store.replace(store) != Some(store);
+        if is_new_store {
+            self.log = Log::default();
+        }
+        // Messages were evicted before they were copied, and any stream may have had one of them.
+        if is_new_store || floor > self.log.last() {
+            for followed in self.followed.values_mut() {
+                followed.complete_after = floor;
+                followed.take_waiting(&mut woken);
+            }
+        }
+        self.log.evict_up_to(floor, |evicted| {
+            if let Some(followed) = self.followed.get_mut(&evicted.stream) {
+                followed.lose_up_to(evicted.index);
+            }
+        });
+        for message in messages {
+            if let Some(followed) = self.followed.get_mut(&message.stream) {
+                followed.lose_up_to(message.trimmed);
+                followed.take_waiting(&mut woken);
+            }
+            self.log.push(message);
+        }
+        woken
+    }
+}
+
+impl Followed {
+    fn lose_up_to(&mut self, index: u64) {
+        self.complete_after = self.complete_after.max(index);
+    }
+
+    fn take_waiting(&mut self, woken: &mut Vec<Waker>) {
+        woken.extend(std::mem::take(&mut self.waiting).into_values());
+    }
+}
+
+impl Reader {
+    /// Returns what follows `cursor`, and advances it. After [`Step::Waiting`], the next change wakes
+    /// `waker`.
+    pub(super) fn step(&self, cursor: &mut Cursor, waker: &Waker) -> Step {
+        let state = &mut *self.mirror.lock();
+        if state.is_closed {
+            return Step::Closed;
+        }
+        let positions = state.position().zip(state.present());
+        let followed = state.followed.get_mut(&self.stream).expect("a stream with a reader is followed");
+        if let Some((position, present)) = positions {
+            if *cursor == Cursor::OLDEST {
+                *cursor = Cursor { index: followed.complete_after, ..position };
+            }
+            if cursor.store != position.store || cursor.index < followed.complete_after {
+                *cursor = present;
+                return Step::Lagged;
+            }
+            if let Some((index, payload)) = state.log.read(&self.stream, cursor.index).next() {
+                cursor.index = index;
+                return Step::Message(payload.clone());
+            }
+            // The cursor is later than the copy if another instance was ahead of this one.
+            *cursor = cursor.not_before(position);
+        }
+        followed.waiting.insert(self.id, waker.clone());
+        Step::Waiting
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let state = &mut *self.mirror.lock();
+        state.readers -= 1;
+        let Some(followed) = state.followed.get_mut(&self.stream) else { return };
+        followed.waiting.remove(&self.id);
+        followed.readers -= 1;
+        if followed.readers == 0 {
+            state.followed.remove(&self.stream);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! `Subscription`: reads one stream from the mirror, and decodes its messages in the subscriber's task.
+
+use super::cursor::Cursor;
+use super::handle::Streams;
+use super::mirror::{Reader, Step};
+use devts::codecs::Codec;
+use devts::toolkit::warn_throttled;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream, StreamExt};
+use serde::de::DeserializeOwned;
+use std::any::type_name;
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+/// How long this instance gets to reach a subscriber's cursor, before the leader is asked whether it exists.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
+/// After this many entries in a row a subscriber yields, so that catching up does not starve other tasks.
+const BURST: u32 = 32;
+
+/// An item of a [`Subscription`], and the cursor from which to resume after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry<T> {
+    /// The position after this item.
+    pub cursor: Cursor,
+    /// What the subscriber has received.
+    pub item: StreamItem<T>,
+}
+
+/// What a subscriber of a stream receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StreamItem<T> {
+    /// The next message.
+    Message(T),
+    /// The subscriber may have missed messages, and should reload whatever it derives from them.
+    ///
+    /// If the cursor is invalid or older than the [retained](super::Retention) messages, the subscription
+    /// continues at the present. If a message cannot be decoded as a `T`, that is logged, and the
+    /// subscription continues with the next message.
+    Lagged,
+    /// Carries only the cursor. It is the first item, and repeats about every 15 s.
+    ///
+    /// Pass it on to the client, which can then resume even if its stream has been quiet for a long time. It
+    /// also keeps proxies from closing the connection.
+    Heartbeat,
+}
+
+/// The entries of one stream. Created by [`Streams::subscribe`]. Dropping it unsubscribes.
+///
+/// It ends when the process [shuts down](devts::Process::shutdown_signal), so an open response does not delay
+/// a graceful stop. The client then resumes on another instance.
+#[must_use = "dropping a subscription unsubscribes"]
+pub struct Subscription<T> {
+    streams: Streams,
+    /// `None` if the name of the stream is invalid.
+    reader: Option<Reader>,
+    cursor: Cursor,
+    has_started: bool,
+    /// The number of entries since the subscription last returned `Pending`.
+    burst: u32,
+    /// The mutex is only here to make the subscription `Sync`, and is never locked.
+    timer: Mutex<Option<BoxFuture<'static, Alarm>>>,
+    message: PhantomData<fn() -> T>,
+}
+
+enum Alarm {
+    HeartbeatIsDue,
+    CursorDoesNotExist,
+}
+
+/// Waits until the next heartbeat is due.
+///
+/// A cursor beyond this instance's position is usually from an instance that was ahead. But it can also be
+/// made up, or be from before all disks were rolled back. Its subscriber would then skip messages in silence.
+async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
+    let node = streams.store().node();
+    node.sleep(CATCH_UP_TIME).await;
+    let is_ahead = streams.mirror.position().is_some_and(|position| position.precedes(cursor));
+    // Boxed, because the read is large and rare, and every subscriber would reserve memory for it.
+    if is_ahead && Box::pin(streams.cursor()).await.is_ok_and(|present| present.precedes(cursor)) {
+        return Alarm::CursorDoesNotExist;
+    }
+    node.sleep(HEARTBEAT_INTERVAL - CATCH_UP_TIME).await;
+    Alarm::HeartbeatIsDue
+}
+
+impl<T: DeserializeOwned> Subscription<T> {
+    pub(super) fn new(streams: Streams, reader: Option<Reader>, cursor: Cursor) -> Subscription<T> {
+        let timer = Mutex::default();
+        Subscription { streams, reader, cursor, has_started: false, burst: 0, timer, message: PhantomData }
+    }
+
+    /// Waits for the next entry. Returns `None` once the process shuts down.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. No message is lost if the future is dropped.
+    pub async fn next(&mut self) -> Option<Entry<T>> {
+        StreamExt::next(self).await
+    }
+
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StreamItem<T>>> {
+        let Some(reader) = &self.reader else { return Poll::Ready(None) };
+        if !std::mem::replace(&mut self.has_started, true) {
+            return Poll::Ready(Some(StreamItem::Heartbeat));
+        }
+        loop {
+            match reader.step(&mut self.cursor, cx.waker()) {
+                Step::Message(payload) => return Poll::Ready(Some(self.decode(&reader.stream, &payload))),
+                Step::Lagged => return Poll::Ready(Some(self.lagged())),
+                Step::Closed => return Poll::Ready(None),
+                Step::Waiting => {}
+            }
+            let timer = self.timer.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let running = timer.get_or_insert_with(|| next_alarm(self.streams.clone(), self.cursor).boxed());
+            let alarm = ready!(running.poll_unpin(cx));
+            *timer = None;
+            match alarm {
+                Alarm::HeartbeatIsDue => return Poll::Ready(Some(StreamItem::Heartbeat)),
+                Alarm::CursorDoesNotExist => self.cursor = Cursor::INVALID,
+            }
+        }
+    }
+
+    fn decode(&self, stream: &str, payload: &[u8]) -> StreamItem<T> {
+        Codec::Cbor.decode(payload).map(StreamItem::Message).unwrap_or_else(|error| {
+            let text =
+                format!("cannot decode a message of stream {stream:?} as `{}`: {error}", type_name::<T>());
+            warn_throttled(self.streams.store().node(), module_path!(), type_name::<T>(), text);
+            self.lagged()
+        })
+    }
+
+    fn lagged(&self) -> StreamItem<T> {
+        let text = "times that a subscriber of a stream was told that it may have missed messages";
+        self.streams.store().node().increment_counter("devts_stream_lagged_total", text, 1);
+        StreamItem::Lagged
+    }
+}
+
+impl<T: DeserializeOwned> Stream for Subscription<T> {
+    type Item = Entry<T>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Entry<T>>> {
+        let item = if self.burst < BURST {
+            self.poll_item(cx)
+        } else {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        };
+        self.burst = if item.is_ready() { self.burst + 1 } else { 0 };
+        item.map(|item| Some(Entry { cursor: self.cursor, item: item? }))
+    }
+}
+
+impl<T> fmt::Debug for Subscription<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let stream = self.reader.as_ref().map(|reader| &reader.stream);
+        f.debug_struct("Subscription").field("stream", &stream).field("cursor", &self.cursor).finish()
+    }
+}

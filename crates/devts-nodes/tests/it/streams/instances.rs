@@ -1,0 +1,110 @@
+//! Simulated instances that run `Services` and streams, and helpers that read subscriptions.
+
+use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::{Builder, Node, Process, Result};
+use devts_nodes::Services;
+use devts_nodes::streams::{Entry, Retention, StreamItem, Streams, Subscription};
+use futures_util::future::{Either, select};
+use serde::de::DeserializeOwned;
+use std::pin::pin;
+use std::time::Duration;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+/// The last node of each instance. It gives a test access to the others.
+#[derive(Clone)]
+pub(super) struct Web {
+    pub(super) services: Services,
+    pub(super) streams: Streams,
+}
+
+#[devts::node("web")]
+impl Node for Web {}
+
+pub(super) async fn start(process: Process, retention: Retention) -> Result<Builder<Web>> {
+    let services = Services::start(&process).await?;
+    let streams = Streams::start_with(&process, retention).await?;
+    Ok(process.join(Web { services, streams }))
+}
+
+pub(super) struct Instances(pub(super) SimCluster<Web>);
+
+impl Instances {
+    /// Runs `test` in virtual time, once `count` instances are ready.
+    pub(super) fn run(count: usize, retention: Retention, test: impl AsyncFnOnce(&Instances) -> Result) {
+        crate::logs::capture();
+        let world = World::new(1);
+        let instances =
+            Instances(SimCluster::of_processes(&world, count, move |process, _| start(process, retention)));
+        let test = pin!(async {
+            instances.start(0..count).await?;
+            test(&instances).await
+        });
+        match world.block_on(async { select(test, world.sleep(3600 * SECOND)).await }).unwrap() {
+            Either::Left((result, _)) => result.unwrap_or_else(|error| panic!("{error:?}")),
+            Either::Right(_) => panic!("the test did not finish in a virtual hour"),
+        }
+    }
+
+    /// Starts instances, and waits until they are ready.
+    pub(super) async fn start(&self, instances: impl Iterator<Item = usize> + Clone) -> Result {
+        instances.clone().try_for_each(|instance| self.0.start(instance))?;
+        for instance in instances {
+            self.until_ready(instance).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn until_ready(&self, instance: usize) {
+        while self
+            .0
+            .node(instance)
+            .and(self.0.process(instance))
+            .is_none_or(|process| process.ready().is_err())
+        {
+            self.sleep(SECOND / 20).await;
+        }
+    }
+
+    pub(super) fn kill(&self, instance: usize) -> Result {
+        Ok(self.0.apply(&Fault::kill(MachineId(instance)))?)
+    }
+
+    pub(super) fn erase_disk(&self, instance: usize) -> Result {
+        let disk = self.0.machine(instance).unwrap().disk();
+        Ok(disk.list().iter().try_for_each(|name| disk.remove(name))?)
+    }
+
+    pub(super) async fn sleep(&self, duration: Duration) {
+        self.0.world().sleep(duration).await;
+    }
+
+    pub(super) async fn web(&self, instance: usize) -> Web {
+        self.0.node(instance).expect("the instance is running").with(|web, _| web.clone()).await.unwrap()
+    }
+
+    pub(super) async fn streams(&self, instance: usize) -> Streams {
+        self.web(instance).await.streams
+    }
+}
+
+/// Returns the next entry that is not a heartbeat.
+pub(super) async fn next_entry<T: DeserializeOwned>(subscription: &mut Subscription<T>) -> Entry<T> {
+    loop {
+        let entry = subscription.next().await.expect("the subscription is open");
+        if !matches!(entry.item, StreamItem::Heartbeat) {
+            return entry;
+        }
+    }
+}
+
+/// Returns the next `N` messages, with `None` for `Lagged`.
+pub(super) async fn take<const N: usize>(subscription: &mut Subscription<u64>) -> [Option<u64>; N] {
+    let mut items = [None; N];
+    for item in &mut items {
+        if let StreamItem::Message(message) = next_entry(subscription).await.item {
+            *item = Some(message);
+        }
+    }
+    items
+}

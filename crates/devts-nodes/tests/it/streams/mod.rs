@@ -1,0 +1,7 @@
+//! Tests of streams: their calls, resuming under faults, and serving them to a browser.
+
+mod calls;
+mod faults;
+mod instances;
+mod resuming;
+mod serving;

@@ -1,0 +1,178 @@
+//! Tests which cursors stay valid through deployments, restores and lost disks, and which must not.
+
+use super::instances::{Instances, SECOND, next_entry, take};
+use devts::sim::{Fault, MachineId, Shared};
+use devts_nodes::store::status;
+use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
+use std::time::Duration;
+
+#[test]
+fn cursor_survives_the_replacement_of_all_instances_by_ones_with_empty_disks() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let start = instances.streams(0).await.cursor().await?;
+        for instance in 0..3 {
+            instances.streams(instance).await.append("room", instance as u64).await?;
+            instances.0.process(instance).unwrap().stop().await?;
+            instances.kill(instance)?;
+            instances.erase_disk(instance)?;
+            instances.start(instance..=instance).await?;
+            instances.sleep(30 * SECOND).await;
+        }
+        let mut subscription = instances.streams(0).await.subscribe("room", start);
+        assert_eq!(take(&mut subscription).await, [Some(0), Some(1), Some(2)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn client_that_has_received_no_message_resumes_from_its_heartbeat() {
+    Instances::run(3, Retention { age: 30 * SECOND, ..Retention::default() }, async |instances| {
+        let (first, second) = (instances.streams(0).await, instances.streams(1).await);
+        let mut quiet = first.subscribe::<u64>("quiet", None);
+        let initial = quiet.next().await.unwrap();
+        assert_eq!(initial.item, StreamItem::Heartbeat);
+        let mut cursor = initial.cursor;
+        for _ in 0..6 {
+            second.append("busy", 0_u64).await?;
+            cursor = quiet.next().await.unwrap().cursor;
+        }
+        second.append("quiet", 1_u64).await?;
+        assert_eq!(take(&mut second.subscribe("quiet", cursor)).await, [Some(1)]);
+        drop(quiet);
+        assert_eq!(take(&mut instances.streams(2).await.subscribe("quiet", initial.cursor)).await, [None]);
+        Ok(())
+    });
+}
+
+#[test]
+fn instance_that_is_behind_the_cursor_repeats_nothing() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let (ahead, behind) = (instances.streams(0).await, instances.streams(2).await);
+        instances.0.apply(&Fault::isolate(MachineId(2), 3))?;
+        instances.sleep(3 * SECOND).await;
+        ahead.append("room", 1_u64).await?;
+        let mut subscription = behind.subscribe("room", ahead.append("room", 2_u64).await?);
+        ahead.append("room", 3_u64).await?;
+        for _ in 0..3 {
+            assert_eq!(subscription.next().await.unwrap().item, StreamItem::Heartbeat);
+        }
+        instances.0.heal();
+        assert_eq!(take(&mut subscription).await, [Some(3)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn malformed_foreign_and_future_cursors_lag_and_continue_at_the_present() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let streams = instances.streams(0).await;
+        let real = streams.append("room", 1_u64).await?.to_string();
+        let foreign = format!("{:016x}{}", 1, &real[16..]);
+        let future = format!("{}{:016x}", &real[..16], 1000);
+        for text in [&real[..31], "undefined", &foreign, &future] {
+            let mut subscription = streams.subscribe("room", Cursor::from(text));
+            assert_eq!(take(&mut subscription).await, [None], "{text}");
+            streams.append("room", 2_u64).await?;
+            assert_eq!(take(&mut subscription).await, [Some(2)], "{text}");
+        }
+        Ok(())
+    });
+}
+
+/// Appends until the log indexes have passed those of an earlier store.
+async fn append_many(streams: &Streams) -> devts::Result {
+    for _ in 0..30 {
+        streams.append("room", 9_u64).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn subscribers_lag_after_a_restore() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let web = instances.web(0).await;
+        web.streams.append("room", 1_u64).await?;
+        let backup = web.services.backups().take().await?;
+        let cursor = web.streams.append("room", 2_u64).await?;
+        let mut live = instances.streams(1).await.subscribe("room", cursor);
+
+        web.services.backups().replace(&backup).await?;
+        append_many(&web.streams).await?;
+        assert_eq!(take(&mut live).await, [None]);
+        assert_eq!(take(&mut web.streams.subscribe("room", cursor)).await, [None]);
+        assert_eq!(take(&mut web.streams.subscribe("room", Cursor::OLDEST)).await, [Some(1), Some(9)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn after_the_loss_of_all_disks_cursors_lag_and_new_messages_do_not_block_the_restore() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let web = instances.web(0).await;
+        web.services.queue::<u64>("mail").push(1).await?;
+        let cursor = web.streams.append("room", 1_u64).await?;
+        let backup = web.services.backups().take().await?;
+        (0..3).try_for_each(|instance| {
+            instances.kill(instance).and_then(|()| instances.erase_disk(instance))
+        })?;
+        instances.start(0..3).await?;
+
+        let web = instances.web(0).await;
+        append_many(&web.streams).await?;
+        assert_eq!(take(&mut web.streams.subscribe("room", cursor)).await, [None]);
+        web.services.backups().restore(&backup).await?;
+        assert_eq!(web.services.queue::<u64>("mail").stats().await?.ready, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn open_subscription_does_not_delay_a_graceful_stop() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let mut subscription = instances.streams(0).await.subscribe::<u64>("room", None);
+        let process = instances.0.process(0).unwrap().with_drain_timeout(2 * SECOND);
+        let signalled_at = instances.0.world().now();
+        process.drain();
+        let server = async {
+            while subscription.next().await.is_some() {}
+            assert_eq!((instances.0.world().now() - signalled_at).as_secs(), 2);
+        };
+        process.run_until(server).await?;
+        assert_eq!(crate::logs::count("has not finished its requests"), 0);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn ten_thousand_subscribers_resume_at_once_without_an_election_or_a_failed_check() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let web = instances.web(0).await;
+        let cursor = web.streams.cursor().await?;
+        append_many(&instances.streams(1).await).await?;
+        let terms = async || -> Vec<u64> {
+            status(web.streams.store().node())
+                .await
+                .into_iter()
+                .map(|(_, status)| status.unwrap().term)
+                .collect()
+        };
+        let before = terms().await;
+        let resumed = Shared::<usize>::default();
+        for _ in 0..10_000 {
+            let (mut subscription, resumed) = (web.streams.subscribe::<u64>("room", cursor), resumed.clone());
+            web.streams.store().node().spawn(async move {
+                assert_eq!(take(&mut subscription).await, [Some(9); 30]);
+                resumed.with(|count| *count += 1);
+                next_entry(&mut subscription).await;
+            });
+        }
+        let limiter = web.services.rate_limiter("api", 1_000_000, SECOND);
+        for key in 0..200 {
+            assert!(limiter.check(&key.to_string()).await?.is_allowed());
+            instances.sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!((resumed.get(), terms().await), (10_000, before));
+        Ok(())
+    });
+}
