@@ -18,6 +18,7 @@
 mod guard;
 mod live;
 mod queues;
+mod streams;
 
 pub use guard::{same_site, this_machine};
 
@@ -51,6 +52,7 @@ pub struct Page {
     cluster: Cluster,
     store: Option<KvHandle>,
     queues: Option<crate::queue::QueuesHandle>,
+    streams: Option<crate::streams::Streams>,
     token: Token,
     changes: Arc<Mutex<Changes>>,
 }
@@ -59,7 +61,14 @@ impl Page {
     /// Creates a page about the cluster that this node belongs to.
     pub fn new(cluster: &Cluster) -> Page {
         let changes = Arc::new(Mutex::new(Changes::new(cluster)));
-        Page { cluster: cluster.clone(), store: None, queues: None, token: Token::default(), changes }
+        Page {
+            cluster: cluster.clone(),
+            store: None,
+            queues: None,
+            streams: None,
+            token: Token::default(),
+            changes,
+        }
     }
 
     /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them. A page shows one map,
@@ -93,6 +102,7 @@ impl Page {
             .route("/page/why/{node}", get(why))
             .merge(changes)
             .merge(queues::routes())
+            .merge(streams::routes())
             .layer(from_fn_with_state(self.token.clone(), guard::authorize))
             .with_state(self)
     }
@@ -121,6 +131,7 @@ async fn index(State(page): State<Page>) -> Result<Response, HttpError> {
     let parts = [
         ("style", STYLE),
         ("queues", queues::section(&page)),
+        ("streams", streams::section(&page)),
         ("script", SCRIPT),
         ("map", &name),
         ("members", &members),

@@ -265,6 +265,8 @@ struct StoreJson {
 #[derive(Hash, Serialize)]
 struct Replica {
     id: String,
+    /// The node kind, which tells the stores of a cluster apart.
+    store: String,
     /// `None` if the node did not respond.
     knows: Option<Status>,
 }
@@ -273,6 +275,7 @@ struct Replica {
 #[derive(Hash, Serialize)]
 struct LeaseJson {
     lease: String,
+    store: String,
     node: Option<String>,
     since: u64,
     until: u64,
@@ -363,23 +366,26 @@ impl StoreJson {
         let members: Vec<NodeId> = responses.iter().map(|(node, _)| node.id).collect();
         let shown = |(node, status): (Member, Result<Status, _>)| Replica {
             id: node.id.to_string(),
+            store: node.kind,
             knows: status.ok(),
         };
+        let leases = leases.iter().flat_map(|(store, leases)| leases.iter().map(move |lease| (store, lease)));
         StoreJson {
             nodes: responses.into_iter().map(shown).collect(),
-            leases: leases.into_values().flatten().map(|lease| LeaseJson::new(lease, &members)).collect(),
+            leases: leases.map(|(store, lease)| LeaseJson::new(store, lease.clone(), &members)).collect(),
         }
     }
 }
 
 impl LeaseJson {
-    fn new(lease: LeaseInfo, members: &[NodeId]) -> LeaseJson {
+    fn new(store: &str, lease: LeaseInfo, members: &[NodeId]) -> LeaseJson {
         let LeaseInfo { name, node, since, until, last_run, next_run, runs, .. } = lease;
         let node = node.map(|node| node.to_string());
         let [last_run, next_run] = [last_run, next_run].map(|run| run.map(Stamp::millis));
         let runs = runs.map(|runs| OutcomesJson::new(runs, members));
         LeaseJson {
             lease: name,
+            store: store.into(),
             node,
             since: since.millis(),
             until: until.millis(),

@@ -17,6 +17,33 @@ function make(name, attributes = {}, ...children) {
   return element;
 }
 
+/** Names each cell of a row after its column. A narrow screen shows these names in place of the table's head. */
+function labelled(heads, row) {
+  heads.forEach((head, at) => head && (row.children[at].dataset.label = head));
+  return row;
+}
+
+function age(seconds) {
+  return seconds < 120 ? `${seconds} s` : seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+}
+
+/** Calls a route of the page. The timeout is longer than that of a call to a store. */
+async function fetchJson(method, path) {
+  const options = { method, headers: SAME_SITE, signal: AbortSignal.timeout(12_000) };
+  const response = await fetch(base + path, options).catch(() => null);
+  if (!response) throw new Error("this node does not respond");
+  if (!response.ok) throw new Error((await response.text()).trim() || `HTTP status ${response.status}`);
+  return response.json();
+}
+
+/** Refreshes a section for as long as the page is visible. */
+async function everySecond(refresh) {
+  for (;;) {
+    if (!document.hidden) await refresh();
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+  }
+}
+
 function status(text, bad = false) {
   $("#status").textContent = text;
   $("#status").className = bad ? "bad" : "";
@@ -373,14 +400,28 @@ function plot(values) {
 
 // ---- a `Store`: its nodes and leases --------------------------------------------------------------
 
+/** Shows one block for each store. A store has its own leader, voters and log. */
 function onStore({ nodes, leases }) {
   $("#raft").hidden = !nodes.length;
+  const stores = [...new Set(nodes.map(({ store }) => store))].sort(), blocks = $("#raft div");
+  $("#raft h2").textContent = stores.length > 1 ? "Stores" : "Store";
+  if (blocks.dataset.stores !== stores.join()) {
+    blocks.dataset.stores = stores.join();
+    const block = (store) => make("article", {}, make("h3", { hidden: stores.length < 2 && "" }, store), make("p", { role: "status" }),
+      ...Array.from({ length: 4 }, () => make("table")));
+    blocks.replaceChildren(...stores.map(block));
+  }
+  const of = (store, all) => all.filter((item) => item.store === store);
+  stores.forEach((store, at) => showStore(blocks.children[at], of(store, nodes), of(store, leases)));
+}
+
+function showStore(block, nodes, leases) {
   const known = nodes.map((node) => node.knows).filter((knows) => knows);
   const newest = Math.max(0, ...known.map((knows) => knows.applied));
   const term = Math.max(0, ...known.map((knows) => knows.leads && knows.term));
   const leads = (knows) => knows?.leads && knows.term === term; // a partitioned leader may not know that it was deposed
   const role = (knows) => !knows ? "not responding" : leads(knows) ? "leader" : knows.votes ? "voter" : knows.voters ? "learner" : "has no data yet";
-  const leader = nodes.find((node) => leads(node.knows)), text = $("#raft p");
+  const leader = nodes.find((node) => leads(node.knows)), text = block.querySelector("p");
   const voters = Math.max(0, ...known.map((knows) => knows.voters)), there = known.filter((knows) => knows.votes).length;
   const state = leader ? `${located(leader.id)} is the leader.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
   text.textContent = voters ? `${state} ${there} of ${voters} voters are responding.` : state;
@@ -393,7 +434,7 @@ function onStore({ nodes, leases }) {
   const totals = scheduled.map(({ lease, runs }) => [lease, runs.completed, runs.failed, runs.interrupted, runs.skipped]);
   const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
     lease, date(due), count > 1 ? `${state} ${count} times` : state, attempts || "", node ? short(node) : "", cause]));
-  const [first, second, third, fourth] = $("#raft").querySelectorAll("table");
+  const [first, second, third, fourth] = block.querySelectorAll("table");
   fill(first, ["node", "role", "applied index", "behind", "writes waiting"], rows);
   fill(second, ["lease", leader ? "node" : "last known node", "since", "until, if not renewed", "last run", "next run"], held);
   fill(third, ["schedule", "completed", "failed", "interrupted", "skipped"], totals);
@@ -402,7 +443,7 @@ function onStore({ nodes, leases }) {
 
 /** Renders the rows, and replaces the table only if it has changed. */
 function fill(table, heads, rows) {
-  const cells = ([first, ...rest]) => make("tr", {}, make("th", { scope: "row" }, first), ...rest.map((text) => make("td", {}, String(text))));
+  const cells = ([first, ...rest]) => labelled(heads, make("tr", {}, make("th", { scope: "row" }, first), ...rest.map((text) => make("td", {}, String(text)))));
   const head = make("thead", {}, make("tr", {}, ...heads.map((text) => make("th", { scope: "col" }, text))));
   const fresh = make("table", { hidden: !rows.length && "" }, head, make("tbody", {}, ...rows.map(cells)));
   if (!table.isEqualNode(fresh)) table.replaceWith(fresh);
