@@ -1,11 +1,11 @@
-//! `devts leases`: lists the leases of a `Store` and the outcomes of their scheduled runs, and removes or
+//! `devts leases`: lists the leases of the stores and the outcomes of their scheduled runs, and removes or
 //! resets a lease.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::map::{Kind, no_nodes_error, store};
+use crate::map::{no_nodes_error, store, store_kinds};
 use crate::nodes::Nodes;
-use crate::output::{BAD, WARNING, format_duration, json, line, note, one_line};
+use crate::output::{BAD, BOLD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
 use devts_nodes::Stamp;
 use devts_nodes::store::{
@@ -39,6 +39,8 @@ pub(crate) struct Leases {
 #[derive(Serialize)]
 struct Lease {
     name: String,
+    /// The node kind of the lease's store.
+    store: String,
     node: Option<String>,
     /// The holder's last known address, and whether the holder is currently a member.
     address: Option<String>,
@@ -98,19 +100,30 @@ impl Leases {
         self.access.run_as_guest(command).await
     }
 
-    async fn lease(&self, guest: &Guest, name: &str) -> Result<LeaseInfo, Failure> {
-        let found = find(guest, self.access.timeout()).await?.into_iter().find(|lease| lease.name == name);
-        found.ok_or_else(|| Failure::not_found(format!("lease {name:?} not found")))
+    /// Returns the lease with this name, and the kind of its store.
+    async fn lease(&self, guest: &Guest, name: &str) -> Result<(String, LeaseInfo), Failure> {
+        let mut found = Vec::new();
+        for kind in store_kinds(guest).await? {
+            let leases = find(guest, &kind, self.access.timeout()).await?;
+            found.extend(leases.into_iter().find(|lease| lease.name == name).map(|lease| (kind, lease)));
+        }
+        if found.len() > 1 {
+            let kinds = found.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>().join("`, `");
+            let text =
+                format!("several stores (`{kinds}`) have a lease {name:?}; select one with `--via KIND`");
+            return Err(Failure::other(text));
+        }
+        found.pop().ok_or_else(|| Failure::not_found(format!("lease {name:?} not found")))
     }
 
     async fn renumber(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
-        self.lease(guest, name).await?;
-        store(guest, self.access.timeout()).await?.renumber_lease(name).await?;
+        let (kind, _) = self.lease(guest, name).await?;
+        store(guest, &kind, self.access.timeout()).await?.renumber_lease(name).await?;
         Ok(())
     }
 
     async fn forget(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
-        let lease = self.lease(guest, name).await?;
+        let (kind, lease) = self.lease(guest, name).await?;
         let time = lease.duration + lease.duration / 4 + self.access.timeout();
         if lease.node.is_some() && lease.duration > WARN_ABOVE {
             let max_wait = format_duration(lease.duration.as_secs_f64());
@@ -118,46 +131,74 @@ impl Leases {
                 "the lease was not released; waiting up to {max_wait} to see whether its holder still renews it"
             ));
         }
-        let store = store(guest, self.access.timeout()).await?.within(time);
+        let store = store(guest, &kind, self.access.timeout()).await?.within(time);
         match store.forget_lease(name).await? {
             true => Ok(()),
             false => Err(Failure::other(format!("cannot remove lease {name:?}: it is held by a node"))),
         }
     }
 
+    /// Prints the leases of the stores that respond, and then fails if one did not.
     async fn show(&self, guest: &Guest) -> Result<(), Failure> {
         let nodes = Nodes::of(guest).await?;
-        let found = find(guest, self.access.timeout()).await?;
-        if self.access.json {
-            return json(&found.into_iter().map(|lease| Lease::new(lease, &nodes)).collect::<Vec<_>>());
+        let kinds = store_kinds(guest).await?;
+        let mut stores = Vec::new();
+        let mut outcome = Ok(());
+        for kind in &kinds {
+            match find(guest, kind, self.access.timeout()).await {
+                Ok(leases) => stores.push((kind, leases)),
+                Err(failure) if kinds.len() == 1 => return Err(failure),
+                Err(failure) => outcome = Err(failure.context(kind)),
+            }
         }
-        let row = |lease: &LeaseInfo| {
-            let (node, until) = match lease.node {
-                Some(node) => (nodes.name(node), lease.until.to_string()),
-                None => ("nobody".into(), String::new()),
-            };
-            let run = |run: Option<Stamp>| run.map(|run| run.to_string()).unwrap_or_default();
-            let last = match lease.last {
-                Some(last) if lease.next_run.is_none() => last.to_string(),
-                _ => run(lease.last_run),
-            };
-            let address = match lease.node.map(|node| nodes.get(node)) {
-                Some(Some(node)) if Nodes::is_member(node) => node.address.to_string(),
-                Some(Some(node)) => format!("{}, {}", node.address, nodes.state(node)),
-                Some(None) => "no member".into(),
-                None => String::new(),
-            };
-            let name = one_line(&lease.name);
-            let fence = lease.fence.to_string();
-            let since = lease.since.to_string();
-            [name, node, fence, last, run(lease.next_run), since, until, address].map(Into::into)
-        };
-        line(table(
-            ["lease", "node", "fence", "last", "next run", "since", "until, if not renewed", "address"],
-            found.iter().map(row),
-        ))?;
-        show_runs(&found, &nodes)
+        if self.access.json {
+            let leases =
+                stores.iter().flat_map(|(kind, leases)| leases.iter().map(move |lease| (kind, lease)));
+            json(&leases.map(|(kind, lease)| Lease::new(kind, lease.clone(), &nodes)).collect::<Vec<_>>())?;
+            return outcome;
+        }
+        stores.retain(|(_, leases)| !leases.is_empty());
+        if stores.is_empty() {
+            return outcome.and_then(|()| show_leases(&[], &nodes));
+        }
+        for (position, (kind, leases)) in stores.iter().enumerate() {
+            if kinds.len() > 1 {
+                let gap = if position == 0 { "" } else { "\n" };
+                line(format_args!("{gap}{BOLD}{}{BOLD:#}", one_line(kind)))?;
+            }
+            show_leases(leases, &nodes)?;
+        }
+        outcome
     }
+}
+
+fn show_leases(found: &[LeaseInfo], nodes: &Nodes) -> Result<(), Failure> {
+    let row = |lease: &LeaseInfo| {
+        let (node, until) = match lease.node {
+            Some(node) => (nodes.name(node), lease.until.to_string()),
+            None => ("nobody".into(), String::new()),
+        };
+        let run = |run: Option<Stamp>| run.map(|run| run.to_string()).unwrap_or_default();
+        let last = match lease.last {
+            Some(last) if lease.next_run.is_none() => last.to_string(),
+            _ => run(lease.last_run),
+        };
+        let address = match lease.node.map(|node| nodes.get(node)) {
+            Some(Some(node)) if Nodes::is_member(node) => node.address.to_string(),
+            Some(Some(node)) => format!("{}, {}", node.address, nodes.state(node)),
+            Some(None) => "no member".into(),
+            None => String::new(),
+        };
+        let name = one_line(&lease.name);
+        let fence = lease.fence.to_string();
+        let since = lease.since.to_string();
+        [name, node, fence, last, run(lease.next_run), since, until, address].map(Into::into)
+    };
+    line(table(
+        ["lease", "node", "fence", "last", "next run", "since", "until, if not renewed", "address"],
+        found.iter().map(row),
+    ))?;
+    show_runs(found, nodes)
 }
 
 /// Prints the totals of each schedule, then the recent runs that did not complete, newest first.
@@ -227,11 +268,10 @@ fn problem_row(name: &str, record: &RunRecord, nodes: &Nodes) -> [Cell; 5] {
 
 /// Fetches the leases from the Raft leader. Retries until `time` has elapsed, since an election may be in
 /// progress.
-async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> {
+async fn find(guest: &Guest, kind: &str, time: Duration) -> Result<Vec<LeaseInfo>, Failure> {
     let until = guest.now() + time;
-    let kind = Kind::Store.target_kind(guest).await?;
     loop {
-        match leases_of(guest, &kind).await {
+        match leases_of(guest, kind).await {
             Ok(Some(LeaseList::Current(leases))) => return Ok(leases),
             Ok(None) => return Err(no_nodes_error(true)),
             Ok(Some(LeaseList::LastKnown(_))) | Err(_) => {}
@@ -247,13 +287,14 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
 }
 
 impl Lease {
-    fn new(lease: LeaseInfo, nodes: &Nodes) -> Lease {
+    fn new(store: &str, lease: LeaseInfo, nodes: &Nodes) -> Lease {
         let owner = lease.node.map(|node| nodes.get(node));
         let awaits_takeover = lost_node(&lease, nodes).is_some();
         let since = lease.since.millis();
         let until = lease.until.millis();
         Lease {
             name: lease.name,
+            store: store.into(),
             node: lease.node.map(|node| node.to_string()),
             address: owner.flatten().map(|node| node.address.to_string()),
             member: owner.map(|node| node.is_some_and(Nodes::is_member)),

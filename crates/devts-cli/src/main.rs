@@ -22,6 +22,7 @@ mod queue;
 mod restore;
 mod stats;
 mod store;
+mod stream;
 mod table;
 mod terminal;
 mod top;
@@ -52,6 +53,7 @@ enum Command {
     Kv(kv::Kv),
     Leases(leases::Leases),
     Queue(queue::Queue),
+    Stream(stream::Stream),
     Backup(backup::Backup),
     Restore(restore::Restore),
     Store(store::Store),
@@ -72,6 +74,7 @@ fn main() -> ExitCode {
         Command::Kv(kv) => block_on(kv.run()),
         Command::Leases(leases) => block_on(leases.run()),
         Command::Queue(queue) => block_on(queue.run()),
+        Command::Stream(stream) => block_on(stream.run()),
         Command::Backup(backup) => block_on(backup.run()),
         Command::Restore(restore) => block_on(restore.run()),
         Command::Store(store) => block_on(store.run()),

@@ -3,6 +3,7 @@
 use crate::access::Guest;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
+use crate::stream;
 use devts::errors::ChannelError;
 use devts::{Node, NodeId};
 use devts_nodes::store::{RemoteStore, Store, Versioned};
@@ -62,8 +63,11 @@ impl Kind {
     /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a
     /// node to become ready.
     async fn node(&self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
+        self.node_of_kind(guest, &self.target_kind(guest).await?, time).await
+    }
+
+    async fn node_of_kind(&self, guest: &Guest, kind: &str, time: Duration) -> Result<NodeId, Failure> {
         let until = guest.now() + time;
-        let kind = self.target_kind(guest).await?;
         loop {
             let view = guest.view();
             let ids = guest.members();
@@ -71,7 +75,7 @@ impl Kind {
             let has_members = nodes.clone().next().is_some();
             match nodes.find(|node| node.ready) {
                 Some(node) => return Ok(node.id),
-                None if guest.now() > until => return Err(self.not_ready_error(&kind, has_members)),
+                None if guest.now() > until => return Err(self.not_ready_error(kind, has_members)),
                 None => guest.sleep(RETRY_DELAY).await,
             }
         }
@@ -90,8 +94,11 @@ impl Kind {
             return Err(Failure::other(format!("cannot use `--via {via}`: that is not {wanted}")));
         }
         let nodes = Nodes::of(guest).await?;
-        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.is_served_by(kind));
-        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.is_served_by(kind));
+        // Adding streams to a service must not make the choice of its store ambiguous.
+        let is_eligible =
+            |kind: &&str| self.is_served_by(kind) && (guest.via.is_some() || *kind != stream::store_kind());
+        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(is_eligible);
+        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(is_eligible);
         select_store(self.name(), at_address.collect(), kinds.collect()).map_err(Failure::other)
     }
 
@@ -161,7 +168,7 @@ impl Map {
     pub(crate) async fn of(guest: &Guest, kind: &Kind, time: Duration) -> Result<Map, Failure> {
         match kind {
             Kind::Kv(_) => Ok(Map::Kv(RemoteKv::new(guest, kind.node(guest, time).await?))),
-            Kind::Store => Ok(Map::Store(store(guest, time).await?)),
+            Kind::Store => Ok(Map::Store(store(guest, &kind.target_kind(guest).await?, time).await?)),
         }
     }
 
@@ -234,9 +241,22 @@ impl Map {
     }
 }
 
-/// Returns a client for a ready `Store` node, with `time` as its request timeout.
-pub(crate) async fn store(guest: &Guest, time: Duration) -> Result<RemoteStore, Failure> {
-    Ok(RemoteStore::new(guest, Kind::Store.node(guest, time).await?).within(time))
+/// Returns a client for a ready `Store` node of this kind, with `time` as its request timeout.
+pub(crate) async fn store(guest: &Guest, kind: &str, time: Duration) -> Result<RemoteStore, Failure> {
+    Ok(RemoteStore::new(guest, Kind::Store.node_of_kind(guest, kind, time).await?).within(time))
+}
+
+/// Returns the kind of the one store that ADDR and `--via` select, or else the kinds of all stores.
+pub(crate) async fn store_kinds(guest: &Guest) -> Result<Vec<String>, Failure> {
+    match Kind::Store.target_kind(guest).await {
+        Ok(kind) => Ok(vec![kind]),
+        Err(failure) if guest.via.is_some() => Err(failure),
+        Err(_) => {
+            let nodes = Nodes::of(guest).await?;
+            let kinds = nodes.list.iter().map(|node| node.kind.clone()).filter(|kind| Store::is_kind(kind));
+            Ok(kinds.collect::<BTreeSet<_>>().into_iter().collect())
+        }
+    }
 }
 
 /// Returns the error for a cluster that has no node that serves the requested map.

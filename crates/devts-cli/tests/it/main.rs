@@ -17,4 +17,5 @@ mod queue;
 mod queue_push;
 mod restore;
 #[cfg(unix)]
+mod stream;
 mod terminal;
