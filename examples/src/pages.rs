@@ -9,6 +9,9 @@ struct Testing;
 #[doc = include_str!("../../docs/web-services.md")]
 struct WebServices;
 
+#[doc = include_str!("../../docs/streams.md")]
+struct Streams;
+
 #[doc = include_str!("../../docs/sessions.md")]
 struct Sessions;
 

@@ -18,9 +18,9 @@ mod status;
 
 pub(crate) use settings::Settings;
 
-use chat::Chat;
-use devts::{Error, NodeHandle, Process, Result};
+use devts::{Error, Process, Result};
 use devts_nodes::Services;
+use devts_nodes::streams::Streams;
 use status::Status;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct App {
     settings: Arc<Settings>,
     process: Process,
     services: Services,
-    chat: NodeHandle<Chat>,
+    streams: Streams,
     status: watch::Receiver<Status>,
 }
 
@@ -45,11 +45,11 @@ pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
     let listener = listener.map_err(|error| Error::msg(format!("cannot listen on {address}: {error}")))?;
 
     let services = Services::start(process).await?;
-    let chat = process.join(Chat::default()).data(process.path("chat")?).await?;
+    let streams = chat::start(process).await?;
     jobs::start(&services, &settings.instance)?;
 
     let status = status::watch(&services);
-    let app = App { settings: Arc::new(settings), process: process.clone(), services, chat, status };
+    let app = App { settings: Arc::new(settings), process: process.clone(), services, streams, status };
     let routes = routes::router(app)?.into_make_service_with_connect_info::<SocketAddr>();
     let server = axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal());
     process.run_until(server).await

@@ -80,6 +80,13 @@ impl Browser {
         }
     }
 
+    /// Makes the page as narrow as the screen of a phone.
+    pub(crate) fn emulate_phone(&self, width: u32) {
+        let params = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": true});
+        let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": params});
+        self.request("POST", &format!("{}/goog/cdp/execute", self.session), &command);
+    }
+
     /// Accepts or dismisses the open confirmation dialog.
     pub(crate) fn answer_dialog(&self, is_confirmed: bool) {
         let action = if is_confirmed { "accept" } else { "dismiss" };

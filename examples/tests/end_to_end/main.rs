@@ -28,6 +28,7 @@ mod pods;
 mod process;
 mod register;
 mod replacement;
+mod rooms;
 #[cfg(target_os = "linux")]
 mod secured;
 #[cfg(target_os = "linux")]

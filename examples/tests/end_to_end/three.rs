@@ -72,8 +72,12 @@ fn survivors_take_over_from_a_killed_instance_which_then_catches_up() {
     let owner = page.run(1, "return +$('#job').textContent.at(-1)").as_u64().unwrap() as u16;
     let survivor = owner % 3 + 1;
 
+    page.submit(owner, "#text", "before");
+    page.wait(owner, "#lines", "Ada before");
+
     // Six mails occupy the workers of all instances, so the kill normally interrupts two of them.
     page.run(survivor, "$('[data-mails=\"6\"]').click()");
+    page.run(owner, "window.isSamePage = true");
     page.press(owner, "kill", "killed");
     page.submit(survivor, "#text", "<i>still here</i>");
     page.wait(survivor, "#lines", "Ada <i>still here</i>");
@@ -86,6 +90,10 @@ fn survivors_take_over_from_a_killed_instance_which_then_catches_up() {
     page.press(owner, "restart", "running");
     page.wait(owner, "#lines", "Ada <i>still here</i>");
     page.wait(owner, "#online", "Ada123");
+    assert_eq!(page.run(owner, "return window.isSamePage"), true, "the page must resume, and not reload");
+    let lines =
+        |instance| page.run(instance, "return [...$('#lines').children].map((line) => line.lastChild.data)");
+    assert_eq!([lines(owner), lines(survivor)], [(); 2].map(|()| json!([" before", " <i>still here</i>"])));
     assert!(demo.terminate().success());
 }
 

@@ -1,15 +1,15 @@
-//! The service's own node, which keeps the most recent chat lines on every instance.
+//! The chat: one stream, which a browser resumes where it left off.
 
-use devts::{Event, Node};
+use devts::{Process, Result};
+use devts_nodes::streams::{Retention, Streams};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::time::Duration;
 
-const HISTORY: usize = 100;
+pub(super) const STREAM: &str = "chat";
 
 /// A chat line. The server fills in `user` from the session, and lines are only ever appended, so a client
 /// cannot forge or replace the line of another.
-#[derive(Clone, Serialize, Deserialize, Event)]
-#[event("chat.line")]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Line {
     pub(super) user: String,
     pub(super) text: String,
@@ -17,30 +17,9 @@ pub(super) struct Line {
     pub(super) instance: String,
 }
 
-/// An instance that restarts catches up on the lines that it has missed. Concurrent lines can have a
-/// different order on each instance.
-#[derive(Default)]
-pub(super) struct Chat {
-    pub(super) lines: VecDeque<Line>,
-}
-
-#[devts::node("chat")]
-impl Node for Chat {
-    #[on]
-    fn line(&mut self, line: Line) {
-        if self.lines.len() >= HISTORY {
-            self.lines.pop_front();
-        }
-        self.lines.push_back(line);
-    }
-
-    #[snapshot]
-    fn snapshot(&self) -> VecDeque<Line> {
-        self.lines.clone()
-    }
-
-    #[restore]
-    fn restore(&mut self, lines: VecDeque<Line>) {
-        self.lines = lines;
-    }
+/// A new visitor sees all that is retained, which is the last few hundred lines of the day.
+pub(super) async fn start(process: &Process) -> Result<Streams> {
+    let retention =
+        Retention { age: Duration::from_secs(24 * 3600), stream_bytes: 64 << 10, ..Retention::default() };
+    Streams::start_with(process, retention).await
 }

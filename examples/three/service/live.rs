@@ -1,6 +1,6 @@
 //! The WebSocket that pushes updates to a browser, and keeps its user online. It accepts no commands.
 
-use super::chat::Line;
+use super::chat::{self, Line};
 use super::http::HttpError;
 use super::status::{self, Status};
 use super::{App, jobs};
@@ -8,8 +8,8 @@ use axum::extract::State;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::response::Response;
 use devts::{Error, FeedItem, Result};
+use devts_nodes::streams::{Cursor, Entry, LastEventId, StreamItem};
 use serde::Serialize;
-use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, interval, interval_at, timeout};
 use tower_sessions::Session;
@@ -27,9 +27,16 @@ enum Update {
     Hello {
         instance: String,
         user: Option<String>,
-        lines: VecDeque<Line>,
     },
-    Line(Line),
+    Line {
+        cursor: Cursor,
+        #[serde(flatten)]
+        line: Line,
+    },
+    /// The position in a quiet chat.
+    Cursor(Cursor),
+    /// The page has missed lines, which are no longer retained.
+    Lagged(Cursor),
     Status(Status),
     /// The instance that has sent a mail.
     Sent(String),
@@ -39,6 +46,7 @@ enum Update {
 pub(super) async fn open(
     State(app): State<App>,
     session: Session,
+    LastEventId(cursor): LastEventId,
     upgrade: WebSocketUpgrade,
 ) -> std::result::Result<Response, HttpError> {
     let user: Option<String> = session.get("user").await?;
@@ -49,20 +57,25 @@ pub(super) async fn open(
     };
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(async move |socket| {
-        if let Err(error) = push_updates(app, session, user, socket).await {
+        if let Err(error) = push_updates(app, session, user, cursor.unwrap_or(Cursor::OLDEST), socket).await {
             log::debug!("a WebSocket connection failed: {error}");
         }
         drop(online); // moves the guard here, so that the user is online for as long as the socket is open
     }))
 }
 
-/// Whenever this returns, the page reconnects and gets the current state.
-async fn push_updates(mut app: App, session: Session, user: Option<String>, mut socket: WebSocket) -> Result {
+/// Whenever this returns, the page reconnects with the last cursor that it has received.
+async fn push_updates(
+    mut app: App,
+    session: Session,
+    user: Option<String>,
+    cursor: Cursor,
+    mut socket: WebSocket,
+) -> Result {
     let instance = app.settings.instance.clone();
-    // Read the history and subscribe in the same turn, so that no line can fall between the two.
-    let (lines, mut new_lines) = app.chat.with(|chat, cx| (chat.lines.clone(), cx.follow::<Line>())).await?;
+    let mut lines = app.streams.subscribe(chat::STREAM, cursor);
     let mut sent_mails = jobs::sent_mails(&app.services);
-    send(&mut socket, Update::Hello { instance, user: user.clone(), lines }.encode()?).await?;
+    send(&mut socket, Update::Hello { instance, user: user.clone() }.encode()?).await?;
     app.status.mark_changed();
 
     let mut last_heard = Instant::now();
@@ -70,9 +83,9 @@ async fn push_updates(mut app: App, session: Session, user: Option<String>, mut 
     let mut session_checks = interval(SESSION_CHECK_INTERVAL);
     loop {
         let message = tokio::select! {
-            line = new_lines.next() => match line {
-                Some(FeedItem::Item(line)) => Update::Line(line).encode()?,
-                Some(FeedItem::Lagged(_)) | None => return Ok(()),
+            entry = lines.next() => match entry {
+                Some(entry) => Update::from(entry).encode()?,
+                None => return Ok(()),
             },
             sent = sent_mails.next() => match sent {
                 Some(FeedItem::Item(instance)) => Update::Sent(instance).encode()?,
@@ -110,6 +123,16 @@ async fn has_ended(session: &Session) -> Result<bool> {
 
 async fn send(socket: &mut WebSocket, message: Message) -> Result {
     Ok(timeout(CLIENT_TIMEOUT, socket.send(message)).await??)
+}
+
+impl From<Entry<Line>> for Update {
+    fn from(Entry { cursor, item }: Entry<Line>) -> Update {
+        match item {
+            StreamItem::Message(line) => Update::Line { cursor, line },
+            StreamItem::Heartbeat => Update::Cursor(cursor),
+            StreamItem::Lagged => Update::Lagged(cursor),
+        }
+    }
 }
 
 impl Update {

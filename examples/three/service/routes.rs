@@ -1,6 +1,6 @@
 //! The HTTP routes. Every action is a `POST` that checks the session, so a logout takes effect at once.
 
-use super::chat::Line;
+use super::chat::{self, Line};
 use super::http::{HttpError, check_origin, content_security_policy};
 use super::jobs::{self, Mail};
 use super::{App, live};
@@ -30,7 +30,9 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .with_always_save(true);
     let policy = [(CONTENT_SECURITY_POLICY, content_security_policy(&app.settings)?)];
     // Not `.store(kv)`, which would show the data of all sessions.
-    let mut page = Page::new(&app.chat).queues(app.services.queues().clone());
+    let mut page = Page::new(app.services.hub().node())
+        .queues(app.services.queues().clone())
+        .streams(app.streams.clone());
     if let Some(token) = &app.settings.page_token {
         page = page.token(token);
     }
@@ -91,7 +93,8 @@ async fn say(State(app): State<App>, session: Session, text: String) -> Result<(
     let user = current_user(&session).await?;
     let text = validate("message", &text, 500)?.into();
     limit_rate(&app, "chat", 30, &user).await?;
-    Ok(app.chat.emit(Line { user, text, instance: app.settings.instance.clone() }).include_self().await?)
+    app.streams.append(chat::STREAM, Line { user, text, instance: app.settings.instance.clone() }).await?;
+    Ok(())
 }
 
 /// Responds once the mails are durable on a quorum. After an error, some of them may be in the queue.

@@ -6,10 +6,11 @@ const REPORT_CELLS = 12;
 const REPORT_SECONDS = 2;
 const HISTORY = 100;
 const FIRST_BACKOFF = 500; // in ms
-const MAX_BACKOFF = 10_000;
+const MAX_BACKOFF = 4000;
 
 const $ = (selector) => document.querySelector(selector);
 let socket, user, mails, errorTimer;
+let chatCursor = ""; // from where the next socket resumes the chat
 let backoff = FIRST_BACKOFF;
 let senders = []; // the instance that sent each recent mail
 
@@ -28,11 +29,13 @@ const cells = (count, className) =>
 // ---- updates from the server ----
 
 function connect() {
-  socket = new WebSocket(new URL("live", location).href.replace(/^http/, "ws"));
+  socket = new WebSocket(new URL(`live?cursor=${chatCursor}`, location).href.replace(/^http/, "ws"));
   socket.onmessage = ({ data }) => {
-    const { hello, line, status, sent } = JSON.parse(data);
+    const { hello, line, cursor, lagged, status, sent } = JSON.parse(data);
+    chatCursor = line?.cursor ?? cursor ?? lagged ?? chatCursor;
     if (hello) showHello(hello);
     if (line) showLine(line);
+    if (lagged) addToChat(element("i", "", "Some lines are no longer available."));
     if (status) showStatus(status);
     if (sent) senders = [...senders, sent].slice(-MAIL_CELLS);
   };
@@ -61,13 +64,15 @@ function showHello(hello) {
   $("#account").hidden = !user;
   $("#user").textContent = user;
   document.querySelectorAll(".needs-login").forEach((control) => (control.disabled = !user));
-  $("#lines").replaceChildren();
-  hello.lines.forEach(showLine);
 }
 
 function showLine({ user, text, instance }) {
+  addToChat(badge(instance), " ", element("b", "", user), ` ${text}`);
+}
+
+function addToChat(...content) {
   const lines = $("#lines");
-  lines.append(element("li", "", badge(instance), " ", element("b", "", user), ` ${text}`));
+  lines.append(element("li", "", ...content));
   if (lines.children.length > HISTORY) lines.firstChild.remove();
   lines.scrollTop = lines.scrollHeight;
 }
@@ -138,4 +143,5 @@ setInterval(async () => {
 }, 500);
 
 document.body.classList.toggle("embedded", window !== top);
+if (window !== top) parent.postMessage("loaded", "*");
 connect();
