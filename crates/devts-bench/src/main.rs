@@ -83,6 +83,8 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == web::traffic::SUBCOMMAND => web::traffic::run(rest),
         #[cfg(feature = "redis")]
         Some((first, _)) if first == web::service::SUBCOMMAND => web::service::run(),
+        #[cfg(feature = "redis")]
+        Some((first, _)) if first == web::streams::MEMBER_SUBCOMMAND => web::streams::run_member(),
         #[cfg(not(feature = "redis"))]
         Some((first, _)) if ["http", "restart", "traffic", "web"].contains(&first.as_str()) => {
             Err(format!("{first} needs a build with `--features redis`").into())

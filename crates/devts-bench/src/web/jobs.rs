@@ -6,7 +6,7 @@
 use super::options::Options;
 use super::report::{Pair, Report, Row, Unit};
 use super::rounds::join;
-use super::server::{Redis, Scratch, connect, replicate};
+use super::server::{DURABLE, QUORUM_REPLICAS, Redis, Scratch, connect, replicate};
 use crate::Result;
 use crate::disk::count_syncs;
 use crate::process::{Process, free_ports};
@@ -21,9 +21,6 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::task::JoinSet;
 
-const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
-/// The primary and one of its two replicas are a quorum.
-const QUORUM_REPLICAS: usize = 1;
 /// The list of jobs that no worker has claimed.
 const WAITING: &str = "waiting";
 /// A job starts with its number, because Redis acknowledges a job by its value.

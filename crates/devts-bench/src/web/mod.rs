@@ -18,6 +18,7 @@ mod rounds;
 mod server;
 pub(crate) mod service;
 mod sessions;
+pub(crate) mod streams;
 mod subscribers;
 pub(crate) mod traffic;
 
@@ -37,8 +38,9 @@ devts-bench web: compares three devts processes with Redis, on loopback. It need
 
 --quick         run three short rounds per workload instead of five longer ones
 --sessions N    number of sessions [default: 200000]
---only A,B      run only these workloads: sliding, read, touch, login, memory, rate-limit, queue, subscribers
---dir PATH      where to keep the data of the queues. Choose a real disk [default: the temporary directory]
+--only A,B      run only these workloads: sliding, read, touch, login, memory, rate-limit, queue, streams,
+                subscribers
+--dir PATH      where to keep the data of queues and streams. Choose a real disk [default: the temporary directory]
 --svg PATH      also plot the ratios";
 
 /// Runs `web [OPTIONS]`.
@@ -69,6 +71,9 @@ async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> R
     }
     if options.runs(Workload::Queue) {
         jobs::measure(options, scratch, report).await?;
+    }
+    if options.runs(Workload::Streams) {
+        streams::measure(options, scratch, report).await?;
     }
     if options.runs(Workload::Subscribers) {
         subscribers::measure(options, report).await?;

@@ -15,6 +15,7 @@ pub(super) enum Workload {
     Memory,
     RateLimit,
     Queue,
+    Streams,
     Subscribers,
 }
 
@@ -28,6 +29,7 @@ impl Workload {
             "memory" => Workload::Memory,
             "rate-limit" => Workload::RateLimit,
             "queue" => Workload::Queue,
+            "streams" => Workload::Streams,
             "subscribers" => Workload::Subscribers,
             _ => return Err(format!("unknown workload {name:?}, see web --help").into()),
         })

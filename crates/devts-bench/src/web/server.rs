@@ -9,6 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+/// The settings with which a server fsyncs each write.
+pub(super) const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+/// The primary and one of its two replicas are a quorum.
+pub(super) const QUORUM_REPLICAS: usize = 1;
+
 const PROGRAM: &str = "redis-server";
 /// The timeout of `WAIT`. A response may take twice as long.
 const TIMEOUT: Duration = Duration::from_secs(30);
