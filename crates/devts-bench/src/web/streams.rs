@@ -126,7 +126,9 @@ async fn resume_at_once(services: &Services, streams: &Streams) -> Result<String
     let mut slowest = Duration::ZERO;
     for key in (0_u64..).take_while(|key| *key == 0 || !resumed.is_finished()) {
         let started = Instant::now();
-        limiter.check(&key.to_string()).await?;
+        if !limiter.check(&key.to_string()).await?.is_allowed() {
+            return Err("a rate limit has denied the first check of a key".into());
+        }
         slowest = slowest.max(started.elapsed());
         tokio::task::yield_now().await;
     }
