@@ -48,13 +48,13 @@ pub(crate) enum Update {
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Announcement {
-    /// Random, because a log index can repeat after a restore.
+    /// The key with which the update is appended.
     pub(crate) id: u64,
     pub(crate) room: String,
     pub(crate) update: Update,
 }
 
-/// Every command is safe to retry.
+/// `Close` and `Remove` come only from timers. The other commands are safe to retry.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Command {
     Open {
@@ -83,8 +83,12 @@ pub(crate) enum Command {
 pub(crate) enum Refusal {
     NoSuchRoom,
     Closed,
-    TooLow { highest: u32 },
+    TooLow {
+        highest: u32,
+    },
     Full,
+    /// The relay is behind.
+    Busy,
 }
 
 impl Machine for House {
@@ -147,8 +151,11 @@ impl House {
         if amount <= highest {
             return Err(Refusal::TooLow { highest });
         }
-        if room.bids.len() >= MAX_BIDS || self.outbox.len() >= MAX_OUTBOX {
+        if room.bids.len() >= MAX_BIDS {
             return Err(Refusal::Full);
+        }
+        if self.outbox.len() >= MAX_OUTBOX {
+            return Err(Refusal::Busy);
         }
         let bid = Bid { number: room.bids.len() + 1, bidder, amount };
         room.ids.insert(id);

@@ -101,6 +101,7 @@ fn refuse(refusal: Refusal) -> (StatusCode, String) {
         Refusal::NoSuchRoom => (StatusCode::NOT_FOUND, "There is no such room.".into()),
         Refusal::Closed => (StatusCode::CONFLICT, "The auction has closed.".into()),
         Refusal::TooLow { highest } => (StatusCode::CONFLICT, format!("Bid more than {highest}.")),
+        Refusal::Busy => unavailable("Too many updates are waiting. Retry in a moment."),
         Refusal::Full => (StatusCode::INSUFFICIENT_STORAGE, "The house is full.".into()),
     }
 }

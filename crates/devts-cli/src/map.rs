@@ -94,12 +94,10 @@ impl Kind {
             return Err(Failure::other(format!("cannot use `--via {via}`: that is not {wanted}")));
         }
         let nodes = Nodes::of(guest).await?;
-        // Adding streams to a service must not make the choice of its store ambiguous.
-        let is_eligible =
-            |kind: &&str| self.is_served_by(kind) && (guest.via.is_some() || *kind != stream::store_kind());
-        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(is_eligible);
-        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(is_eligible);
-        select_store(self.name(), at_address.collect(), kinds.collect()).map_err(Failure::other)
+        let at_address = guest.hosts.iter().map(|host| &*host.kind).filter(|kind| self.is_served_by(kind));
+        let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.is_served_by(kind));
+        select_store(self.name(), prefer_others_to_streams(at_address), prefer_others_to_streams(kinds))
+            .map_err(Failure::other)
     }
 
     /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
@@ -114,6 +112,15 @@ impl Kind {
             )),
         }
     }
+}
+
+/// Adding streams to a service must not make the choice of its store ambiguous.
+fn prefer_others_to_streams<'a>(kinds: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
+    let mut kinds: BTreeSet<&str> = kinds.collect();
+    if kinds.len() > 1 {
+        kinds.remove(stream::store_kind());
+    }
+    kinds
 }
 
 /// Returns the name of the map, if `kind` is the node kind of a named `Kv`.
@@ -246,16 +253,13 @@ pub(crate) async fn store(guest: &Guest, kind: &str, time: Duration) -> Result<R
     Ok(RemoteStore::new(guest, Kind::Store.node_of_kind(guest, kind, time).await?).within(time))
 }
 
-/// Returns the kind of the one store that ADDR and `--via` select, or else the kinds of all stores.
+/// Returns the kinds of the stores that ADDR and `--via` select. If that instance has none, returns the one
+/// that it stands for.
 pub(crate) async fn store_kinds(guest: &Guest) -> Result<Vec<String>, Failure> {
-    match Kind::Store.target_kind(guest).await {
-        Ok(kind) => Ok(vec![kind]),
-        Err(failure) if guest.via.is_some() => Err(failure),
-        Err(_) => {
-            let nodes = Nodes::of(guest).await?;
-            let kinds = nodes.list.iter().map(|node| node.kind.clone()).filter(|kind| Store::is_kind(kind));
-            Ok(kinds.collect::<BTreeSet<_>>().into_iter().collect())
-        }
+    let kinds = guest.hosts.iter().map(|host| host.kind.clone()).filter(|kind| Store::is_kind(kind));
+    match kinds.collect::<BTreeSet<_>>() {
+        kinds if kinds.is_empty() => Ok(vec![Kind::Store.target_kind(guest).await?]),
+        kinds => Ok(kinds.into_iter().collect()),
     }
 }
 

@@ -115,8 +115,13 @@ impl Follow {
     async fn run(&self, guest: &Guest) -> Result<(), Failure> {
         let remote = connect(guest, &self.access).await?;
         let mut position = self.from;
+        // A busy stream may never be found empty, so `--no-wait` also stops at the present position.
+        let present = remote.read::<JsonValue>(&self.stream, None).await?[0].cursor;
         loop {
             for Entry { cursor, item } in remote.read::<JsonValue>(&self.stream, position).await? {
+                if self.no_wait && present.precedes(cursor) && matches!(item, StreamItem::Message(_)) {
+                    return Ok(());
+                }
                 position = Some(cursor);
                 match item {
                     StreamItem::Message(JsonValue(message)) if self.access.json => {

@@ -107,7 +107,8 @@ impl Backups {
             return Err(BackupError::Refused { why: "the backup has no data of the selected kind".into() });
         }
         // Streams work as soon as the new instances run, and their first message must not block the restore.
-        let overwrites = |kind: &str| overwrite || kind == <Store<History> as Node>::kind();
+        let streams_kind = <Store<History> as Node>::kind();
+        let overwrites = |kind: &str| overwrite || kind == streams_kind;
         for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {
             let nodes = self.survey_for_first_start(kind).await?;
             if !overwrites(kind) && nodes.iter().any(|node| node.survey.has_data) {
@@ -118,7 +119,8 @@ impl Backups {
             self.ready_replica(kind).await?;
         }
         // An instance becomes ready with its store, and should have the sessions by then.
-        selected.sort_by_key(|(_, section)| section.is_store());
+        // Streams come before the other stores, whose data would let them create an empty one meanwhile.
+        selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
         for (kind, section) in selected {
             if section.is_store() {
                 let section = section.clone();

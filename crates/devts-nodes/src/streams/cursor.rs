@@ -9,7 +9,8 @@ use std::fmt;
 /// malformed, or is from another cluster or from before a restore, makes a subscription yield
 /// [`Lagged`](super::StreamItem::Lagged).
 ///
-/// A cursor is not a permission, because a client can make up an earlier one. See [`Cursor::not_before`].
+/// A cursor is not a permission, because a client can make up an earlier one. See
+/// [`Subscription::not_before`](super::Subscription::not_before).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Cursor {
@@ -25,25 +26,13 @@ impl Cursor {
     /// A cursor that belongs to no store.
     pub(super) const INVALID: Cursor = Cursor { store: 0, index: 0 };
 
-    /// Returns `bound` if this cursor is earlier. Use it to hide the messages from before a user joined a
-    /// room.
-    ///
-    /// A bound from before the store was restored or replaced has no effect.
-    ///
-    /// ```
-    /// use devts_nodes::streams::{Cursor, Streams, Subscription};
-    ///
-    /// fn follow(streams: &Streams, requested: Cursor, joined_at: Cursor) -> Subscription<String> {
-    ///     streams.subscribe("room/7", requested.not_before(joined_at))
-    /// }
-    /// ```
-    #[must_use]
-    pub fn not_before(self, bound: Cursor) -> Cursor {
-        if self == Cursor::OLDEST || self.precedes(bound) { bound } else { self }
+    /// Returns `bound` if this cursor precedes it.
+    pub(super) fn not_before(self, bound: Cursor) -> Cursor {
+        if self.precedes(bound) { bound } else { self }
     }
 
     /// Returns whether both cursors belong to the same store, and this one is earlier.
-    pub(super) fn precedes(self, other: Cursor) -> bool {
+    pub fn precedes(self, other: Cursor) -> bool {
         self.store == other.store && self.index < other.index
     }
 
@@ -98,12 +87,5 @@ mod tests {
         for malformed in ["", "7", &text[..31], &text.replacen('0', "+", 1), &"é".repeat(16)] {
             assert_eq!(Cursor::from(malformed), Cursor::INVALID, "{malformed}");
         }
-    }
-
-    #[test]
-    fn lower_bound_replaces_only_earlier_cursors() {
-        let [early, bound, late] = [1, 2, 3].map(|index| Cursor { store: 9, index });
-        let limited = [Cursor::OLDEST, early, late, Cursor::INVALID].map(|cursor| cursor.not_before(bound));
-        assert_eq!(limited, [bound, bound, late, Cursor::INVALID]);
     }
 }

@@ -1,5 +1,6 @@
 //! `Streams`: starts the store of the streams, appends to them and subscribes to them.
 
+use super::bootstrap;
 use super::cursor::Cursor;
 use super::delivery;
 use super::error::StreamError;
@@ -39,7 +40,7 @@ impl Streams {
     /// data is kept in the subdirectory `streams` of the [data directory](Process::path). The call waits up
     /// to 3 s for a quorum and then returns without one, so a rolling upgrade can add streams to a service.
     ///
-    /// The store is created even with `DEVTS_BOOTSTRAP=never`, because subscribers notice its loss.
+    /// With `DEVTS_BOOTSTRAP=never`, the store is created once another store of the cluster has data.
     ///
     /// # Errors
     ///
@@ -74,7 +75,8 @@ impl Streams {
             return Err(Error::msg("cannot start the streams: `Retention::total_bytes` exceeds 1 GiB"));
         }
         let store = Store::in_process(process, DIRECTORY)?.machine::<History>();
-        let store = StoreHandle::from(process.join(store).bootstrap(true).await?);
+        let store = StoreHandle::from(process.join(store).await?);
+        bootstrap::allow_beside_other_stores(store.clone());
         let streams = Streams { store, mirror: Arc::default(), retention };
         delivery::start(streams.store.clone(), streams.mirror.clone(), process.shutdown_signal());
         // Without this, a subscription right after a restart would take old messages for new ones.

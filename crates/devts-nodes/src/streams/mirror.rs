@@ -31,7 +31,8 @@ struct State {
 #[derive(Debug)]
 struct Followed {
     /// The index after which the copy has every message of the stream. Unlike the log's floor, it does not
-    /// rise when other streams lose messages, so a subscriber of a quiet stream never lags.
+    /// rise when other streams lose messages, so those losses do not make the subscribers of a quiet stream
+    /// lag.
     complete_after: u64,
     readers: usize,
     /// The readers that have read everything, by id.
@@ -41,6 +42,8 @@ struct Followed {
 /// The next thing for a subscriber.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
+    /// [`Cursor::OLDEST`] has become a real position.
+    FoundOldest,
     Message(Bytes),
     Lagged,
     Waiting,
@@ -123,6 +126,26 @@ impl State {
         }
     }
 
+    fn step(&self, stream: &str, cursor: &mut Cursor) -> Step {
+        let Some((position, present)) = self.position().zip(self.present()) else { return Step::Waiting };
+        let complete_after = self.followed[stream].complete_after;
+        if *cursor == Cursor::OLDEST {
+            *cursor = Cursor { index: complete_after, ..position };
+            return Step::FoundOldest;
+        }
+        if cursor.store != position.store || cursor.index < complete_after {
+            *cursor = present;
+            return Step::Lagged;
+        }
+        if let Some((index, payload)) = self.log.read(stream, cursor.index).next() {
+            cursor.index = index;
+            return Step::Message(payload.clone());
+        }
+        // The cursor is later than the copy if another instance was ahead of this one.
+        *cursor = cursor.not_before(position);
+        Step::Waiting
+    }
+
     fn update(&mut self, store: u64, Changes { messages, floor }: Changes) -> Vec<Waker> {
         let mut woken = Vec::new();
         let is_new_store = self.store.replace(store) != Some(store);
@@ -167,28 +190,20 @@ impl Reader {
     /// `waker`.
     pub(super) fn step(&self, cursor: &mut Cursor, waker: &Waker) -> Step {
         let state = &mut *self.mirror.lock();
+        let before = *cursor;
+        let step = state.step(&self.stream, cursor);
         if state.is_closed {
+            // What is unread stays ahead of the cursor, for the instance on which the client resumes.
+            if step != Step::Waiting {
+                *cursor = before;
+            }
             return Step::Closed;
         }
-        let positions = state.position().zip(state.present());
-        let followed = state.followed.get_mut(&self.stream).expect("a stream with a reader is followed");
-        if let Some((position, present)) = positions {
-            if *cursor == Cursor::OLDEST {
-                *cursor = Cursor { index: followed.complete_after, ..position };
-            }
-            if cursor.store != position.store || cursor.index < followed.complete_after {
-                *cursor = present;
-                return Step::Lagged;
-            }
-            if let Some((index, payload)) = state.log.read(&self.stream, cursor.index).next() {
-                cursor.index = index;
-                return Step::Message(payload.clone());
-            }
-            // The cursor is later than the copy if another instance was ahead of this one.
-            *cursor = cursor.not_before(position);
+        if step == Step::Waiting {
+            let followed = state.followed.get_mut(&self.stream).expect("the stream has this reader");
+            followed.waiting.insert(self.id, waker.clone());
         }
-        followed.waiting.insert(self.id, waker.clone());
-        Step::Waiting
+        step
     }
 }
 

@@ -27,13 +27,14 @@
 //!
 //! - When [`Streams::append`] returns `Ok`, the message is durable on a quorum. It fails without one.
 //! - All subscribers receive the messages of a stream in the same order.
-//! - A subscriber receives each message after its [`Cursor`] exactly once, or [`StreamItem::Lagged`] in place
-//!   of those that are no longer [retained](Retention).
+//! - A subscriber receives each message after its [`Cursor`] exactly once. If one of them is no longer
+//!   [retained](Retention), it gets [`StreamItem::Lagged`] in place of all up to the present.
 //! - A slow subscriber delays neither appends nor other subscribers.
 
 // The messages are the state of a `Store`, and a cursor is an index in its Raft log. Each process copies the
 // state into a `Mirror`, from which subscribers read without a turn of the store's node.
 
+mod bootstrap;
 mod cursor;
 mod delivery;
 mod error;

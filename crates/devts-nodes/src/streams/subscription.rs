@@ -42,7 +42,7 @@ pub enum StreamItem<T> {
     /// continues at the present. If a message cannot be decoded as a `T`, that is logged, and the
     /// subscription continues with the next message.
     Lagged,
-    /// Carries only the cursor. It is the first item, and repeats about every 15 s.
+    /// Carries only the cursor. It is the first and the last item, and repeats about every 15 s.
     ///
     /// Pass it on to the client, which can then resume even if its stream has been quiet for a long time. It
     /// also keeps proxies from closing the connection.
@@ -56,9 +56,11 @@ pub enum StreamItem<T> {
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
     streams: Streams,
-    /// `None` if the name of the stream is invalid.
+    /// `None` once the subscription has ended.
     reader: Option<Reader>,
     cursor: Cursor,
+    /// The lower bound of `cursor`. `INVALID` bounds nothing.
+    bound: Cursor,
     has_started: bool,
     /// The number of entries since the subscription last returned `Pending`.
     burst: u32,
@@ -74,8 +76,8 @@ enum Alarm {
 
 /// Waits until the next heartbeat is due.
 ///
-/// A cursor beyond this instance's position is usually from an instance that was ahead. But it can also be
-/// made up, or be from before all disks were rolled back. Its subscriber would then skip messages in silence.
+/// A cursor beyond this instance's position is usually from an instance that was ahead. If the store has not
+/// reached it either, it is made up, and its subscriber would wait for ever.
 async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
     let node = streams.store().node();
     node.sleep(CATCH_UP_TIME).await;
@@ -91,7 +93,32 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
 impl<T: DeserializeOwned> Subscription<T> {
     pub(super) fn new(streams: Streams, reader: Option<Reader>, cursor: Cursor) -> Subscription<T> {
         let timer = Mutex::default();
-        Subscription { streams, reader, cursor, has_started: false, burst: 0, timer, message: PhantomData }
+        Subscription {
+            streams,
+            reader,
+            cursor,
+            bound: Cursor::INVALID,
+            has_started: false,
+            burst: 0,
+            timer,
+            message: PhantomData,
+        }
+    }
+
+    /// Skips the messages up to `bound`, whatever cursor the client has presented. Use it to hide what was
+    /// said before a user joined a room.
+    ///
+    /// A bound from before the store was restored or recovered has no effect.
+    ///
+    /// ```
+    /// use devts_nodes::streams::{Cursor, Streams, Subscription};
+    ///
+    /// fn follow(streams: &Streams, requested: Cursor, joined_at: Cursor) -> Subscription<String> {
+    ///     streams.subscribe("room/7", requested).not_before(joined_at)
+    /// }
+    /// ```
+    pub fn not_before(self, bound: Cursor) -> Subscription<T> {
+        Subscription { bound, ..self }
     }
 
     /// Waits for the next entry. Returns `None` once the process shuts down.
@@ -105,14 +132,20 @@ impl<T: DeserializeOwned> Subscription<T> {
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StreamItem<T>>> {
         let Some(reader) = &self.reader else { return Poll::Ready(None) };
-        if !std::mem::replace(&mut self.has_started, true) {
+        // A client that resumed with `OLDEST` would not notice a loss, so it first gets a real position.
+        if !std::mem::replace(&mut self.has_started, true) && self.cursor != Cursor::OLDEST {
             return Poll::Ready(Some(StreamItem::Heartbeat));
         }
         loop {
+            self.cursor = self.cursor.not_before(self.bound);
             match reader.step(&mut self.cursor, cx.waker()) {
+                Step::FoundOldest => return Poll::Ready(Some(StreamItem::Heartbeat)),
                 Step::Message(payload) => return Poll::Ready(Some(self.decode(&reader.stream, &payload))),
                 Step::Lagged => return Poll::Ready(Some(self.lagged())),
-                Step::Closed => return Poll::Ready(None),
+                Step::Closed => {
+                    self.reader = None;
+                    return Poll::Ready(Some(StreamItem::Heartbeat));
+                }
                 Step::Waiting => {}
             }
             let timer = self.timer.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -121,7 +154,11 @@ impl<T: DeserializeOwned> Subscription<T> {
             *timer = None;
             match alarm {
                 Alarm::HeartbeatIsDue => return Poll::Ready(Some(StreamItem::Heartbeat)),
-                Alarm::CursorDoesNotExist => self.cursor = Cursor::INVALID,
+                Alarm::CursorDoesNotExist => {
+                    // The subscription continues at the present, which is after any bound that exists.
+                    self.cursor = Cursor::INVALID;
+                    self.bound = Cursor::INVALID;
+                }
             }
         }
     }

@@ -89,6 +89,7 @@ const LAYERS: &[&str] = &[
     "streams::log",
     "streams::mirror",
     "streams::machine",
+    "streams::bootstrap",
     "streams",
     "backup",
     "services",

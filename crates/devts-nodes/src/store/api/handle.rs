@@ -283,8 +283,8 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns a number that identifies the store and its history. It is never 0.
     ///
     /// It is the same on all nodes, also after they have been replaced one by one. It changes when the store
-    /// is restored, recovered or created again, after which [log indexes](crate::store::At::index) can
-    /// repeat. The call contacts no other node.
+    /// is restored, recovered or created again, so [log indexes](crate::store::At::index) belong to one
+    /// history only if their ids are equal. The call contacts no other node.
     ///
     /// # Errors
     ///
@@ -295,6 +295,20 @@ impl<M: Machine> StoreHandle<M> {
     /// This method is cancel safe. It has no side effects.
     pub async fn id(&self) -> Result<u64, StoreError> {
         self.client.store_id().await
+    }
+
+    /// Lets this node create an empty store although it has joined with
+    /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may or may not take effect.
+    pub async fn allow_bootstrap(&self) -> Result<(), StoreError> {
+        Ok(self.node.with(|store, _| store.server().allow_bootstrap()).await?)
     }
 
     /// Runs a closure on the state machine, and returns its result.

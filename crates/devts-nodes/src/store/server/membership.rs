@@ -239,9 +239,20 @@ impl Server {
         Some(self.missing_store_reason(cx))
     }
 
+    pub(crate) fn allow_bootstrap(&mut self) {
+        self.is_bootstrap_allowed = true;
+    }
+
+    pub(super) fn may_bootstrap(&self, cx: &Cx) -> bool {
+        cx.may_bootstrap() || self.is_bootstrap_allowed
+    }
+
     /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
     fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
-        !cx.may_bootstrap() && self.replica.is_none() && self.backup.is_none() && !self.members.knows_store()
+        !self.may_bootstrap(cx)
+            && self.replica.is_none()
+            && self.backup.is_none()
+            && !self.members.knows_store()
     }
 
     /// Describes what a node without a replica is waiting for.

@@ -81,6 +81,8 @@ pub(crate) struct Server {
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
     has_joined_store: bool,
+    /// Whether the program has overridden [`Builder::bootstrap`](devts::Builder::bootstrap) since the start.
+    is_bootstrap_allowed: bool,
     readiness: Readiness,
     shortfall: Option<Shortfall>,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
@@ -119,6 +121,7 @@ impl Server {
             rollback: Rollback::default(),
             open_backup: None,
             has_joined_store: false,
+            is_bootstrap_allowed: false,
             readiness: Readiness::default(),
             shortfall: None,
             writes_checkpoint: false,

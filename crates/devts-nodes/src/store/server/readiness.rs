@@ -57,7 +57,7 @@ impl Server {
         let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
-        let is_missing_data = !cx.may_bootstrap() && self.applied() == 0;
+        let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;
         let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.
         let may_be_current = has_quorum && !self.is_abstaining();

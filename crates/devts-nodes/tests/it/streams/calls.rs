@@ -215,6 +215,7 @@ async fn append_and_receive(process: Process) -> Result {
     streams.append("room", 1_u64).await?;
     assert_eq!(take(&mut subscription).await, [Some(1)]);
     process.stop().await?;
+    assert_eq!(subscription.next().await.unwrap().item, StreamItem::Heartbeat);
     assert_eq!(subscription.next().await, None);
     Ok(())
 }

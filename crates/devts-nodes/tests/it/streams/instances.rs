@@ -32,10 +32,19 @@ pub(super) struct Instances(pub(super) SimCluster<Web>);
 impl Instances {
     /// Runs `test` in virtual time, once `count` instances are ready.
     pub(super) fn run(count: usize, retention: Retention, test: impl AsyncFnOnce(&Instances) -> Result) {
+        Instances::run_with(count, move |process| start(process, retention), test);
+    }
+
+    pub(super) fn run_with<F>(
+        count: usize,
+        start: impl Fn(Process) -> F + Send + 'static,
+        test: impl AsyncFnOnce(&Instances) -> Result,
+    ) where
+        F: Future<Output = Result<Builder<Web>>> + Send + 'static,
+    {
         crate::logs::capture();
         let world = World::new(1);
-        let instances =
-            Instances(SimCluster::of_processes(&world, count, move |process, _| start(process, retention)));
+        let instances = Instances(SimCluster::of_processes(&world, count, move |process, _| start(process)));
         let test = pin!(async {
             instances.start(0..count).await?;
             test(&instances).await

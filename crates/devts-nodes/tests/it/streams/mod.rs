@@ -1,5 +1,6 @@
 //! Tests of streams: their calls, resuming under faults, and serving them to a browser.
 
+mod bootstrap;
 mod calls;
 mod faults;
 mod instances;

@@ -4,6 +4,7 @@ use super::instances::{Instances, SECOND, next_entry, take};
 use devts::sim::{Fault, MachineId, Shared};
 use devts_nodes::store::status;
 use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
+use futures_util::StreamExt;
 use std::time::Duration;
 
 #[test]
@@ -74,6 +75,51 @@ fn malformed_foreign_and_future_cursors_lag_and_continue_at_the_present() {
             assert_eq!(take(&mut subscription).await, [None], "{text}");
             streams.append("room", 2_u64).await?;
             assert_eq!(take(&mut subscription).await, [Some(2)], "{text}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn replay_from_the_oldest_message_notices_a_loss_when_it_resumes() {
+    Instances::run(1, Retention { age: 5 * SECOND, ..Retention::default() }, async |instances| {
+        let streams = instances.streams(0).await;
+        let first = streams.subscribe::<u64>("job", Cursor::OLDEST).next().await.unwrap();
+        streams.append("job", 1_u64).await?;
+        instances.sleep(10 * SECOND).await;
+        streams.append("job", 2_u64).await?;
+        assert_eq!(take(&mut streams.subscribe("job", first.cursor)).await, [None]);
+        Ok(())
+    });
+}
+
+#[test]
+fn lower_bound_hides_earlier_messages_and_is_harmless_once_they_have_expired() {
+    Instances::run(1, Retention { age: 5 * SECOND, ..Retention::default() }, async |instances| {
+        let streams = instances.streams(0).await;
+        let start = streams.cursor().await?;
+        let joined_at = streams.append("room", 1_u64).await?;
+        streams.append("room", 2_u64).await?;
+        let follow = |requested| streams.subscribe("room", requested).not_before(joined_at);
+        assert_eq!([take(&mut follow(start)).await, take(&mut follow(Cursor::OLDEST)).await], [[Some(2)]; 2]);
+        instances.sleep(10 * SECOND).await;
+        streams.append("room", 3_u64).await?;
+        assert_eq!(take(&mut follow(Cursor::OLDEST)).await, [Some(3)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn last_heartbeat_before_a_stop_is_current_but_passes_no_unread_message() {
+    Instances::run(3, Retention::default(), async |instances| {
+        let streams = instances.streams(0).await;
+        let start = streams.cursor().await?;
+        let [quiet, unread] = ["quiet", "busy"].map(|name| streams.subscribe::<u64>(name, start));
+        let end = streams.append("busy", 1_u64).await?;
+        instances.sleep(SECOND).await;
+        instances.0.process(0).unwrap().stop().await?;
+        for (subscription, last) in [(quiet, end), (unread, start)] {
+            assert_eq!(subscription.map(|entry| entry.cursor).collect::<Vec<_>>().await, [start, last]);
         }
         Ok(())
     });

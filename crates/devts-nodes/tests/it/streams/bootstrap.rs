@@ -1,0 +1,47 @@
+//! Tests when the store of the streams is created in a service that forbids empty stores.
+
+use super::instances::{Instances, SECOND, Web, take};
+use devts::sim::Shared;
+use devts::{Process, Result};
+use devts_nodes::Services;
+use devts_nodes::store::StoreError;
+use devts_nodes::streams::{Cursor, Streams};
+
+/// Runs `test` on three instances that may create stores only while the shared flag is set.
+fn with_flag(test: impl AsyncFnOnce(&Instances, Shared<bool>) -> Result) {
+    let may_bootstrap = Shared::new(true);
+    let flag = may_bootstrap.clone();
+    let start = move |process: Process| {
+        let builder = Services::builder().bootstrap(flag.get());
+        async move {
+            let services = builder.start(&process).await?;
+            let streams = Streams::start(&process).await?;
+            Ok(process.join(Web { services, streams }))
+        }
+    };
+    Instances::run_with(3, start, async |instances| test(instances, may_bootstrap).await);
+}
+
+#[test]
+fn new_instances_without_any_data_create_no_store_until_a_restore() {
+    with_flag(async |instances, may_bootstrap| {
+        let without_streams =
+            instances.web(0).await.services.backups().only("raft-store/queues").take().await?;
+        may_bootstrap.set(false);
+        (0..3).try_for_each(|instance| {
+            instances.kill(instance).and_then(|()| instances.erase_disk(instance))
+        })?;
+        (0..3).try_for_each(|instance| instances.0.start(instance))?;
+        instances.sleep(60 * SECOND).await;
+        let web = instances.web(0).await;
+        assert_eq!(web.streams.cursor().await, Err(StoreError::NoMajority));
+
+        web.services.backups().restore(&without_streams).await?;
+        for instance in 0..3 {
+            instances.until_ready(instance).await;
+        }
+        web.streams.append("room", 1_u64).await?;
+        assert_eq!(take(&mut web.streams.subscribe("room", Cursor::OLDEST)).await, [Some(1)]);
+        Ok(())
+    });
+}
