@@ -1,8 +1,8 @@
 //! Lets a deployment add streams to a service that forbids empty stores.
 //!
 //! `DEVTS_BOOTSTRAP=never` keeps new instances that cannot reach the old ones from creating a second store.
-//! Once another store of the cluster has data, the instances have found the service, and streams that are still
-//! missing have never existed or are lost. Subscribers notice that loss, so the store may be created.
+//! Once another store of the cluster has data, the instances have found the service, and streams that are
+//! still missing have never existed or are lost. Subscribers notice that loss, so the store may be created.
 
 use super::machine::History;
 use crate::store::{StoreHandle, status};

@@ -1,4 +1,5 @@
-//! The task that keeps a process's [`Mirror`] up to date with its replica of the store.
+//! The task that keeps a process's [`Mirror`] up to date with its replica of the store, and wakes its
+//! readers.
 
 use super::machine::History;
 use super::mirror::Mirror;
@@ -30,7 +31,7 @@ pub(super) fn start(
     let mirror = CloseOnDrop(mirror);
     let task = async move {
         let mirror = mirror; // moves the whole guard into the task, and not only its field
-        first(shutdown, run(&store, &mirror.0)).await;
+        first(shutdown, first(run(&store, &mirror.0), mirror.0.wake_readers())).await;
     };
     devts::traces::untraced(|| node.spawn(task));
 }

@@ -5,10 +5,12 @@
 
 use super::cursor::Cursor;
 use super::log::{Changes, Log};
+use super::wake_queue::WakeQueue;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 
 #[derive(Debug, Default)]
 pub(super) struct Mirror(Mutex<State>);
@@ -22,6 +24,9 @@ struct State {
     returned: Option<Cursor>,
     /// Invariant: each has a reader.
     followed: BTreeMap<String, Followed>,
+    due: WakeQueue,
+    /// The task of [`Mirror::wake_readers`], while `due` is empty.
+    pacer: Option<Waker>,
     readers: u64,
     next_reader: u64,
     is_closed: bool,
@@ -98,20 +103,46 @@ impl Mirror {
     /// The changes must be those of one moment. Only a later message tells that an earlier one was trimmed,
     /// so a reader could pass a hole in a part of them.
     pub(super) fn update(&self, store: u64, changes: Changes) {
-        // A woken task may run at once, so the lock is released first.
-        let woken = self.lock().update(store, changes);
-        woken.into_iter().for_each(Waker::wake);
+        let mut state = self.lock();
+        state.update(store, changes);
+        resume_pacer(state);
+    }
+
+    /// Wakes the readers that have something to read, one batch each time that it is polled.
+    pub(super) async fn wake_readers(&self) {
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            let batch = state.due.take_batch();
+            if state.due.is_empty() {
+                state.pacer = Some(cx.waker().clone());
+            } else {
+                cx.waker().wake_by_ref();
+            }
+            drop(state);
+            batch.into_iter().for_each(Waker::wake);
+            Poll::Pending
+        })
+        .await
     }
 
     /// Ends all current and future subscriptions.
     pub(super) fn close(&self) {
-        let mut woken = Vec::new();
         let mut state = self.lock();
         state.is_closed = true;
-        state.followed.values_mut().for_each(|followed| followed.take_waiting(&mut woken));
+        let State { followed, due, .. } = &mut *state;
+        followed.values_mut().for_each(|followed| followed.queue_waiting(due));
+        let all = due.take_all();
         drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        all.into_iter().for_each(Waker::wake);
     }
+}
+
+/// Resumes [`Mirror::wake_readers`] if it has work. A woken task may run at once, so the lock is released
+/// first.
+fn resume_pacer(mut state: MutexGuard<'_, State>) {
+    let task = if state.due.is_empty() { None } else { state.pacer.take() };
+    drop(state);
+    task.into_iter().for_each(Waker::wake);
 }
 
 impl State {
@@ -146,8 +177,7 @@ impl State {
         Step::Waiting
     }
 
-    fn update(&mut self, store: u64, Changes { messages, floor }: Changes) -> Vec<Waker> {
-        let mut woken = Vec::new();
+    fn update(&mut self, store: u64, Changes { messages, floor }: Changes) {
         let is_new_store = self.store.replace(store) != Some(store);
         if is_new_store {
             self.log = Log::default();
@@ -156,7 +186,7 @@ impl State {
         if is_new_store || floor > self.log.last() {
             for followed in self.followed.values_mut() {
                 followed.complete_after = floor;
-                followed.take_waiting(&mut woken);
+                followed.queue_waiting(&mut self.due);
             }
         }
         self.log.evict_up_to(floor, |evicted| {
@@ -167,11 +197,10 @@ impl State {
         for message in messages {
             if let Some(followed) = self.followed.get_mut(&message.stream) {
                 followed.lose_up_to(message.trimmed);
-                followed.take_waiting(&mut woken);
+                followed.queue_waiting(&mut self.due);
             }
             self.log.push(message);
         }
-        woken
     }
 }
 
@@ -180,12 +209,23 @@ impl Followed {
         self.complete_after = self.complete_after.max(index);
     }
 
-    fn take_waiting(&mut self, woken: &mut Vec<Waker>) {
-        woken.extend(std::mem::take(&mut self.waiting).into_values());
+    fn queue_waiting(&mut self, due: &mut WakeQueue) {
+        due.extend(std::mem::take(&mut self.waiting));
     }
 }
 
 impl Reader {
+    /// Wakes `waker` after the other readers that have something to read.
+    pub(super) fn yield_to_others(&self, waker: &Waker) {
+        let mut state = self.mirror.lock();
+        if state.is_closed {
+            drop(state);
+            return waker.wake_by_ref();
+        }
+        state.due.extend([(self.id, waker.clone())]);
+        resume_pacer(state);
+    }
+
     /// Returns what follows `cursor`, and advances it. After [`Step::Waiting`], the next change wakes
     /// `waker`.
     pub(super) fn step(&self, cursor: &mut Cursor, waker: &Waker) -> Step {
@@ -211,6 +251,7 @@ impl Drop for Reader {
     fn drop(&mut self) {
         let state = &mut *self.mirror.lock();
         state.readers -= 1;
+        state.due.remove(self.id);
         let Some(followed) = state.followed.get_mut(&self.stream) else { return };
         followed.waiting.remove(&self.id);
         followed.readers -= 1;

@@ -47,6 +47,7 @@ mod retention;
 #[cfg(feature = "axum")]
 mod sse;
 mod subscription;
+mod wake_queue;
 
 pub use cursor::Cursor;
 pub use error::StreamError;

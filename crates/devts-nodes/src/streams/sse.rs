@@ -3,6 +3,7 @@
 use super::cursor::Cursor;
 use super::subscription::{Entry, StreamItem, Subscription};
 use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
@@ -88,6 +89,10 @@ where
 
 impl<T: Serialize + DeserializeOwned + 'static> IntoResponse for Subscription<T> {
     fn into_response(self) -> Response {
+        if self.is_invalid() {
+            // An empty response would make the browser reconnect for ever.
+            return (StatusCode::BAD_REQUEST, "the name of the stream is too long").into_response();
+        }
         EventStream(self).into_response()
     }
 }

@@ -20,7 +20,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long this instance gets to reach a subscriber's cursor, before the leader is asked whether it exists.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// After this many entries in a row a subscriber yields, so that catching up does not starve other tasks.
-const BURST: u32 = 32;
+const BURST: u32 = 16;
 
 /// An item of a [`Subscription`], and the cursor from which to resume after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub struct Subscription<T> {
     /// The lower bound of `cursor`. `INVALID` bounds nothing.
     bound: Cursor,
     has_started: bool,
-    /// The number of entries since the subscription last returned `Pending`.
+    /// The number of entries since the subscription last returned `Pending`, which it must at `BURST`.
     burst: u32,
     /// The mutex is only here to make the subscription `Sync`, and is never locked.
     timer: Mutex<Option<BoxFuture<'static, Alarm>>>,
@@ -99,7 +99,8 @@ impl<T: DeserializeOwned> Subscription<T> {
             cursor,
             bound: Cursor::INVALID,
             has_started: false,
-            burst: 0,
+            // It yields after its first heartbeat, so that a storm of reconnects reads its backlogs in turns.
+            burst: BURST - 1,
             timer,
             message: PhantomData,
         }
@@ -128,6 +129,12 @@ impl<T: DeserializeOwned> Subscription<T> {
     /// This method is cancel safe. No message is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Entry<T>> {
         StreamExt::next(self).await
+    }
+
+    /// Returns whether the name of the stream was refused.
+    #[cfg(feature = "axum")]
+    pub(super) fn is_invalid(&self) -> bool {
+        self.reader.is_none() && !self.has_started
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StreamItem<T>>> {
@@ -183,11 +190,12 @@ impl<T: DeserializeOwned> Stream for Subscription<T> {
     type Item = Entry<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Entry<T>>> {
-        let item = if self.burst < BURST {
-            self.poll_item(cx)
-        } else {
-            cx.waker().wake_by_ref();
-            Poll::Pending
+        let item = match &self.reader {
+            Some(reader) if self.burst >= BURST => {
+                reader.yield_to_others(cx.waker());
+                Poll::Pending
+            }
+            _ => self.poll_item(cx),
         };
         self.burst = if item.is_ready() { self.burst + 1 } else { 0 };
         item.map(|item| Some(Entry { cursor: self.cursor, item: item? }))

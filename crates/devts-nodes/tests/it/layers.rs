@@ -87,6 +87,7 @@ const LAYERS: &[&str] = &[
     "streams::retention",
     "streams::error",
     "streams::log",
+    "streams::wake_queue",
     "streams::mirror",
     "streams::machine",
     "streams::bootstrap",

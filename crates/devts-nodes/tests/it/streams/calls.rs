@@ -1,10 +1,15 @@
 //! Tests each call of `Streams`, and the bounds of the history.
 
 use super::instances::{Instances, SECOND, next_entry, take};
+use devts::sim::Shared;
 use devts::{Process, Result, Smol};
 use devts_nodes::store::{RemoteStore, StoreError};
 use devts_nodes::streams::{Cursor, RemoteStreams, Retention, StreamError, StreamItem, Streams};
-use futures_util::future::try_join_all;
+use futures_util::StreamExt;
+use futures_util::future::{join, try_join_all};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 
 #[test]
 fn all_subscribers_see_concurrent_appends_in_one_order() {
@@ -59,6 +64,49 @@ fn subscription_without_a_cursor_starts_at_the_present_also_after_a_restart() {
         assert_eq!(take(&mut streams.subscribe("room", Cursor::OLDEST)).await, [Some(1), Some(2), Some(3)]);
         Ok(())
     });
+}
+
+#[test]
+fn other_tasks_run_while_a_large_audience_receives_a_message() {
+    Instances::run(1, Retention::default(), async |instances| {
+        let streams = instances.streams(0).await;
+        let node = streams.store().node();
+        let woken = Arc::new(Wakes::default());
+        let waker = Waker::from(woken.clone());
+        let mut audience: Vec<_> = (0..1000).map(|_| streams.subscribe::<u64>("room", None)).collect();
+        for subscription in &mut audience {
+            subscription.next().await;
+            assert!(subscription.poll_next_unpin(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        instances.sleep(SECOND / 10).await;
+        for subscription in &mut audience {
+            assert!(subscription.poll_next_unpin(&mut Context::from_waker(&waker)).is_pending());
+        }
+        // The first subscriber's wake-up also wakes this task, which then sees how many were woken with it.
+        let first_batch = poll_fn(|cx| {
+            woken.task.set(Some(cx.waker().clone()));
+            Some(woken.count.get()).filter(|count| *count > 0).map_or(Poll::Pending, Poll::Ready)
+        });
+        let (first_batch, appended) = join(first_batch, streams.append("room", 1_u64)).await;
+        appended?;
+        assert!(first_batch < 500, "{first_batch} subscribers were woken at once");
+        node.sleep(SECOND / 10).await;
+        assert_eq!(woken.count.get(), 1000);
+        Ok(())
+    });
+}
+
+#[derive(Default)]
+struct Wakes {
+    count: Shared<usize>,
+    task: Shared<Option<Waker>>,
+}
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Wakes>) {
+        self.count.with(|count| *count += 1);
+        self.task.get().into_iter().for_each(Waker::wake);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use axum::Router;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::State;
 use axum::http::Request;
+use axum::response::IntoResponse;
 use axum::routing::get;
 use devts_nodes::streams::{LastEventId, Retention, Streams, Subscription};
 use futures_util::StreamExt;
@@ -50,6 +51,8 @@ fn events_have_their_cursor_as_id_and_the_header_overrides_the_query() {
         let mut body = open(&streams, "cursor=undefined", "").await;
         next(&mut body).await;
         assert!(next(&mut body).await.starts_with(&format!("id: {second}\nevent: lagged\ndata: ")));
+
+        assert_eq!(streams.subscribe::<String>("x".repeat(1025), None).into_response().status(), 400);
         Ok(())
     });
 }
