@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Checks that every relative link and anchor of the Markdown pages leads somewhere. Knows nothing of the web.
-Also checks that each test named in promises.md exists, and that the quick tier tests each promise."""
+Also checks that the book lists every page, that each test named in promises.md exists, and that the quick tier tests each promise."""
 import pathlib
 import re
 import subprocess
@@ -34,6 +34,9 @@ def untested_promises():
 
 names = files("*.md")
 broken = [f"{promises}: {problem}" for problem in untested_promises()]
+summary = (root / "docs/SUMMARY.md").read_text(encoding="utf-8")
+unlisted = [name for name in files("docs/*.md") if f"({name.removeprefix('docs/')})" not in summary]
+broken += [f"{name}: docs/SUMMARY.md does not list it" for name in unlisted if name != "docs/SUMMARY.md"]
 for name in names:
     page = root / name
     text = re.sub(r"```.*?```", "", page.read_text(encoding="utf-8"), flags=re.S)

@@ -31,6 +31,13 @@ jobs:
           version=$(awk -F '"' '/^rust-version/ { print $2 }' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
           cargo "+$version" check --locked --workspace --all-features
+  book:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo install --locked mdbook --version '^0.5'
+      - run: mdbook build
   semver:
     runs-on: ubuntu-latest
     timeout-minutes: 45

@@ -1,0 +1,45 @@
+#!/usr/bin/env python3
+"""An mdBook preprocessor for the links that leave `docs`, such as those to examples. They work in the repository, but their
+targets are not in the book. Each becomes a link to the `repository` of Cargo.toml, or its text and path if that is empty."""
+import json
+import pathlib
+import posixpath
+import re
+import sys
+from typing import Any
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+# A code block is matched too, so that the links in it stay as they are.
+LINK = re.compile(r"```.*?```|\[([^\[\]]+)\]\((\.\./[^)\s]+)\)", re.S)
+
+
+def rewrite(content: str, page: str, repository: str) -> str:
+    def replace(match: re.Match[str]) -> str:
+        text, target = match.groups()
+        path = target and posixpath.normpath(posixpath.join("docs", posixpath.dirname(page), target))
+        if not path or path.startswith("docs/"):
+            return match[0]
+        if repository:
+            return f"[{text}]({repository}/blob/main/{path})"
+        file = path.partition("#")[0]
+        return f"`{file}`" if file.endswith(text.strip("`")) else f"{text} (`{file}`)"
+
+    return LINK.sub(replace, content)
+
+
+def rewrite_all(items: list[Any], repository: str) -> None:
+    for chapter in (item["Chapter"] for item in items if "Chapter" in item):
+        chapter["content"] = rewrite(chapter["content"], chapter["source_path"], repository)
+        rewrite_all(chapter["sub_items"], repository)
+
+
+def main() -> None:
+    if sys.argv[1:2] == ["supports"]:
+        return
+    _, book = json.load(sys.stdin)
+    repository = re.findall(r'^repository = "(.*?)"', (ROOT / "Cargo.toml").read_text(encoding="utf-8"), re.M)[0]
+    rewrite_all(book["items"], repository)
+    json.dump(book, sys.stdout)
+
+
+main()
