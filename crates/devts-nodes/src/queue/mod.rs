@@ -56,6 +56,14 @@
 //! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code
 //! belongs in [`Queue::blocking_workers`].
 //!
+//! A worker renews its claims every second, and keeps them for as long as it can reach a quorum and its
+//! replica is current. They expire after 10 s without a renewal, or after 3 s if its node has left the view.
+//! Only time with a quorum counts. A job whose worker was killed after a stop signal does not become a dead
+//! letter for that reason.
+//!
+//! While a majority of the wall clocks is wrong, delays and backoff are inaccurate. After those clocks are
+//! set back, and until they have caught up, jobs can be due up to 1 s early, or late.
+//!
 //! # Limits
 //!
 //! An encoded job can have 256 KiB, and can be delayed by up to 365 days. By default a queue holds [100 000
@@ -63,6 +71,12 @@
 //! about 520 bytes. All queues share 128 MiB, but each can always use an equal part of that, and what its
 //! capacity has beyond 64 MiB. [Dead letters](Queue::dead_capacity) have the same limits again, so they do
 //! not block a push.
+//!
+//! - Each queue can always use 4 MiB. Apart from that, all queues hold at most 896 MiB, with their dead
+//!   letters.
+//! - At most 256 queues can hold jobs, and the name of a queue can have 128 bytes.
+//! - One job can push 3 000 000 jobs with [`Queue::push_all`]. Each adds 16 bytes to its size.
+//! - The stored error of an attempt is truncated to 300 bytes.
 
 mod announce;
 mod capacity;

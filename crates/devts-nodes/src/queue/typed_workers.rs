@@ -46,6 +46,10 @@ impl<T> Queue<T> {
     /// An attempt that exceeds the limit is dropped at its next `.await`, and has failed. Without a limit, a
     /// handler that hangs keeps its job. That is logged, and shows in
     /// [`running_age`](super::QueueStats::running_age).
+    ///
+    /// The warning comes when an attempt has taken 10 times as long as the longest of the worker's last 100
+    /// completed jobs, and at least a minute. Until 5 jobs have completed, the minimum is the limit, or
+    /// 10 minutes without one. With a limit, the warning always comes between 10 % and 80 % of that limit.
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Queue<T> {
         self.policy.limits.timeout = Some(limit.min(MAX_DURATION));
@@ -134,6 +138,13 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// [grace period](Queue::grace_period) expires, the attempt ends as it does for an async handler, but the
     /// call continues and its result is discarded. It counts towards `concurrency` until it returns, and can
     /// overlap with the next attempt of its job. A panic fails the attempt.
+    ///
+    /// Such a call does not count towards [`Queue::cluster_concurrency`]. Once such calls occupy half of the
+    /// threads, a retry of a job whose earlier call is still running fails without a call, so that other jobs
+    /// keep running.
+    ///
+    /// After `main` has returned, tokio waits for the calls that are still running. A SIGKILL then does no
+    /// harm, because their jobs are already back in the queue.
     pub fn blocking_workers<F, O>(&self, concurrency: usize, handler: F) -> Workers
     where
         F: FnOnce(T) -> O + Clone + Send + 'static,

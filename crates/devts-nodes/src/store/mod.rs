@@ -42,6 +42,25 @@
 //!
 //! A key can have up to 1 KiB, a value up to 1 MiB, and the whole map up to 8 MiB. Leases have another 7 MiB,
 //! and a state machine has its own limit, [`Machine::MAX_BYTES`].
+//!
+//! Calls are retried until they time out while 1 024 map writes or 8 MiB are uncommitted, while 192 calls are
+//! being forwarded to another node, or while 8 MiB of commands are queued on the caller's node or on the
+//! leader. Lease operations are exempt. A backup that is uploaded for a restore can have twice
+//! [`Machine::MAX_BYTES`], plus 64 MiB.
+//!
+//! # Timing
+//!
+//! - A follower starts an election after 1 to 2 s without a leader, or 2 to 4 s with `Profile::Wan`.
+//! - A spare takes over the vote of a voter that has been missing from the view for 1 s. The leader removes a
+//!   spare or a surplus voter that has been missing for 10 s.
+//! - Two spares that have run beside a single voter for 10 s become voters, even with `expect(1)`.
+//! - A voter reports its progress every 500 ms, which reveals an old copy of its disk.
+//! - With surplus nodes, the first start waits until the set of nodes has been stable for 2 s.
+//! - `can_serve()` stops waiting for the store once a starting node has known of no leader for 3 s.
+//! - Each node logs a warning once the store has been less available than intended for 30 s.
+//! - A stopping voter has 5 s to transfer its vote. It stays for other stopping nodes for 22 s from its own
+//!   signal, or for as long as their drain timeout and grace periods need.
+//! - A recovery waits 10 s for an election before the store counts as having no quorum.
 
 mod api;
 mod client;

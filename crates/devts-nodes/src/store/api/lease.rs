@@ -30,6 +30,9 @@ impl<M: Machine> Lease<M> {
     /// A process that was paused can still send a request after another node has acquired the lease. To guard
     /// against that, send the token with each request, and make the receiver (such as a database) reject
     /// tokens lower than the highest it has seen.
+    ///
+    /// The token also protects against a virtual machine that is suspended together with its clocks. After it
+    /// resumes, the work continues until the next renewal fails, for at most the lease duration.
     pub fn fence(&self) -> u64 {
         self.held.fence()
     }

@@ -36,6 +36,8 @@ impl<M: Machine> LeaseBuilder<M> {
     ///
     /// If the holder fails, another node takes over after 1.2 times this duration. The margin allows for
     /// clock drift. A lease shorter than 6 s can expire while the store itself recovers from a failure.
+    ///
+    /// On slow disks, a lease stays valid as long as a write takes less than a tenth of this duration.
     #[must_use]
     pub fn duration(mut self, duration: Duration) -> LeaseBuilder<M> {
         self.lease.set_duration(duration);
@@ -96,6 +98,12 @@ impl<M: Machine> LeaseBuilder<M> {
     /// When the time is repeated, the job runs only the first time. Intervals, which have `*` or `/` in the
     /// minute or the hour, simply follow the clock.
     ///
+    /// As in a crontab, a step restarts with each cycle of its field, so `*/45` means minutes 0 and 45. If
+    /// both the day of the month and the weekday are restricted, a day matches when either of them does.
+    ///
+    /// Time zones are read from the system database. If a name such as `US/Eastern` is missing there, a
+    /// database that is compiled into the binary is used.
+    ///
     /// # Examples
     ///
     /// ```
@@ -117,6 +125,13 @@ impl<M: Machine> LeaseBuilder<M> {
     ///
     /// Fails if the time zone is unknown, or if the expression is invalid, never comes due, or means
     /// different times in different cron dialects.
+    ///
+    /// - `0 0 9 ? * 2-6` is rejected because day 2 is Monday in Quartz but Tuesday in cron. Write
+    ///   `0 0 9 ? * MON-FRI`.
+    /// - `*/90 * * * *` is rejected because a step does not carry over into the next field. Use two
+    ///   schedules, `0 0-21/3 * * *` and `30 1-22/3 * * *`.
+    /// - `0 9 */2 * MON` is rejected because implementations disagree on whether both day fields must match.
+    ///   Write `0 9 */2 * +MON` to require both, or `0 9 1-31/2 * MON` to accept either.
     pub fn schedule(self, expression: &str, zone: &str) -> Result<Schedule<M>, ScheduleError> {
         Schedule::new(self.lease, expression, zone)
     }

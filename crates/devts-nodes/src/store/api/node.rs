@@ -50,6 +50,9 @@ const GAUGES: Duration = Duration::from_secs(1);
 ///
 /// Pass it to [`devts::join()`], and use it through a [`StoreHandle`](crate::store::StoreHandle). `M` is an
 /// optional [state machine](Machine). See the [module documentation](crate::store) for an overview.
+///
+/// To run several stores with the same state machine in one cluster, join each under its own `.name(..)`. A
+/// store consists only of the nodes with the same name, and its directories are tied to that name.
 #[derive(Debug)]
 pub struct Store<M: Machine = ()> {
     /// The mutex is only here to make `Store` `Sync`: `Server` contains the user's state machine, which need

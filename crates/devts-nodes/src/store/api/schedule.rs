@@ -72,6 +72,8 @@ impl<M: Machine> Schedule<M> {
     /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted).
     /// The supervisor of the process must allow this much time before SIGKILL, plus the time that the node
     /// needs to stop.
+    ///
+    /// The grace period does not apply to a run that awaits `stop()` on its own node.
     pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
         self.options.limits.grace = grace.min(MAX_DURATION);
         self
@@ -81,6 +83,10 @@ impl<M: Machine> Schedule<M> {
     ///
     /// An attempt that exceeds the limit is dropped at its next `.await`, and has
     /// [failed](crate::store::RunOutcome::Failed).
+    ///
+    /// A run that takes implausibly long is logged, by the same rule as for
+    /// [jobs](crate::queue::Queue::timeout). Until 5 runs have completed on the holder, a run may take at
+    /// least the time between two runs, within 1 minute and 6 hours.
     pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
         self.options.limits.timeout = Some(limit.min(MAX_DURATION));
         self
@@ -112,6 +118,9 @@ impl<M: Machine> Schedule<M> {
     ///
     /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
     /// in the same second, only one runs, and a warning is logged.
+    ///
+    /// Only the holder's schedules are in effect. A node logs a warning if its job cannot run because the
+    /// holder uses the lease for a different schedule or for continuous work.
     ///
     /// See [`Schedule`] for an example.
     ///

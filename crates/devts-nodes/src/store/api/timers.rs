@@ -18,6 +18,17 @@ use std::time::Duration;
 /// A timer fires late while the store has no quorum, and other commands can come between the due time and the
 /// timer. A command that must not succeed after a deadline should therefore check [`At::time`] itself.
 ///
+/// Timers fire in batches of up to 256 timers or 256 KiB of commands, at most every 50 ms. They also fire
+/// while the state is full, and are held back with a warning once it exceeds [`Machine::MAX_BYTES`] by half.
+///
+/// If most wall clocks jump forward, [`At::time`] follows them, and timers fire early by that much. After the
+/// clocks are corrected, delays keep working in steps of a second, but a time that a caller has computed from
+/// its own clock is reached early. Compute such times from
+/// [`StoreHandle::time`](crate::store::StoreHandle::time).
+///
+/// During a rolling upgrade, timers are held back with a warning while a running node cannot apply a due one.
+/// A binary refuses a stored state whose timers it cannot apply.
+///
 /// # Examples
 ///
 /// ```

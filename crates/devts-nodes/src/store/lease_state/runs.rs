@@ -78,6 +78,9 @@ pub struct CurrentRun {
 /// [`LeaseInfo::runs`](crate::store::LeaseInfo).
 ///
 /// Each due time counts once, with the outcome of its last attempt.
+///
+/// The exception is a due time that was skipped because the holder's clock was more than a minute ahead. It
+/// can still run after the clock is corrected, and then has two outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Runs {

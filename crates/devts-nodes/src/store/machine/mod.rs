@@ -94,6 +94,12 @@ use timers::{PendingTimers, Refusals};
 /// A node refuses a state with an unknown field that holds data. It cannot see unknown fields inside
 /// `#[serde(flatten)]`, `#[serde(tag = "..")]` and `#[serde(untagged)]`.
 ///
+/// Keep the declaration of a removed field and the command that resets it, because checkpoints and backups
+/// may still contain them. The first start with a new field rewrites the stored state, which takes several
+/// times as long as a normal start.
+///
+/// To add a state machine to a store that has none, restore a backup of that store into the new one.
+///
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
@@ -125,6 +131,12 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     ///
     /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node
     /// stops only if a majority is known to agree on a different state.
+    ///
+    /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
+    /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but
+    /// never stops a node. A state above 32 MiB is only compared through replays. These cannot reveal a field
+    /// that is not serialized, so test the machine with [`Check`](crate::store::Check) while its state is
+    /// small.
     ///
     /// It must not panic. If it does, each node stops with an error at this command, and resumes there once
     /// it runs a corrected binary.
