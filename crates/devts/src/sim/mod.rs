@@ -79,6 +79,22 @@
 //! The first few seeds run twice to check for nondeterminism. If your node iterates over a `HashMap`, reads
 //! `SystemTime` or uses its own source of randomness, the two runs diverge and the test fails.
 //!
+//! # What is simulated
+//!
+//! * **Machines.** Each machine has a resolvable host name such as `n1`, a monotonic clock, a wall clock, a
+//!   disk and one process. The monotonic clock starts at a different value in each process, which exposes
+//!   nodes that send or persist `cx.now()`.
+//! * **Time.** Virtual time advances in steps of 1 ms, and the seed determines the order of tasks within a
+//!   step. Handlers take no virtual time.
+//! * **Connections.** As with TCP, data can be delayed and connections can stall or be reset, but bytes are
+//!   never lost or reordered. A partition does not close connections, so both ends simply stop receiving
+//!   data.
+//! * **Crashes.** Killing a process closes its connections. A power loss leaves them half-open and discards
+//!   disk writes that were not fsynced.
+//!
+//! On Linux with glibc, setting `GLIBC_TUNABLES=glibc.malloc.hugetlb=1` speeds up simulations of hundreds of
+//! nodes by up to 50 %.
+//!
 //! # Failure reports
 //!
 //! When a run fails, [`Seeds::check`] replays it, shrinks the fault plan to the faults that are needed for
