@@ -1,4 +1,4 @@
-//! Evaluates the alerts from the troubleshooting page with Prometheus: none may fire for a healthy cluster,
+//! Evaluates the alerts from the monitoring page with Prometheus: none may fire for a healthy cluster,
 //! and each fault must trigger at least one. Skipped if `promtool` is not installed.
 
 use crate::partition::skipped;
@@ -6,7 +6,7 @@ use crate::process::Directory;
 use serde_json::{Value, json};
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
+const PAGE: &str = include_str!("../../../docs/monitoring.md");
 
 /// Extracts the alert expressions from the page. As the page instructs, a bare counter name is expanded to
 /// the expression for its increase.

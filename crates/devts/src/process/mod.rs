@@ -59,7 +59,28 @@ use std::time::Duration;
 /// only the emitters of its own kind, and of events that it handles or follows. Members that share an address
 /// are shown and counted as one instance.
 ///
+/// The nodes have separate views, so one may see an event or a membership change before another does. The
+/// port stays open until the last node has stopped, regardless of the order in which the nodes stop.
+///
 /// A `Process` is cheap to clone. Dropping it does not stop its nodes.
+///
+/// # Moving from one port per node
+///
+/// A program that calls [`join`] for each of its nodes has a port per node. You can move it to a `Process`
+/// with a rolling upgrade, because instances of both forms can share a cluster.
+///
+/// 1. In the new version, join the same kind of node first as before, and keep the cluster name.
+/// 2. Keep each node's existing directory, and its `node_id` if it has one. Use [`Process::path`] only where
+///    it yields the same path as before.
+/// 3. Set `DEVTS_BIND` and `DEVTS_ADVERTISE` to the first node's previous addresses, so that the seed
+///    addresses stay valid.
+/// 4. Upgrade one instance at a time.
+/// 5. Close the other ports in the firewall once you no longer need to roll back.
+///
+/// If nodes that had a bound certificate each start to share one, the later nodes get derived ids. A data
+/// directory records its node's id, so create an empty file `take-over` in the directory of each such node.
+/// To keep the existing ids instead, list one URI for each node in the machine's certificate, and give each
+/// node its id with [`Builder::node_id`].
 #[derive(Clone)]
 pub struct Process(Arc<Shared>);
 

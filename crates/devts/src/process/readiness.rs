@@ -52,6 +52,9 @@ impl Process {
     /// Unlike [`Process::ready`], it tolerates [degraded](crate::Cluster::mark_degraded) nodes, such as a
     /// store without a quorum. That affects all instances, and most requests do not need the store.
     ///
+    /// Both checks reflect what the instance currently knows. A call can still fail right after them, for
+    /// example before a partition has been detected.
+    ///
     /// ```
     /// fn ready(process: &devts::Process) -> (u16, String) {
     ///     match process.can_serve() {

@@ -270,11 +270,12 @@ fn the_manual_lists_exactly_the_published_metrics() {
         assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");
     }
     assert_eq!(listed.len(), texts.len(), "docs/reference/metrics.md lists metrics that are not published");
-    let alerts = include_str!("../../../../docs/troubleshooting.md");
+    let monitoring = include_str!("../../../../docs/monitoring.md");
+    let (_, alerts) = monitoring.split_once("\n## Alerts\n").unwrap();
     let named = alerts.split('`').filter(|text| text.starts_with("devts_"));
     let names: Vec<&str> = named.map(|text| text.split(['{', ' ']).next().unwrap()).collect();
     assert!(names.len() > 5, "the alerts name metrics");
     let is_listed =
         |name: &str| store_rows.iter().chain(&listed).any(|line| line.starts_with(&format!("| `{name}` |")));
-    names.iter().for_each(|name| assert!(is_listed(name), "docs/troubleshooting.md names {name}"));
+    names.iter().for_each(|name| assert!(is_listed(name), "docs/monitoring.md names {name}"));
 }
