@@ -106,8 +106,12 @@ impl HubHandle {
     /// Publishes a message to the subscribers of `topic` on all instances, including this one.
     ///
     /// `Ok` means that the message is queued for the local subscribers. The call waits for no other instance,
-    /// and the message is not stored. An instance that misses it reports `Lagged` to its subscribers. See the
+    /// and the message is not stored. [`Subscription`] explains when a missed message is reported. See the
     /// [example](HubHandle#examples).
+    ///
+    /// The backlog of a busy topic waits in a queue of its own, which rate limit checks overtake. A publisher
+    /// that saturates a link delays them by about 30 ms, or by the time that the link needs for 64 KiB and
+    /// one message if that is longer.
     ///
     /// # Errors
     ///

@@ -56,6 +56,9 @@ impl KvHandle {
     /// and [`ttl`](Writing::ttl) to make the key expire. If the node's outgoing buffer is full, the write
     /// waits for capacity.
     ///
+    /// A put can undo a concurrent delete. For a token or another credential, use
+    /// [`create`](KvHandle::create), [`update`](KvHandle::update) and [`revoke`](KvHandle::revoke) instead.
+    ///
     /// # Examples
     ///
     /// ```no_run
@@ -65,7 +68,7 @@ impl KvHandle {
     /// kv.put("flags/dark-mode", "on").await?;
     ///
     /// // Expires after 30 minutes, and is readable on every node when the call returns.
-    /// kv.put("session/7", "Ada").ttl(Duration::from_secs(30 * 60)).everywhere().await?;
+    /// kv.put("banner", "Sale").ttl(Duration::from_secs(30 * 60)).everywhere().await?;
     /// # Ok(()) }
     /// ```
     ///
@@ -148,7 +151,8 @@ impl KvHandle {
     /// concurrent [`touch`](KvHandle::touch) or expiry. Among concurrent updates, one is kept, normally the
     /// latest. A lost update is not reported as a [`Notice`].
     ///
-    /// Like every write, an update replaces the TTL.
+    /// Like every write, an update replaces the TTL. A key can be updated at least 268 million times. After
+    /// that, updates fail with [`KvError::Write`] until the key is written with a put.
     ///
     /// # Examples
     ///
@@ -198,8 +202,8 @@ impl KvHandle {
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// // Returns only once the session is gone on every current member.
-    /// kv.delete("session/7").everywhere().await?;
+    /// // Returns only once the key is gone on every current member.
+    /// kv.delete("banner").everywhere().await?;
     /// # Ok(()) }
     /// ```
     ///
@@ -251,8 +255,8 @@ impl KvHandle {
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// if let Some(user) = kv.get("session/7").await? {
-    ///     println!("hello, {}", String::from_utf8_lossy(&user));
+    /// if let Some(banner) = kv.get("banner").await? {
+    ///     println!("{}", String::from_utf8_lossy(&banner));
     /// }
     /// # Ok(()) }
     /// ```

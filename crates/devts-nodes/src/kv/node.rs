@@ -59,6 +59,34 @@ pub struct KvInfo {
 ///   Concurrent increments on different nodes overwrite each other, so use a [`Store`](crate::store::Store)
 ///   for counters and compare-and-swap.
 ///
+/// The bounds of a million tombstones, for deleted and for revoked keys, rise with the number of keys in
+/// [`KvConfig::limits`]. Expired and evicted keys share a bound of 100 000 tombstones, and deletes of keys
+/// that had no value have another one.
+///
+/// # Expiry
+///
+/// Expiry uses monotonic clocks, so it does not depend on synchronized wall clocks.
+///
+/// - A joining node receives the remaining time with the snapshot, and a node that restarts from disk queries
+///   the other members for it. Where a write's timestamp agrees with their countdown, to within 2 to 10 s
+///   depending on the TTL, the node uses the timestamp.
+/// - If all nodes were down at once, they use their wall clocks to determine how much time has passed.
+/// - A node that was offline does not bring expired entries back.
+/// - Each node starts its countdown when it receives the write. If a partition delays the write and the
+///   writing node is then replaced, the entry expires later by the length of that delay.
+///
+/// # Large maps
+///
+/// Checkpoints and snapshots for other nodes do not delay reads or writes, because another thread encodes
+/// them. While it does, the node needs additional memory for one encoded copy of the map.
+///
+/// A node that has missed more writes than the event history holds fetches a snapshot, and keeps serving
+/// reads from its stale replica meanwhile. If the snapshot can replace its map, its writes wait until it has.
+/// If the node has to merge the snapshot, they continue. Either way, it confirms the writes of other nodes
+/// only afterwards.
+///
+/// To check whether replicas have converged, compare the digests in their `KvInfo`.
+///
 /// # Limits and persistence
 ///
 /// A key can have up to 1 KiB, and a value up to 1 MiB. By default the map accepts a million keys and 256 MiB
@@ -74,9 +102,9 @@ pub struct KvInfo {
 /// use devts_nodes::{Kv, KvHandle};
 ///
 /// # async fn example() -> devts::Result {
-/// let node = devts::join((), Kv::default()).data("/var/lib/sessions").await?;
+/// let node = devts::join((), Kv::default()).data("/var/lib/settings").await?;
 /// let kv = KvHandle::from(node);
-/// kv.put("session/7", "Ada").await?;
+/// kv.put("flags/dark-mode", "on").await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
@@ -264,6 +292,8 @@ impl Kv {
     /// expiries and evictions. They are in the journal when they return, so they survive a crash of all
     /// processes. A power loss within a second can lose them: see [`devts::Context::without_fsync`]. Puts and
     /// deletes always wait for their fsync.
+    ///
+    /// A read or a watcher can see such a write before it is confirmed, while a crash could still undo it.
     ///
     /// The setting is not replicated or stored, so set it on every node after it has started.
     ///

@@ -24,7 +24,7 @@ use std::time::Duration;
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
 /// let kv = KvHandle::from(devts::join((), Kv::default()).await?);
-/// kv.put("session/7", "Ada").ttl(Duration::from_secs(1800)).everywhere().await?;
+/// kv.put("banner", "Sale").ttl(Duration::from_secs(1800)).everywhere().await?;
 /// # Ok(kv.node().stop().await?) }) }
 /// ```
 #[must_use = "nothing is written until this is awaited"]

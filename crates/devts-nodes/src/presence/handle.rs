@@ -28,6 +28,10 @@ fn encode<M: Serialize + DeserializeOwned>(meta: &M) -> Result<Encoded, HubError
 /// those of the instances in its view. Entries therefore disappear when their instance stops, fails or is
 /// partitioned away, and return when the partition heals.
 ///
+/// `list` and each snapshot of `follow` copy the topic's entries in the caller's task. The readers of a large
+/// topic do that one at a time, so a wave of reconnects delays their snapshots, but not the instance's other
+/// work.
+///
 /// # Examples
 ///
 /// ```

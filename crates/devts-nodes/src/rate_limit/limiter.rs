@@ -61,6 +61,9 @@ impl Decision {
 /// clocks do not affect it. Buckets are neither replicated nor persisted, so what a key has used at an
 /// instance is lost if that instance fails or is the last to stop. Each side of a partition allows the limit.
 ///
+/// While a bucket is being handed over, a check waits for it for three quarters of its timeout. It is then
+/// decided without the previous owner, which is logged and counted. A refund or a reset fails instead.
+///
 /// # Examples
 ///
 /// ```
@@ -102,6 +105,8 @@ impl RateLimiter {
     ///
     /// `Ok` means that the owner has decided, not that the request is allowed. See the
     /// [example](RateLimiter#examples).
+    ///
+    /// Concurrent checks for one owner share a request, for which a check waits up to 2 ms.
     ///
     /// # Errors
     ///

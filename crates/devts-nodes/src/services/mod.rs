@@ -39,6 +39,20 @@ const STORE_DIRECTORY: &str = "queues";
 /// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`](crate::Hub) | no | no |
 /// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`](crate::store::Store) with [`Queues`] | yes | yes |
 ///
+/// If you need only some parts, join just their nodes. `SessionStore`, [`HubHandle`] and [`QueuesHandle`]
+/// offer the same functions, and a process that runs only a `Hub` needs no data directory.
+///
+/// # Adding the services to a running cluster
+///
+/// - The kind of the first node of a process must not change. Unless that is a `Kv`, call [`Services::start`]
+///   after you have joined your first node, and set the address and the security on that node.
+/// - All unnamed `Kv` nodes of a cluster form one map, so replace your own `Kv` with [`Services::kv`]. If it
+///   has a directory other than `kv`, join the other two nodes yourself, and combine all three with
+///   [`Services::from_parts`].
+/// - The store is new to the cluster, and is separate from a `Store` that you already run. Leave existing
+///   schedules on their store. Leases of the same name in two stores do not exclude each other, so moving a
+///   schedule in a rolling upgrade could run its job twice.
+///
 /// # Examples
 ///
 /// ```no_run

@@ -57,6 +57,23 @@ use tower_sessions_core::session_store::{Error, Result};
 /// the additional key `devts.loaded`, from which a save learns what its request changed. Do not wrap this
 /// store in a `CachingSessionStore`, which would hide the logouts of other instances.
 ///
+/// # Session ids
+///
+/// An id has 104 random bits and a checksum, with which a logout ignores made-up ids. The id of a session
+/// that starts empty has 88 random bits and a signature instead, which is valid for six to seven days.
+///
+/// # Rare cases
+///
+/// - A `delete` on an instance that has not received the session lasts only for 100 000 deletes of unknown
+///   keys.
+/// - A logout is lost if every instance that has received it loses its state. Without a data directory, that
+///   happens if the instance that served it crashes while it is cut off.
+/// - If a process is killed before it has fsynced a login or change, its copy stays exposed to a power loss
+///   until the process restarts or the operating system flushes it.
+/// - An instance that restarts with its wall clock far ahead treats sessions as expired until it has compared
+///   their deadlines with those of the other instances. The same holds for sessions that it has missed, if
+///   their writer's clock was far behind.
+///
 /// # Errors
 ///
 /// Operations fail with `Error::Backend` if the node is stopping, the session exceeds 1 MiB, or the disk is
@@ -94,7 +111,10 @@ impl SessionStore {
     ///
     /// At the capacity, a new session evicts another one. Sessions that were never used again go first, and
     /// among them the oldest of the most common kind. Sessions are of one kind if their data has the same
-    /// keys.
+    /// keys. A flood of anonymous sessions therefore does not evict a user who has just logged in.
+    ///
+    /// If fewer than 1 % of the sessions are unused, the same rule applies to the others. It evicts the
+    /// session that has gone longest without a change or renewal, and that user has to log in again.
     ///
     /// The setting applies to all stores of this node. Use the same on every instance.
     ///
@@ -170,6 +190,10 @@ impl SessionStore {
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
     /// reads every session, so limit how often a user can trigger it.
+    ///
+    /// The record of the call is kept for 30 days more than the longest TTL of a session, so a session from
+    /// an instance that was cut off for longer stays valid. The map keeps a million such records, and 32 for
+    /// one user. An instance that has missed all 32 can log that user out once more.
     ///
     /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is
     /// cut off, or in a request that outlasts the call.

@@ -32,6 +32,9 @@ use std::task::{Context, Poll, ready};
 /// In the last two cases all subscribers get `Lagged`, whatever their topic, and its count is only an
 /// estimate.
 ///
+/// One loss can go unreported: that of messages which an instance publishes while it is cut off from the
+/// subscriber, if it exits before the partition heals.
+///
 /// # Examples
 ///
 /// Invalidate a local cache on all instances:
