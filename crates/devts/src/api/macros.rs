@@ -92,7 +92,8 @@ pub use devts_macros::Event;
 ///     /// A handler takes its event by value, and `cx` if it needs it.
 ///     #[on]
 ///     fn replicate(&mut self, event: Replicate) {
-///         self.value = event.value;
+///         // Keeping the greater value gives the same result in any order of events.
+///         self.value = self.value.max(event.value);
 ///     }
 ///
 ///     /// The return value is the reply to a request. Handlers may be `async` and may return a `Result`.
@@ -166,7 +167,7 @@ pub use devts_macros::Event;
 /// # struct Register { value: i64 }
 /// impl Register {
 ///     fn replicate(&mut self, event: Replicate) {
-///         self.value = event.value;
+///         self.value = self.value.max(event.value);
 ///     }
 /// }
 ///

@@ -1,8 +1,9 @@
 //! Passes messages to the local subscribers of their topic, and detects the messages that this member
 //! missed.
 //!
-//! The invariant is that no loss is silent. Unless the publisher names the topic of a missed message, every
-//! subscriber gets `Lagged`. A loss shows in one of three ways:
+//! A loss is reported, unless the publisher is out of this member's view at the time and exits before it
+//! returns. If the publisher does not name the topic of a missed message, every subscriber gets `Lagged`. A
+//! loss shows in one of three ways:
 //!
 //! * A message arrives whose number is not the next one.
 //! * A heartbeat reports a number that never arrived. This covers the last message before a pause.
