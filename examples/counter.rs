@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each start adds one like and ten views, and then prints every change. For more instances, set the
-//! variables of `docs/deployment.md`. `cargo test --example counter` runs the simulation in
+//! variables as in `docs/getting-started.md`. `cargo test --example counter` runs the simulation in
 //! `counter/tests.rs`.
 
 #![allow(clippy::print_stdout, reason = "the output of the example")]
