@@ -113,6 +113,8 @@ impl Cluster {
     /// addresses that the host gets later. Existing links stay in use for as long as they work.
     ///
     /// The seed addresses of other nodes are not updated, so use host names as seeds if addresses can change.
+    /// After this call, the node no longer resolves a host name that was passed to
+    /// [`Builder::advertise`](crate::Builder::advertise).
     ///
     /// ```
     /// # struct Quiet;
