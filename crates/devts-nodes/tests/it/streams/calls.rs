@@ -160,6 +160,16 @@ fn full_history_evicts_the_oldest_messages_and_is_announced() {
         let gauge = |name| stats.gauges.iter().find(|gauge| gauge.name == name).unwrap().value;
         assert_eq!([gauge("devts_stream_evicted_early"), gauge("devts_stream_subscribers")], [86, 1]);
         assert!(crate::logs::contain("Raise `Retention::total_bytes`"));
+
+        let page = include_str!("../../../../../docs/reference/metrics.md");
+        let mut listed: Vec<&str> = page.lines().filter(|row| row.starts_with("| `devts_stream")).collect();
+        let gauges = stats.gauges.iter().map(|gauge| (gauge.name, gauge.text));
+        let counters = stats.custom_counters.iter().map(|counter| (counter.name, counter.text));
+        let of_streams = gauges.chain(counters).filter(|(name, _)| name.starts_with("devts_stream"));
+        let mut rows: Vec<String> = of_streams.map(|(name, text)| format!("| `{name}` | {text} |")).collect();
+        listed.sort_unstable();
+        rows.sort_unstable();
+        assert_eq!(rows, listed, "docs/reference/metrics.md");
         Ok(())
     });
 }
