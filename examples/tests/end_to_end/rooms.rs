@@ -1,5 +1,10 @@
 //! Tests the `rooms` example as three processes behind nginx, with a real browser's `EventSource`.
 
+// Cargo builds an example either as a program or as a test, and the tests below need the program.
+#[allow(dead_code, reason = "only its test runs here")]
+#[path = "../../rooms/house.rs"]
+mod machine;
+
 use crate::browser::Browser;
 use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port, program};
 use serde_json::json;
