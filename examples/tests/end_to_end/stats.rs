@@ -18,7 +18,7 @@ fn the_manual_shows_the_real_queues() {
 
 /// Returns the first queue table in `text`, without the columns for the fill levels.
 fn queues(text: &str) -> Vec<String> {
-    let table =
-        text.lines().skip_while(|line| !line.starts_with("queues of ")).take_while(|line| !line.is_empty());
+    let table = text.lines().skip_while(|line| !line.starts_with("queues of "));
+    let table = table.take_while(|line| !line.is_empty() && *line != "```");
     table.map(|line| format!("{}{}", &line[..18], &line[44..54])).collect()
 }
