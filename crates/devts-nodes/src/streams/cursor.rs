@@ -14,7 +14,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Cursor {
-    /// The id of the store, which is never 0. Indexes of different stores are unrelated.
+    /// The id of the store, or 0 in the constants. Indexes of different stores are unrelated.
     pub(super) store: u64,
     /// The subscriber has received the messages up to this index of the Raft log.
     pub(super) index: u64,
@@ -23,6 +23,9 @@ pub struct Cursor {
 impl Cursor {
     /// Starts a subscription at the oldest message that is still retained.
     pub const OLDEST: Cursor = Cursor { store: 0, index: 1 };
+    /// The start of whichever store a subscriber finds. It stands for the present on an instance that has no
+    /// replica yet. Unlike `OLDEST`, it lags if a message has been removed, which could be a later one.
+    pub(super) const BEGINNING: Cursor = Cursor { store: 0, index: 2 };
     /// A cursor that belongs to no store.
     pub(super) const INVALID: Cursor = Cursor { store: 0, index: 0 };
 
@@ -33,7 +36,7 @@ impl Cursor {
 
     /// Returns whether both cursors belong to the same store, and this one is earlier.
     pub fn precedes(self, other: Cursor) -> bool {
-        self.store == other.store && self.index < other.index
+        self.store != 0 && self.store == other.store && self.index < other.index
     }
 
     /// The length is fixed, so that a truncated cursor cannot be mistaken for an earlier one.

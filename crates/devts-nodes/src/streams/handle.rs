@@ -150,7 +150,7 @@ impl Streams {
             warn_throttled(self.store.node(), module_path!(), "name", format!("cannot subscribe: {reason}"));
         });
         let reader = checked.ok().map(|()| self.mirror.reader(stream.as_ref().into()));
-        let cursor = after.into().or_else(|| self.mirror.present()).unwrap_or(Cursor::OLDEST);
+        let cursor = after.into().or_else(|| self.mirror.present()).unwrap_or(Cursor::BEGINNING);
         Subscription::new(self.clone(), reader, cursor)
     }
 

@@ -47,8 +47,8 @@ struct Followed {
 /// The next thing for a subscriber.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// [`Cursor::OLDEST`] has become a real position.
-    FoundOldest,
+    /// [`Cursor::OLDEST`] or [`Cursor::BEGINNING`] has become a real position.
+    FoundStart,
     Message(Bytes),
     Lagged,
     Waiting,
@@ -160,9 +160,10 @@ impl State {
     fn step(&self, stream: &str, cursor: &mut Cursor) -> Step {
         let Some((position, present)) = self.position().zip(self.present()) else { return Step::Waiting };
         let complete_after = self.followed[stream].complete_after;
-        if *cursor == Cursor::OLDEST {
-            *cursor = Cursor { index: complete_after, ..position };
-            return Step::FoundOldest;
+        if matches!(*cursor, Cursor::OLDEST | Cursor::BEGINNING) {
+            let index = if *cursor == Cursor::OLDEST { complete_after } else { 0 };
+            *cursor = Cursor { index, ..position };
+            return Step::FoundStart;
         }
         if cursor.store != position.store || cursor.index < complete_after {
             *cursor = present;

@@ -5,6 +5,7 @@ use super::handle::Streams;
 use super::mirror::{Reader, Step};
 use devts::codecs::Codec;
 use devts::toolkit::warn_throttled;
+use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
 use serde::de::DeserializeOwned;
@@ -82,12 +83,20 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
     let node = streams.store().node();
     node.sleep(CATCH_UP_TIME).await;
     let is_ahead = streams.mirror.position().is_some_and(|position| position.precedes(cursor));
-    // Boxed, because the read is large and rare, and every subscriber would reserve memory for it.
-    if is_ahead && Box::pin(streams.cursor()).await.is_ok_and(|present| present.precedes(cursor)) {
+    if is_ahead && read_present(streams.clone()).await.is_ok_and(|present| present.precedes(cursor)) {
         return Alarm::CursorDoesNotExist;
     }
     node.sleep(HEARTBEAT_INTERVAL - CATCH_UP_TIME).await;
     Alarm::HeartbeatIsDue
+}
+
+/// Reads the present position in a task of its own. Otherwise a subscriber that stalls during the read would
+/// keep one of the few calls that the store's node may have in flight.
+fn read_present(streams: Streams) -> oneshot::Receiver<Cursor> {
+    let (sender, receiver) = oneshot::channel();
+    let node = streams.store().node().clone();
+    node.spawn(async move { _ = streams.cursor().await.map(|present| sender.send(present)) });
+    receiver
 }
 
 impl<T: DeserializeOwned> Subscription<T> {
@@ -146,7 +155,7 @@ impl<T: DeserializeOwned> Subscription<T> {
         loop {
             self.cursor = self.cursor.not_before(self.bound);
             match reader.step(&mut self.cursor, cx.waker()) {
-                Step::FoundOldest => return Poll::Ready(Some(StreamItem::Heartbeat)),
+                Step::FoundStart => return Poll::Ready(Some(StreamItem::Heartbeat)),
                 Step::Message(payload) => return Poll::Ready(Some(self.decode(&reader.stream, &payload))),
                 Step::Lagged => return Poll::Ready(Some(self.lagged())),
                 Step::Closed => {

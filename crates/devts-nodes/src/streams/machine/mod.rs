@@ -84,7 +84,9 @@ impl Machine for History {
                 }
             }
             Operation::Clear { stream } => {
-                if let Some(trimmed) = self.log.newest_of(&stream).map(|newest| newest.index) {
+                // A retry must not trim the record of the first clearing, which no subscriber has to read.
+                let newest = self.log.newest_of(&stream).filter(|newest| newest.payload.is_some());
+                if let Some(trimmed) = newest.map(|newest| newest.index) {
                     self.log.push(Arc::new(Message { trimmed, ..blank(stream, at) }));
                 }
             }

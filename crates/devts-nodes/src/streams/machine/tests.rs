@@ -59,7 +59,7 @@ impl Model {
                 assert_eq!(passed, [u64::from_le_bytes(payload[..].try_into().unwrap())])
             }
             Step::Waiting => assert_eq!(passed, [0; 0], "messages were skipped in silence"),
-            Step::FoundOldest | Step::Lagged | Step::Closed => {}
+            Step::FoundStart | Step::Lagged | Step::Closed => {}
         }
         step
     }

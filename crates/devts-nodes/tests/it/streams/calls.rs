@@ -181,7 +181,9 @@ fn clearing_a_stream_affects_only_subscribers_that_are_behind() {
         let [mut current, mut behind] = [(); 2].map(|()| streams.subscribe("room", None));
         streams.append("room", 1_u64).await?;
         assert_eq!(take(&mut current).await, [Some(1)]);
-        instances.streams(1).await.clear("room").await?;
+        for retry in 1..3 {
+            instances.streams(retry).await.clear("room").await?;
+        }
         instances.sleep(SECOND).await;
         assert_eq!((streams.list(None).await?, take(&mut behind).await), (vec![], [None]));
         streams.append("room", 2_u64).await?;

@@ -5,6 +5,7 @@ use devts::sim::{Fault, MachineId, Shared};
 use devts_nodes::store::status;
 use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use std::time::Duration;
 
 #[test]
@@ -64,6 +65,49 @@ fn instance_that_is_behind_the_cursor_repeats_nothing() {
 }
 
 #[test]
+fn subscribers_that_stall_while_their_cursor_is_checked_do_not_block_other_calls() {
+    Instances::run(3, Retention::default(), async |instances| {
+        for instance in 0..3 {
+            let streams = instances.streams(instance).await;
+            let real = streams.append("room", 1_u64).await?.to_string();
+            let future = Cursor::from(format!("{}{:016x}", &real[..16], 1000));
+            // They outnumber the calls that a node may have in flight, and ask the leader after a second.
+            let mut stalled: Vec<_> = (0..300).map(|_| streams.subscribe::<u64>("room", future)).collect();
+            let reading = join_all(stalled.iter_mut().map(next_entry));
+            _ = streams.store().node().with_timeout(SECOND + Duration::from_micros(1), reading).await;
+            assert_eq!(streams.cursor().await?.to_string(), real);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn subscriber_of_an_instance_without_a_replica_notices_a_loss() {
+    Instances::run(3, Retention { age: 5 * SECOND, ..Retention::default() }, async |instances| {
+        (1..3).try_for_each(|instance| instances.kill(instance))?;
+        instances.erase_disk(2)?;
+        instances.0.start(2)?;
+        while instances.0.node(2).is_none() {
+            instances.sleep(SECOND).await;
+        }
+        let mut waiting = instances.streams(2).await.subscribe("room", None);
+        let heartbeat = waiting.next().await.unwrap();
+
+        instances.0.apply(&Fault::isolate(MachineId(2), 3))?;
+        instances.start(1..2).await?;
+        let streams = instances.streams(0).await;
+        streams.append("room", 1_u64).await?;
+        instances.sleep(10 * SECOND).await;
+        instances.0.heal();
+        instances.until_ready(2).await;
+        streams.append("room", 2_u64).await?;
+        let mut resumed = streams.subscribe("room", heartbeat.cursor);
+        assert_eq!([take(&mut waiting).await, take(&mut resumed).await], [[None]; 2]);
+        Ok(())
+    });
+}
+
+#[test]
 fn malformed_foreign_and_future_cursors_lag_and_continue_at_the_present() {
     Instances::run(3, Retention::default(), async |instances| {
         let streams = instances.streams(0).await;
@@ -102,6 +146,8 @@ fn lower_bound_hides_earlier_messages_and_is_harmless_once_they_have_expired() {
         streams.append("room", 2_u64).await?;
         let follow = |requested| streams.subscribe("room", requested).not_before(joined_at);
         assert_eq!([take(&mut follow(start)).await, take(&mut follow(Cursor::OLDEST)).await], [[Some(2)]; 2]);
+        let mut malformed = streams.subscribe("room", Cursor::from("7")).not_before(Cursor::OLDEST);
+        assert_eq!(take(&mut malformed).await, [None]);
         instances.sleep(10 * SECOND).await;
         streams.append("room", 3_u64).await?;
         assert_eq!(take(&mut follow(Cursor::OLDEST)).await, [Some(3)]);
