@@ -10,6 +10,7 @@ use devts::toolkit::extension;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,6 +31,7 @@ pub(super) struct Parent {
     /// How often the attempt has passed each job to a bulk push, by the hash of the job.
     occurrences: Mutex<BTreeMap<u64, u64>>,
     single_pushes: AtomicU64,
+    bulk_jobs: AtomicU64,
 }
 
 impl Parent {
@@ -41,6 +43,7 @@ impl Parent {
             id,
             occurrences: Mutex::default(),
             single_pushes: AtomicU64::new(0),
+            bulk_jobs: AtomicU64::new(0),
         }
     }
 
@@ -63,6 +66,12 @@ impl Parent {
     /// Counts a push that a retry would repeat, and returns their number.
     pub(super) fn count_single_push(&self) -> u64 {
         self.single_pushes.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Counts the jobs of a committed batch, and returns their numbers among all that the attempt has pushed.
+    pub(super) fn count_batch(&self, len: u64) -> Range<u64> {
+        let before = self.bulk_jobs.fetch_add(len, Relaxed);
+        before..before + len
     }
 }
 

@@ -172,7 +172,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
         Push::new(self.target(), to_cbor(&job))
     }
 
-    /// Adds any number of jobs in order, and waits for capacity as the workers drain the queue.
+    /// Adds many jobs in order, and waits for capacity as the workers drain the queue.
     ///
     /// The iterator is consumed in batches. If the queue has workers, the push leaves a quarter of the
     /// capacity free for other pushes.

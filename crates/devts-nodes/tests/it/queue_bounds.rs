@@ -6,6 +6,7 @@ use bytes::Bytes;
 use devts::sim::{Shared, block_on};
 use devts_nodes::queue::{QueueError, Queues, QueuesHandle};
 use devts_nodes::store::Store;
+use futures_util::future::try_join_all;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,6 +23,38 @@ fn dead_letters_use_none_of_the_capacity() {
         }
         let stats = drained(&run).await;
         assert_eq!((stats.dead, stats.completed), (5, 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn capacity_in_bytes_refuses_large_jobs_before_the_capacity_in_jobs() {
+    scenario(5, async |run| {
+        let queue = queues(&run, 0).queue::<Bytes>("images").capacity(100).capacity_bytes(25_000);
+        let image = Bytes::from(vec![0; 10_000]);
+        for _ in 0..2 {
+            queue.push(image.clone()).await?;
+        }
+        assert!(matches!(queue.push(image).await, Err(QueueError::Full { jobs: 2, .. })));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn job_that_pushes_a_thousand_jobs_one_by_one_is_told_about_push_all() {
+    scenario(60, async |run| {
+        logs::capture();
+        let mails = jobs(&run, 0);
+        let newsletters = queues(&run, 0).queue::<u64>("newsletters");
+        newsletters.workers(1, async move |readers| {
+            try_join_all((0..readers).map(|reader| mails.push(reader).into_future())).await.map(drop)
+        });
+        for (readers, warnings) in [(999, 0), (1000, 1)] {
+            newsletters.push(readers).await?;
+            run.sleep(10 * SECOND).await;
+            assert_eq!(logs::count("has pushed 1000 jobs one by one"), warnings);
+        }
         Ok(())
     });
 }

@@ -1,11 +1,11 @@
-//! `PushAll`: any number of jobs, in batches, as fast as their queue has space for them.
+//! `PushAll`: many jobs, in batches, as fast as their queue has space for them.
 
 use super::draft::Draft;
 use super::sender::{Mode, Sender};
 use super::target::Target;
 use crate::queue::error::QueueError;
 use crate::queue::machine::command::BatchJob;
-use crate::queue::machine::job::weight;
+use crate::queue::machine::job::{MAX_CHILDREN, weight};
 use crate::queue::parent::{Marks, Parent};
 use devts::toolkit::to_cbor;
 use serde::Serialize;
@@ -159,12 +159,26 @@ async fn send_batches(
         let queued = results.iter().filter(|result| result.is_queued()).count();
         pushed.queued += queued as u64;
         pushed.duplicates += (results.len() - queued) as u64;
+        parent.iter().for_each(|parent| warn_about_children(target, parent, results.len()));
         unsent.remove_first(results.len());
         batch_len = (results.len() * 2).clamp(MIN_BATCH, MAX_BATCH);
     }
     unsent.error.map_or(Ok(()), Err)?;
     marks.into_iter().for_each(Marks::keep);
     Ok(())
+}
+
+/// Warns at the batch with which a job passes 80 % of the jobs that it may push.
+fn warn_about_children(target: &Target, parent: &Parent, batch_len: usize) {
+    let threshold = MAX_CHILDREN as u64 / 5 * 4;
+    if parent.count_batch(batch_len as u64).contains(&threshold) {
+        let text = format_args!(
+            "job {} of queue {:?} has pushed {threshold} jobs, and fails at {MAX_CHILDREN}. Split the work \
+             between several jobs",
+            parent.id, parent.queue
+        );
+        target.warn("children", text);
+    }
 }
 
 /// The jobs that are not committed yet. At most one batch of them is encoded at a time.
