@@ -1,6 +1,6 @@
 //! Tests joining: founding a cluster, seed addresses, node ids, and errors for invalid settings.
 
-use crate::common::{ArcRuntime, Ledger, free_address, ledger, ledgers, stop, until};
+use crate::common::{ArcRuntime, Ledger, free_address, ledger, ledgers, stop, until, until_left_is_reported};
 use devts::errors::{JoinError, Refusal, StopError};
 use devts::handlers::Events;
 use devts::security::NoSecurity;
@@ -217,8 +217,7 @@ async fn an_error_of_the_joined_hook_fails_the_join(runtime: ArcRuntime) {
     let error = devts::join(other.address(), FailingHook).runtime(runtime.clone()).await.unwrap_err();
     assert!(matches!(&error, JoinError::Hook(error) if error.to_string() == "refused by the hook"));
     until(&runtime, async || other.view().len() == 1).await;
-    let peers = other.with(|ledger: &mut Ledger, _| ledger.peers.clone()).await.unwrap();
-    assert_eq!(peers.last().map(String::as_str), Some("Left"));
+    until_left_is_reported(&runtime, &other).await;
     other.stop().await.unwrap();
 }
 

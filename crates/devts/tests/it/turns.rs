@@ -1,6 +1,8 @@
 //! Tests turns: `with` and `call`, periodic turns, blocking work and panics.
 
-use crate::common::{ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until};
+use crate::common::{
+    ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until, until_left_is_reported,
+};
 use devts::Context;
 use devts::closures::{Cx, State};
 use devts::errors::{RequestError, StopError, TurnError};
@@ -206,8 +208,7 @@ async fn a_panic_in_a_handler_stops_the_node(runtime: ArcRuntime) {
     assert_eq!(fragile.stopped().await, Err(StopError::Panicked { text: "on purpose".into() }));
     assert_eq!(fragile.with(|_, _| ()).await, Err(TurnError::Stopped));
     until(&runtime, async || nodes[0].view().len() == 1).await;
-    let peers = nodes[0].with(|ledger, _| ledger.peers.clone()).await.unwrap();
-    assert_eq!(peers.last().map(String::as_str), Some("Left"));
+    until_left_is_reported(&runtime, &nodes[0]).await;
     stop(nodes).await;
 }
 

@@ -308,6 +308,12 @@ pub fn life<N>(node: &NodeHandle<N>) -> Life {
     node.view().member(node.id()).unwrap().life()
 }
 
+/// Waits until the `peer` hook has last reported a graceful departure. The view can reflect it earlier.
+pub async fn until_left_is_reported(runtime: &ArcRuntime, node: &NodeHandle<Ledger>) {
+    let last_event = async || node.with(|ledger, _| ledger.peers.last().cloned()).await.unwrap();
+    until(runtime, async || last_event().await.as_deref() == Some("Left")).await;
+}
+
 pub async fn stop<N>(nodes: impl IntoIterator<Item = NodeHandle<N>>) {
     for node in nodes {
         node.stop().await.unwrap();
