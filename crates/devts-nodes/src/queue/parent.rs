@@ -68,7 +68,7 @@ impl Parent {
         self.single_pushes.fetch_add(1, Relaxed) + 1
     }
 
-    /// Counts the jobs of a committed batch, and returns their numbers among all that the attempt has pushed.
+    /// Counts the jobs of a committed batch. Returns the range from the attempt's old total to its new one.
     pub(super) fn count_batch(&self, len: u64) -> Range<u64> {
         let before = self.bulk_jobs.fetch_add(len, Relaxed);
         before..before + len

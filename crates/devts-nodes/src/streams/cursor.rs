@@ -14,7 +14,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Cursor {
-    /// The id of the store, or 0 in the constants. Indexes of different stores are unrelated.
+    /// The id of the store, or 0 for a sentinel such as `OLDEST`. Indexes of different stores are unrelated.
     pub(super) store: u64,
     /// The subscriber has received the messages up to this index of the Raft log.
     pub(super) index: u64,
@@ -23,8 +23,9 @@ pub struct Cursor {
 impl Cursor {
     /// Starts a subscription at the oldest message that is still retained.
     pub const OLDEST: Cursor = Cursor { store: 0, index: 1 };
-    /// The start of whichever store a subscriber finds. It stands for the present on an instance that has no
-    /// replica yet. Unlike `OLDEST`, it lags if a message has been removed, which could be a later one.
+    /// Starts a subscription before the first message ever appended. It is the default on an instance that
+    /// has no replica yet, and so does not know the present position. Unlike `OLDEST`, it yields `Lagged` if
+    /// a message has been removed, because that message may have been appended after the subscription began.
     pub(super) const BEGINNING: Cursor = Cursor { store: 0, index: 2 };
     /// A cursor that belongs to no store.
     pub(super) const INVALID: Cursor = Cursor { store: 0, index: 0 };
@@ -36,6 +37,7 @@ impl Cursor {
 
     /// Returns whether both cursors belong to the same store, and this one is earlier.
     pub fn precedes(self, other: Cursor) -> bool {
+        // The constants are sentinels rather than positions, so they have no order.
         self.store != 0 && self.store == other.store && self.index < other.index
     }
 

@@ -168,7 +168,7 @@ async fn send_batches(
     Ok(())
 }
 
-/// Warns at the batch with which a job passes 80 % of the jobs that it may push.
+/// Warns once per attempt, when the jobs that it has pushed exceed 80 % of [`MAX_CHILDREN`].
 fn warn_about_children(target: &Target, parent: &Parent, batch_len: usize) {
     let threshold = MAX_CHILDREN as u64 / 5 * 4;
     if parent.count_batch(batch_len as u64).contains(&threshold) {

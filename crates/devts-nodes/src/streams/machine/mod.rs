@@ -84,7 +84,8 @@ impl Machine for History {
                 }
             }
             Operation::Clear { stream } => {
-                // A retry must not trim the record of the first clearing, which no subscriber has to read.
+                // Clearing twice must be a no-op. Trimming the first call's marker would look like a lost
+                // message to subscribers that are up to date.
                 let newest = self.log.newest_of(&stream).filter(|newest| newest.payload.is_some());
                 if let Some(trimmed) = newest.map(|newest| newest.index) {
                     self.log.push(Arc::new(Message { trimmed, ..blank(stream, at) }));

@@ -308,7 +308,7 @@ pub fn life<N>(node: &NodeHandle<N>) -> Life {
     node.view().member(node.id()).unwrap().life()
 }
 
-/// Waits until the `peer` hook has last reported a graceful departure. The view can reflect it earlier.
+/// Waits until the latest event of the `peer` hook is `Left`. The view can change before the hook runs.
 pub async fn until_left_is_reported(runtime: &ArcRuntime, node: &NodeHandle<Ledger>) {
     let last_event = async || node.with(|ledger, _| ledger.peers.last().cloned()).await.unwrap();
     until(runtime, async || last_event().await.as_deref() == Some("Left")).await;
