@@ -106,21 +106,15 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod attempt;
 pub mod backup;
-mod clock;
 mod compat;
-mod feed;
-mod hash;
 mod hub;
 mod hub_handle;
 mod kv;
 mod limits;
-mod network;
 #[cfg(feature = "page")]
 #[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
-mod panic;
 pub mod presence;
 pub mod queue;
 pub mod rate_limit;
@@ -128,13 +122,14 @@ mod services;
 #[cfg(feature = "sessions")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
 pub mod sessions;
-pub mod store;
 pub mod streams;
 pub mod topics;
 
-pub use clock::Stamp;
 pub use compat::names::*;
 pub use devts::{Feed, FeedItem};
+#[doc(inline)]
+pub use devts_store as store;
+pub use devts_store::{RemoteChanges, Stamp};
 pub use hub::error::HubError;
 pub use hub::node::Hub;
 pub use hub_handle::HubHandle;
@@ -149,7 +144,7 @@ pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
 pub use kv::node::{Kv, KvInfo};
 pub use kv::notice::{Notice, Refusal};
 pub use kv::redact::redact_key;
-pub use kv::remote::{RemoteChanges, RemoteKv};
+pub use kv::remote::RemoteKv;
 pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};

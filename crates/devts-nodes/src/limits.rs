@@ -3,10 +3,7 @@
 use bytes::Bytes;
 use std::fmt;
 
-/// The maximum length of a key, in bytes.
-pub const KEY_MAX: usize = 1 << 10;
-/// The maximum length of a value, in bytes.
-pub const VALUE_MAX: usize = 1 << 20;
+pub use devts_store::internal::limits::{KEY_MAX, VALUE_MAX};
 
 /// The capacity of a [`Kv`](crate::Kv) map.
 ///

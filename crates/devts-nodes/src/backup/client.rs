@@ -1,7 +1,8 @@
 //! `Backups`: the settings that all operations share, and the selection of nodes.
 
-use crate::store::{Section, Store};
 use devts::{Cluster, Member};
+use devts_store::Store;
+use devts_store::internal::Section;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;

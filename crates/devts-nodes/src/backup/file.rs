@@ -1,9 +1,9 @@
 //! `Backup`: a backup in memory, and the description of its contents.
 
 use super::error::BackupError;
-use crate::store::{Archive, KV, Section};
 use bytes::Bytes;
 use devts::toolkit::format_size;
+use devts_store::internal::{Archive, KV, Section};
 use std::fmt;
 
 /// A backup of a cluster. It contains sessions, which are credentials, and is not encrypted.

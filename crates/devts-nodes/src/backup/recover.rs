@@ -3,9 +3,10 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
-use crate::store::{Condition, RemoteStore, Survey};
 use devts::NodeId;
 use devts::remote::Names;
+use devts_store::RemoteStore;
+use devts_store::internal::{Condition, Survey, stale_backup};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -151,7 +152,7 @@ impl Backups {
     /// lost by that: plan the recovery again, and repeat the call.
     pub async fn recover(&self, plan: &Recovery) -> Result<(), BackupError> {
         let source = RemoteStore::new(&self.cluster, plan.source.member.id).within(self.timeout);
-        let file = source.stale_backup().await.map_err(BackupError::request(&plan.kind))?;
+        let file = stale_backup(&source).await.map_err(BackupError::request(&plan.kind))?;
         let condition = |survey: &Survey| match plan.is_worth_keeping(survey) || !survey.sees_quorum {
             true => Condition::EndsAt(survey.last),
             false => Condition::NoData,

@@ -6,10 +6,10 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::SurveyedNode;
-use crate::store::{Condition, Replace, Survey, SurveyRequest, Upload};
 use bytes::Bytes;
 use devts::NodeId;
 use devts::errors::RequestError;
+use devts_store::internal::{Condition, Replace, Survey, SurveyRequest, Upload};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

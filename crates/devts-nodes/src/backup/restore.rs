@@ -4,10 +4,11 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
 use crate::kv::backup::{Import, SavedEntry};
-use crate::store::{Condition, Section, Store};
 use crate::streams::History;
 use devts::toolkit::unblock_disk;
 use devts::{Node, NodeId};
+use devts_store::Store;
+use devts_store::internal::{Condition, Section};
 use std::fmt;
 use std::time::Duration;
 

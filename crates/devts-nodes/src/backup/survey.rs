@@ -2,9 +2,9 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use crate::store::{Survey, SurveyRequest};
 use devts::Member;
 use devts::errors::RequestError;
+use devts_store::internal::{Survey, SurveyRequest};
 use futures_util::future::join_all;
 
 /// A node of a store, and what it has reported.

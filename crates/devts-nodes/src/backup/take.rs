@@ -6,13 +6,14 @@ use super::file::Backup;
 use super::survey::newest;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
-use crate::store::{Archive, RemoteStore, Section};
 use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::remote::NodeState;
 use devts::toolkit::unblock_disk;
 use devts::{Node, NodeId};
+use devts_store::RemoteStore;
+use devts_store::internal::{Archive, Section, stale_backup};
 use std::collections::BTreeMap;
 
 /// The number of members that are asked for the nodes that are down, if the first ones do not respond.
@@ -114,7 +115,7 @@ impl Backups {
         let remote = |node| RemoteStore::new(&self.cluster, node).within(self.timeout);
         let file = if is_stale {
             let nodes = self.survey(kind).await?;
-            remote(newest(kind, &nodes)?.member.id).stale_backup().await
+            stale_backup(&remote(newest(kind, &nodes)?.member.id)).await
         } else {
             let members = self.ready_members(kind).await;
             remote(members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?.id).backup().await

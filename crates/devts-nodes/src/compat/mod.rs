@@ -6,4 +6,3 @@
 
 pub(crate) mod kv;
 pub(crate) mod names;
-pub(crate) mod store;

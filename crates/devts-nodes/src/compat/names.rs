@@ -1,8 +1,6 @@
 //! Old public names. Each is re-exported at the path that it had. Our own code and docs use the new names.
 
 use crate::kv::map::KvMap;
-use crate::store::{LeaseBuilder, Machine};
-use std::time::Duration;
 
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use super::kv::clock::Clock;
@@ -15,12 +13,3 @@ pub use devts::FeedItem as Fed;
 /// The map of a `Kv` node.
 #[deprecated = "renamed to `KvMap`. For the Raft-based store, use `devts_nodes::store::Store`"]
 pub type Store = KvMap;
-
-impl<M: Machine> LeaseBuilder<M> {
-    #[doc(hidden)]
-    #[deprecated = "`duration` has the same effect"]
-    #[must_use]
-    pub fn term(self, duration: Duration) -> LeaseBuilder<M> {
-        self.duration(duration)
-    }
-}

@@ -5,11 +5,11 @@ use super::handle::KvHandle;
 use super::map::KvMap;
 use super::map::rows::KEYS_PER_STEP;
 use super::node::Kv;
-use super::remote::PAGE_BYTES;
-use crate::clock::Stamp;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::{Context, Event};
+use devts_store::Stamp;
+use devts_store::internal::remote::PAGE_BYTES;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

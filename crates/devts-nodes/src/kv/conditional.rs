@@ -7,10 +7,10 @@ use super::error::KvError;
 use super::map::{KvMap, Write};
 use super::node::Kv;
 use super::version::Version;
-use crate::clock::Stamp;
 use crate::limits::WriteError;
 use bytes::Bytes;
 use devts::Context;
+use devts_store::Stamp;
 use std::time::Duration;
 
 impl Kv {

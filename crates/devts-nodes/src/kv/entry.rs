@@ -4,8 +4,8 @@
 use super::context::CausalContext;
 use super::order::Rank;
 use super::version::Version;
-use crate::hash::hash_bytes;
 use bytes::Bytes;
+use devts_store::internal::hash::hash_bytes;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::map::Write;
 use super::map::deadlines::{DeadlineSource, RemainingTtl};
 use super::name::map_name;
 use super::node::{Kv, KvInfo};
-use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
+use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
@@ -16,6 +16,7 @@ use crate::limits::WriteError;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
 use devts::{Context, Node};
+use devts_store::internal::remote::forward_changes;
 use log::Level;
 use std::time::Duration;
 
@@ -101,7 +102,7 @@ impl Node for Kv {
     ) -> devts::Result {
         let changes = self.watch(prefix);
         let channel = cx.accept()?;
-        cx.spawn(remote::forward_changes(changes, channel, |change| change));
+        cx.spawn(forward_changes(changes, channel, |change| change));
         Ok(())
     }
 

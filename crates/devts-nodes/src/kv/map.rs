@@ -13,10 +13,11 @@ mod ttl;
 use super::context::CausalContext;
 use super::entry::Entry;
 use super::version::Version;
-use crate::clock::Stamp;
-use crate::hash::{hash_bytes, hash_words};
 use crate::limits::{Limits, WriteError, check_lengths};
 use bytes::Bytes;
+use devts_store::Stamp;
+use devts_store::internal::hash::{hash_bytes, hash_words};
+use devts_store::internal::stamp::RawStamp;
 use quota::Quotas;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -27,6 +28,8 @@ use std::time::Duration;
 use table::{Slot, Table};
 use tombstones::{Cause, Tombstones};
 
+pub use devts_store::RemoteChange as Change;
+
 /// A write of one key, in the form in which it is replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
@@ -34,15 +37,6 @@ pub struct Write {
     pub key: String,
     /// The value and version written.
     pub entry: Entry,
-}
-
-/// A change of a key's value that readers can see.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The key.
-    pub key: String,
-    /// The new value, or `None` if the key was deleted.
-    pub value: Option<Bytes>,
 }
 
 /// A lost write: it was overwritten by a concurrent write, whose writer had not seen it.

@@ -4,10 +4,10 @@ use super::map::{Change, KvMap, Outcome, Overwrote};
 use super::redact::redact_key;
 use super::version::Version;
 use crate::compat::kv::clock::ClockTooFarAhead;
-use crate::feed::Listeners;
 use crate::limits::WriteError;
 use bytes::Bytes;
 use devts::Cluster;
+use devts_store::internal::feed::Listeners;
 use std::fmt;
 
 /// The approximate size of a queued change or notice without its keys and values.

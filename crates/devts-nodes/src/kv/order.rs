@@ -37,7 +37,7 @@
 //!   or created over a recent tombstone, has no margin for that.
 //! * The concurrent write is a put or another create, and thus has a timestamp of its own.
 
-use crate::clock::Stamp;
+use devts_store::Stamp;
 use std::time::Duration;
 
 /// The lowest generation of an update. The packed form of a rank needs the lower numbers for renewals.

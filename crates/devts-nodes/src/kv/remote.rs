@@ -1,20 +1,14 @@
 //! `RemoteKv`: a client for nodes that hold no replica, and the requests that it sends to a `Kv` node.
 
-use super::map::{Change, KvMap};
+use super::map::KvMap;
 use super::name::{closest_replica, is_replica};
 use bytes::Bytes;
 use devts::errors::{ChannelError, RequestError};
 use devts::toolkit::warn_throttled;
-use devts::{Channel, Cluster, Event, Feed, FeedItem, NodeId};
-use futures_util::future::select;
+use devts::{Cluster, Event, NodeId};
+use devts_store::internal::remote::{PAGE_BYTES, RETRY_DELAY, RemoteChanges, receive_changes};
 use serde::{Deserialize, Serialize};
-use std::pin::pin;
 use std::time::Duration;
-
-/// The approximate size of one page of a scan, in bytes.
-pub(crate) const PAGE_BYTES: usize = 1 << 20;
-/// The delay before a request to a busy node is retried.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Requests one entry, or a page of entries. CBOR has named fields, which keeps the request compatible across
 /// releases.
@@ -61,13 +55,6 @@ pub(crate) struct WatchRequest {
     pub(crate) prefix: String,
 }
 
-/// A message on the channel that [`WatchRequest`] opens.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum WatchMessage {
-    Changed(String, Option<Bytes>),
-    Lagged(u64),
-}
-
 impl ReadRequest {
     /// Returns the requested page of the map.
     pub(crate) fn respond(&self, map: &KvMap) -> Page {
@@ -86,30 +73,6 @@ impl ReadRequest {
         }
         Page { entries, has_more: rest.next().is_some() }
     }
-}
-
-/// Forwards changes to a remote watcher until the channel closes. The watcher never sends, so `recv` only
-/// detects the close.
-pub(crate) async fn forward_changes<T>(
-    mut changes: Feed<T>,
-    channel: Channel<WatchMessage, ()>,
-    to_change: impl Fn(T) -> Change,
-) {
-    let forward = async {
-        while let Some(item) = changes.next().await {
-            let message = match item {
-                FeedItem::Item(change) => {
-                    let Change { key, value } = to_change(change);
-                    WatchMessage::Changed(key, value)
-                }
-                FeedItem::Lagged(count) => WatchMessage::Lagged(count),
-            };
-            if channel.send(message).await.is_err() {
-                return;
-            }
-        }
-    };
-    select(pin!(forward), pin!(channel.recv())).await;
 }
 
 /// A client for the map of a [`Kv`](crate::Kv) node, for use by nodes of other kinds, such as guests.
@@ -254,32 +217,12 @@ impl RemoteKv {
             RequestError::NotMember { to } => ChannelError::NotMember { to },
             _ => ChannelError::NoHandler { peer: self.node },
         })?;
-        let changes = RemoteChanges(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
+        let changes = receive_changes(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
         // A node handles calls in order, so any response to this request proves that the watcher is
         // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {
             self.cluster.sleep(RETRY_DELAY).await;
         }
         Ok(changes)
-    }
-}
-
-/// A stream of changes from [`RemoteKv::watch`] or [`RemoteStore::watch`](crate::store::RemoteStore::watch).
-#[derive(Debug)]
-pub struct RemoteChanges(pub(crate) Channel<(), WatchMessage>);
-
-impl RemoteChanges {
-    /// Waits for the next change.
-    ///
-    /// # Errors
-    ///
-    /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. Watch another node in that
-    /// case.
-    pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
-        let message = self.0.recv().await?;
-        Ok(message.map(|message| match message {
-            WatchMessage::Changed(key, value) => FeedItem::Item(Change { key, value }),
-            WatchMessage::Lagged(count) => FeedItem::Lagged(count),
-        }))
     }
 }

@@ -6,8 +6,8 @@ use super::map::Write;
 use super::map::deadlines::RemainingTtl;
 use super::map::rows::Rows;
 use super::version::Version;
-use crate::clock::Stamp;
 use crate::limits::WriteError;
+use devts_store::Stamp;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! `Rank::from` unpacks a version, and `Version::from` packs a rank. Both are in `compat::kv::version`.
 
-use crate::clock::Stamp;
+use devts_store::Stamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

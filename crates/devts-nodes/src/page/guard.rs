@@ -4,12 +4,12 @@
 //! Any web site can make a visitor's browser send a request, but the browser identifies that site in headers
 //! which scripts cannot forge.
 
-use crate::hash::hash_bytes;
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use devts_store::internal::hash::hash_bytes;
 use std::fmt::Write;
 use std::net::IpAddr;
 

@@ -6,7 +6,6 @@
 //! can share the few connections that a browser opens per server.
 
 use super::{HttpError, Page, unavailable};
-use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
 use crate::{Kv, KvHandle, Stamp, redact_key};
 use axum::body::Bytes;
 use axum::extract::State;
@@ -18,6 +17,8 @@ use devts::membership::{GUEST, Membership, MembershipEvent, PeerEvent};
 use devts::remote::{KnownNode, NodeState};
 use devts::stats::{PeerStats, Way};
 use devts::{Cluster, Member, NodeId};
+use devts_store::internal::{status_rank, status_within};
+use devts_store::{LeaseInfo, RunOutcome, Runs, Status};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use futures_util::stream;
@@ -308,7 +309,7 @@ struct NotableRunJson {
 
 impl OutcomesJson {
     fn new(runs: Runs, members: &[NodeId]) -> OutcomesJson {
-        let Runs { completed, failed, interrupted, skipped, current, recent } = runs;
+        let Runs { completed, failed, interrupted, skipped, current, recent, .. } = runs;
         let current = current.and_then(|run| {
             let state = match (&run.awaits_retry, run.node) {
                 (Some(_), _) => "awaits a retry",
@@ -360,7 +361,7 @@ impl StoreJson {
             .iter_mut()
             .filter_map(|(node, response)| Some((node.kind.clone(), response.as_mut().ok()?)))
             .collect();
-        known.sort_by_key(|(_, status)| status.rank());
+        known.sort_by_key(|(_, status)| status_rank(status));
         let leases: BTreeMap<String, Vec<LeaseInfo>> =
             known.into_iter().map(|(kind, status)| (kind, std::mem::take(&mut status.leases))).collect();
         let members: Vec<NodeId> = responses.iter().map(|(node, _)| node.id).collect();

@@ -111,10 +111,10 @@ fn selection(job: &str) -> Result<Selection, HttpError> {
 mod tests {
     use super::Page;
     use crate::queue::{Queues, QueuesHandle};
-    use crate::store::Store;
     use axum::Router;
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
+    use devts_store::Store;
     use std::time::Duration;
 
     /// Calls the router without a socket, and returns the status and the body.

@@ -2,8 +2,8 @@
 
 use super::machine::Queues;
 use super::remote::RemoteQueues;
-use crate::store::{RemoteStore, Store};
 use devts::{Node, Process, Result};
+use devts_store::{RemoteStore, Store};
 
 impl RemoteQueues {
     /// Connects to the queues of a running service, from a script or another program that is not one of its

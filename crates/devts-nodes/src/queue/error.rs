@@ -1,6 +1,6 @@
 //! `QueueError`: why a job was not queued, or may not have been.
 
-use crate::store::StoreError;
+use devts_store::StoreError;
 use std::fmt;
 
 /// An error from [`Queue::push`](super::Queue::push).

@@ -5,8 +5,8 @@ use super::machine::command::{Command, Operation, Response};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
 use super::typed::Queue;
 use super::upkeep;
-use crate::store::{Store, StoreError, StoreHandle};
 use devts::NodeHandle;
+use devts_store::{Store, StoreError, StoreHandle};
 
 /// A handle to the job queues of a [`Store`], for use from any task. Cheap to clone.
 ///

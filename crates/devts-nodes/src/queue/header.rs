@@ -13,8 +13,8 @@
 //!
 //! Words that are zero are omitted from the end. The format must never change.
 
-use crate::hash::hash_bytes;
 use bytes::Bytes;
+use devts_store::internal::hash::hash_bytes;
 
 /// The initial byte of a CBOR tag whose number has eight bytes. The encoding of a job never starts with it.
 const TAG: u8 = 0xdb;

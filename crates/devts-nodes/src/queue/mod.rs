@@ -99,7 +99,7 @@ mod typed_workers;
 mod upkeep;
 mod worker;
 
-pub use crate::attempt::retry::Retry;
+pub use devts_store::Retry;
 pub use error::QueueError;
 pub use handle::QueuesHandle;
 pub use idempotency::IdempotencyKey;

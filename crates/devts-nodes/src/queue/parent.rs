@@ -4,9 +4,9 @@
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
 use super::report::JobId;
-use crate::hash::hash_words;
 use devts::Cluster;
 use devts::toolkit::extension;
+use devts_store::internal::hash::hash_words;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;

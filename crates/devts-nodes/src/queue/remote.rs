@@ -8,10 +8,10 @@ use super::push::bulk::PushAll;
 use super::push::single::Push;
 use super::push::target::{Access, Target};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
-use crate::store::{Machine, RemoteStore};
 use devts::Result;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
+use devts_store::{Machine, RemoteStore};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -6,11 +6,11 @@ use crate::hub::node::Hub;
 use crate::kv::config::KvConfig;
 use crate::kv::node::Kv;
 use crate::queue::Queues;
-use crate::store::Store;
 use devts::rt::Transport;
 use devts::security::{Peer, Protection};
 use devts::settings::{OnMinority, Profile};
 use devts::{Builder, Config, NodeHandle, NodeId, Process};
+use devts_store::internal::store_in_process;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,8 +200,8 @@ impl ServicesBuilder {
         let ServicesBuilder { settings, hub, first_node, .. } = self;
         // A problem with the data directory is found before the other instances see a new member.
         let kv_directory = process.path(KV_DIRECTORY)?;
-        let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
-        let store = store.with_neighbours(vec![process.data_dir()?, kv_directory.clone()]);
+        let neighbours = vec![process.data_dir()?, kv_directory.clone()];
+        let store = store_in_process::<Queues>(process, STORE_DIRECTORY, neighbours)?;
 
         // The order must never change, because all instances must found a cluster with the same kind of node.
         // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The

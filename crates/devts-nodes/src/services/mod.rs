@@ -16,9 +16,9 @@ use crate::queue::{Queue, Queues, QueuesHandle};
 use crate::rate_limit::RateLimiter;
 #[cfg(feature = "sessions")]
 use crate::sessions::SessionStore;
-use crate::store::{LeaseBuilder, StoreHandle};
 use crate::topics::Subscription;
 use devts::Process;
+use devts_store::{LeaseBuilder, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use settings::Settings;

@@ -5,7 +5,7 @@
 //! still missing have never existed or are lost. Subscribers notice that loss, so the store may be created.
 
 use super::machine::History;
-use crate::store::{StoreHandle, status};
+use devts_store::{StoreHandle, status};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -3,8 +3,8 @@
 
 use super::machine::History;
 use super::mirror::Mirror;
-use crate::attempt::first;
-use crate::store::{StoreError, StoreHandle};
+use devts_store::internal::attempt::first;
+use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! `StreamError`: why a message was not appended, or may not have been.
 
-use crate::store::StoreError;
+use devts_store::StoreError;
 use std::fmt;
 
 /// An error from [`Streams::append`](super::Streams::append).

@@ -9,9 +9,10 @@ use super::machine::{Command, History, Operation};
 use super::mirror::Mirror;
 use super::retention::{MESSAGE_MAX, NAME_MAX, Retention, TOTAL_MAX};
 use super::subscription::Subscription;
-use crate::store::{Store, StoreError, StoreHandle};
 use devts::toolkit::{to_cbor, warn_throttled};
 use devts::{Error, Process};
+use devts_store::internal::store_in_process;
+use devts_store::{StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -74,7 +75,7 @@ impl Streams {
         if retention.total_bytes > TOTAL_MAX {
             return Err(Error::msg("cannot start the streams: `Retention::total_bytes` exceeds 1 GiB"));
         }
-        let store = Store::in_process(process, DIRECTORY)?.machine::<History>();
+        let store = store_in_process::<History>(process, DIRECTORY, Vec::new())?;
         let store = StoreHandle::from(process.join(store).await?);
         bootstrap::allow_beside_other_stores(store.clone());
         let streams = Streams { store, mirror: Arc::default(), retention };

@@ -4,11 +4,11 @@ use super::cursor::Cursor;
 use super::log::StreamStats;
 use super::machine::{History, Page, Query};
 use super::subscription::{Entry, StreamItem};
-use crate::store::{Machine, RemoteStore};
 use bytes::Bytes;
 use devts::Result;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
+use devts_store::{Machine, RemoteStore};
 use serde::de::DeserializeOwned;
 
 /// A client that reads the streams of a service from a tool or a script, which is not one of its instances.

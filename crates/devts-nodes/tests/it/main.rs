@@ -2,6 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+// The helpers that are shared with the tests of the store.
+#[path = "../../../devts-store/src/from_seeds.rs"]
+mod from_seeds;
+#[path = "../../../devts-store/tests/it/logs.rs"]
+mod logs;
+#[path = "../../../devts-store/tests/it/sources.rs"]
+mod sources;
+#[path = "../../../devts-store/tests/it/hosts.rs"]
+mod store_hosts;
+#[path = "../../../devts-store/tests/it/workload.rs"]
+mod workload;
+
 mod auto_traits;
 mod backup_files;
 mod backups;
@@ -15,14 +27,11 @@ mod everywhere;
 mod everywhere_mixed;
 mod expiry;
 mod first_starts;
-#[path = "../../src/store/from_seeds.rs"]
-mod from_seeds;
 mod hub;
 mod instance_readiness;
 mod instances;
 mod large_maps;
 mod layers;
-mod logs;
 mod named_maps;
 mod old_names;
 mod on_disk;
@@ -38,7 +47,6 @@ mod queue_gauges;
 mod queue_keys;
 mod queue_smol;
 mod queue_upgrade;
-mod raft_core;
 mod reads;
 mod remote_puts;
 mod restarts;
@@ -57,32 +65,7 @@ mod sessions_upgrade;
 mod sessions_users;
 mod simulated;
 mod starting_alone;
-mod store;
-mod store_bootstrap;
-mod store_data_loss;
-mod store_disks;
-mod store_error_codes;
-mod store_events;
-mod store_faults;
-mod store_files;
-mod store_hosts;
-mod store_large_states;
-mod store_leases;
-mod store_machine;
-mod store_mistakes;
-mod store_mixed_versions;
-mod store_names;
-mod store_observers;
 mod store_recovery;
-mod store_runs;
-mod store_scaling;
-mod store_schedule;
-mod store_skipped_fields;
-mod store_startup;
-mod store_status;
-mod store_timers;
-mod store_traffic;
-mod store_upgrades;
 mod streams;
 mod updates;
 mod workers;

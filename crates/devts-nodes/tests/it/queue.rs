@@ -1,6 +1,6 @@
 //! Tests of the job queue in simulated clusters.
 
-use crate::store::completes_within;
+use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts::{Cluster, Error, Result};
 use devts_nodes::queue::{Queue, QueueError, QueueStats, Queues, QueuesHandle, Selection};
@@ -8,7 +8,6 @@ use devts_nodes::store::{Store, StoreError, status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::path::Path;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -579,9 +578,9 @@ fn job_that_kills_its_process_becomes_a_dead_letter() {
 /// The queue is also an example of what users can build on a store.
 #[test]
 fn queue_imports_only_the_public_api_of_the_store() {
-    for file in crate::layers::rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/queue")) {
-        let text = std::fs::read_to_string(&file).unwrap();
-        let is_private = |import: &str| import.trim_start_matches('{').starts_with(char::is_lowercase);
-        assert!(!text.split("crate::store::").skip(1).any(is_private), "{}", file.display());
+    let helpers = ["attempt::", "hash::", "sync::"]; // these know nothing of a store
+    for source in crate::sources::sources(&[]).iter().filter(|source| source.module[0] == "queue") {
+        let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
+        assert!(source.code.split("::internal::").skip(1).all(is_helper), "{:?}", source.module);
     }
 }

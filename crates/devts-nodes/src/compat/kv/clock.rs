@@ -1,6 +1,7 @@
 //! A hybrid logical clock and its error. `Kv` uses neither, but both are public.
 
-use crate::clock::Stamp;
+use devts_store::Stamp;
+use devts_store::internal::stamp::RawStamp;
 use std::fmt;
 use std::time::Duration;
 

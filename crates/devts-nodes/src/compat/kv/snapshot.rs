@@ -18,7 +18,6 @@
 //! A snapshot can have millions of entries, so it is encoded straight from the rows of the map, and decoded
 //! straight into rows.
 
-use crate::clock::Stamp;
 use crate::kv::context::CausalContext;
 use crate::kv::entry::Entry;
 use crate::kv::map::deadlines::{DeadlineSource, RemainingTtl};
@@ -28,6 +27,8 @@ use crate::kv::map::{KeyState, Write};
 use crate::kv::snapshot::{Clocks, NodeSnapshot};
 use crate::kv::version::{NO_NODE, Version};
 use crate::limits::check_lengths;
+use devts_store::Stamp;
+use devts_store::internal::stamp::RawStamp;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;

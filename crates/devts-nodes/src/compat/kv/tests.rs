@@ -6,6 +6,7 @@ use crate::kv::map::deadlines::DeadlineSource::{Assumed, Estimated, Measured};
 use crate::kv::order::{FIRST_GENERATION, Rank, Revision};
 use crate::kv::snapshot::{Clocks, NodeSnapshot};
 use crate::{CausalContext, Entry, KvMap, Stamp, Version, Write};
+use devts_store::internal::stamp::RawStamp;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,10 @@ fn sequences_of_derived_entries_match_a_golden_hash() {
         }
         for entry in &next {
             let bytes = postcard::to_allocvec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
-            hash = crate::hash::hash_words(&[hash, crate::hash::hash_bytes(&bytes)]);
+            hash = devts_store::internal::hash::hash_words(&[
+                hash,
+                devts_store::internal::hash::hash_bytes(&bytes),
+            ]);
         }
         entries = next;
     }

@@ -10,9 +10,9 @@ use super::events::{Check, Operation, Outcome, Verdict};
 use super::route::{DEFAULT_TIMEOUT, Route};
 use super::state::{Host, RateLimits, then};
 use super::waiting::Pending;
-use crate::network::scale_timeout;
 use devts::handlers::Reply;
 use devts::{Cluster, Context, NodeId};
+use devts_store::internal::network::scale_timeout;
 
 impl RateLimits {
     /// Serves a caller of the last release, which cannot follow a redirect.

@@ -3,11 +3,11 @@
 use super::events::{Apply, Fetch, Fetched, Operation, Outcome, RECORDS_PER_MESSAGE};
 use super::state::{Host, RateLimits, then};
 use super::waiting::{Pending, Ticket};
-use crate::network::scale_timeout;
 use devts::handlers::Reply;
 use devts::membership::Life;
 use devts::toolkit::warn_throttled;
 use devts::{Cluster, Context, Error};
+use devts_store::internal::network::scale_timeout;
 use std::time::Duration;
 
 /// How many operations can wait for their buckets. The callers of further operations retry.

@@ -3,11 +3,11 @@
 use super::events::Progress;
 use super::route::Bypassed;
 use super::waiting::Ticket;
-use crate::hash::hash_words;
 use devts::errors::RequestError;
 use devts::membership::Life;
 use devts::toolkit::{extension, owner_rank};
 use devts::{Cluster, NodeId};
+use devts_store::internal::hash::hash_words;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

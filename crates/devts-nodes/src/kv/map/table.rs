@@ -197,8 +197,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Stamp;
     use crate::kv::version::Version;
+    use devts_store::Stamp;
     use proptest::prelude::*;
     use proptest::test_runner::{Config, RngSeed};
     use std::collections::BTreeMap;

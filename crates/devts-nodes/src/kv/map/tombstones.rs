@@ -14,9 +14,10 @@
 //! the [maximum](KvMap::max_tombstones).
 
 use super::KvMap;
-use crate::clock::Stamp;
 use crate::kv::entry::{Entry, UNTIL_RECEIVED};
 use crate::kv::version::Version;
+use devts_store::Stamp;
+use devts_store::internal::stamp::RawStamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,11 +5,11 @@
 //! write was delayed. A member that kept running knows for which entries that is the case, and lists only
 //! those.
 
-use crate::hash::hash_bytes;
 use crate::kv::entry::Entry;
 use crate::kv::map::deadlines::{Deadline, DeadlineSource};
 use crate::kv::node::Kv;
 use devts::{Cluster, Context, Event, NodeId};
+use devts_store::internal::hash::hash_bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -20,11 +20,11 @@ mod upkeep;
 mod waiting;
 
 use crate::queue::announce;
-use crate::store::{At, Machine};
 use command::{Batch, BatchJob, Command, Exchange, OnConflict, Operation, Reply, Response, RunLimits};
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor_unchecked;
+use devts_store::{At, Machine};
 use job::is_default;
 use queue_map::QueueMap;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use super::jobs::Jobs;
 use super::state::{QueueState, millis};
 use crate::queue::header::content;
 use crate::queue::report::JobId;
-use crate::store::At;
+use devts_store::At;
 
 /// What the jobs of a batch have in common.
 #[derive(Clone, Copy)]

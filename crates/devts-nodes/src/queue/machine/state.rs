@@ -7,7 +7,7 @@ use super::job::{Job, State, is_default};
 use super::jobs::Jobs;
 use crate::queue::capacity::Capacity;
 use crate::queue::report::{JobId, Selection};
-use crate::store::At;
+use devts_store::At;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

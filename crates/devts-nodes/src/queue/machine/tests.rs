@@ -10,9 +10,9 @@ use crate::queue::header::{Header, Lane};
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::limits;
 use crate::queue::report::{JobId, QueueStats, Selection};
-use crate::store::{At, Machine};
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
+use devts_store::{At, Machine};
 use std::time::Duration;
 
 const BOUNDS: Bounds = Bounds { jobs: 10, bytes: 100_000, total_bytes: 150_000, queues: 2 };

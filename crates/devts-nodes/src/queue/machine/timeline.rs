@@ -64,7 +64,7 @@ impl Timeline {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hash::hash_words;
+    use devts_store::internal::hash::hash_words;
 
     #[test]
     fn count_is_exact_whichever_way_the_time_moves() {

@@ -1,7 +1,6 @@
 //! `Draft`: a job with its options, before it is validated and given its header.
 
 use super::target::Target;
-use crate::hash::{hash_bytes, hash_words};
 use crate::queue::error::QueueError;
 use crate::queue::header::{Header, Lane};
 use crate::queue::limits;
@@ -11,6 +10,7 @@ use crate::queue::parent::{Marks, Parent};
 use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
+use devts_store::internal::hash::{hash_bytes, hash_words};
 use std::time::Duration;
 
 pub(super) struct Draft {

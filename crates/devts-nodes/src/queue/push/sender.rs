@@ -15,8 +15,8 @@ use crate::queue::machine::command::{
 use crate::queue::machine::job::{MAX_CHILDREN, weight};
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
-use crate::store::StoreError;
 use devts::toolkit::Backoff;
+use devts_store::StoreError;
 use std::time::Duration;
 
 const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));

@@ -5,9 +5,9 @@
 
 use crate::queue::machine::Queues;
 use crate::queue::machine::state::millis;
-use crate::store::StoreHandle;
 use devts::Cluster;
 use devts::toolkit::extension;
+use devts_store::StoreHandle;
 use futures_channel::oneshot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

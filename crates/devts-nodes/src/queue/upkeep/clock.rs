@@ -8,7 +8,7 @@
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Clock, Command, Operation};
 use crate::queue::machine::state::millis;
-use crate::store::{StoreError, StoreHandle};
+use devts_store::{StoreError, StoreHandle};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,10 +13,10 @@ pub(super) use claim_expiry::LocalWorker;
 
 use super::logging;
 use super::machine::Queues;
-use crate::attempt::first;
-use crate::store::StoreHandle;
 use devts::Cluster;
 use devts::toolkit::extension;
+use devts_store::StoreHandle;
+use devts_store::internal::attempt::first;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

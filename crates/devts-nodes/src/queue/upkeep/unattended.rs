@@ -6,7 +6,7 @@
 use super::warn;
 use crate::queue::machine::Queues;
 use crate::queue::report::QueueStats;
-use crate::store::{StoreError, StoreHandle};
+use devts_store::{StoreError, StoreHandle};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::context::Context;
 use crate::queue::machine::command::{
     Command, Exchange, Operation, Outcome, Response, RunLimits, WorkerClaims,
 };
-use crate::store::StoreError;
+use devts_store::StoreError;
 
 pub(super) async fn commit(context: &Context, exchange: Exchange) -> Result<WorkerClaims, StoreError> {
     let queue = context.queue.clone();

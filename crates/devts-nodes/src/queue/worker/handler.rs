@@ -3,14 +3,14 @@
 use super::context::Context;
 use super::policy::{failed_permanently, postponement, undecodable};
 use super::running::Watched;
-use crate::attempt::retry::When;
-use crate::attempt::{self, AttemptResult, catch_panic};
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::errors::DecodeError;
+use devts_store::internal::attempt::retry::When;
+use devts_store::internal::attempt::{self, AttemptResult, catch_panic};
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

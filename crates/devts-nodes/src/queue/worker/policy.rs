@@ -1,12 +1,12 @@
 //! The settings of a worker, and how it turns a failure into a retry or a dead letter.
 
-use crate::attempt::retry::When;
-use crate::attempt::{MAX_DURATION, TimeLimits};
-use crate::hash::hash_words;
 use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
 use crate::queue::settings::QueueSettings;
+use devts_store::internal::attempt::retry::When;
+use devts_store::internal::attempt::{MAX_DURATION, TimeLimits};
+use devts_store::internal::hash::hash_words;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -8,8 +8,8 @@ use crate::queue::announce::{self, Content};
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, Reply, Response, Retention};
 use crate::queue::machine::state::millis;
-use crate::store::StoreError;
 use devts::FeedItem;
+use devts_store::StoreError;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);

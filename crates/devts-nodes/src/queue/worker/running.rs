@@ -1,8 +1,8 @@
 //! Watches the attempts of a worker, and logs those that block their thread or take implausibly long.
 
 use super::context::Context;
-use crate::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
 use crate::queue::report::JobId;
+use devts_store::internal::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

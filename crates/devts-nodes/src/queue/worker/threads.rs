@@ -6,7 +6,7 @@
 use crate::queue::machine::Queues;
 use crate::queue::parent::Inherited;
 use crate::queue::report::JobId;
-use crate::store::StoreHandle;
+use devts_store::StoreHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the

@@ -8,11 +8,11 @@ mod tests;
 
 use super::log::{Log, Message};
 use super::retention::Retention;
-use crate::store::{At, Machine};
 use bytes::Bytes;
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::toolkit::{report_usage, to_cbor_unchecked};
+use devts_store::{At, Machine};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

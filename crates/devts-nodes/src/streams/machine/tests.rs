@@ -1,12 +1,12 @@
 //! Tests the state machine and a mirror of it against an unbounded list, and the stored samples.
 
 use super::{Command, History, Operation};
-use crate::store::{At, Machine};
 use crate::streams::cursor::Cursor;
 use crate::streams::mirror::{Mirror, Reader, Step};
 use crate::streams::retention::Retention;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor;
+use devts_store::{At, Machine};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;

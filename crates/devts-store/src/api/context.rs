@@ -1,0 +1,59 @@
+//! Implements the server's type-erased view of its node for the real `Context` and `NodeHandle`.
+
+use super::node::Store;
+use crate::machine::Machine;
+use crate::raft::message::Packet;
+use crate::server::context::{
+    AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Outgoing, Periodic, TooLarge,
+};
+use devts::errors::{SendError, TurnError};
+use devts::{Context, NodeHandle, NodeId};
+use futures_util::future::BoxFuture;
+use std::time::Duration;
+
+impl<M: Machine> ErasedContext for Context<Store<M>> {
+    fn from(&self) -> NodeId {
+        Context::from(self)
+    }
+
+    fn random(&mut self) -> u64 {
+        Context::random(self)
+    }
+
+    fn handle(&self) -> Handle {
+        Handle::new(Context::handle(self))
+    }
+
+    fn send(&mut self, to: NodeId, message: Outgoing) {
+        match message {
+            Outgoing::Hello(hello) => _ = Context::send(self, to, hello),
+            Outgoing::ProposalPosition(position) => _ = Context::send(self, to, position),
+            Outgoing::ClientRequest(request) => _ = Context::send(self, to, request),
+        }
+    }
+
+    fn send_packet(&mut self, to: NodeId, packet: Packet) -> Result<(), TooLarge> {
+        match Context::send(self, to, packet) {
+            Err(SendError::TooLarge { len, max, .. }) => Err(TooLarge { len, max }),
+            _ => Ok(()),
+        }
+    }
+
+    fn every(&self, period: Duration, mut turn: Periodic) {
+        Context::every(self, period, move |store, cx| turn(store.server(), cx));
+    }
+
+    fn then_boxed(&self, future: BoxFuture<'static, Callback<()>>) {
+        self.then(future, |store, cx, turn| turn(store.server(), cx));
+    }
+
+    fn unblock_boxed(&self, work: Box<dyn FnOnce() -> AnyValue + Send>) -> BoxFuture<'static, AnyValue> {
+        Box::pin(self.unblock(work))
+    }
+}
+
+impl<M: Machine> ErasedHandle for NodeHandle<Store<M>> {
+    fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>> {
+        Box::pin(self.with(move |store, cx| turn(store.server(), cx)))
+    }
+}

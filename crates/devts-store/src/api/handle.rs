@@ -1,0 +1,471 @@
+//! `StoreHandle`: reads, writes and commands from any task.
+
+use super::lease_builder::LeaseBuilder;
+use super::node::Store;
+use crate::client::Client;
+use crate::error::StoreError;
+use crate::lease::LeaseClient;
+use crate::machine::Machine;
+use crate::machine::erased::downcast_state;
+use crate::machine::format::encode_checked;
+use crate::server::context::Handle;
+use crate::storage::map::{Precondition, Versioned, Write};
+use crate::support::hash::hash_bytes;
+use crate::waiters::watchers::Change;
+use bytes::Bytes;
+use devts::{Feed, NodeHandle};
+use std::any::Any;
+use std::future::IntoFuture;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::time::Duration;
+
+/// A handle to a [`Store`] node, for use from any task. Cheap to clone.
+///
+/// Calls work on any node of the store. They are forwarded to the leader, retried while that is safe, and
+/// time out after 10 s. See the [module documentation](crate::store) for an overview.
+#[derive(Debug)]
+pub struct StoreHandle<M: Machine = ()> {
+    node: NodeHandle<Store<M>>,
+    client: Client,
+}
+
+impl<M: Machine> Clone for StoreHandle<M> {
+    fn clone(&self) -> StoreHandle<M> {
+        StoreHandle { node: self.node.clone(), client: self.client.clone() }
+    }
+}
+
+impl<M: Machine> From<NodeHandle<Store<M>>> for StoreHandle<M> {
+    fn from(node: NodeHandle<Store<M>>) -> StoreHandle<M> {
+        let client = Client::new(Handle::new(node.clone()));
+        StoreHandle { node, client }
+    }
+}
+
+impl<M: Machine> StoreHandle<M> {
+    /// Returns the underlying node handle, which can list the members and stop the node.
+    pub fn node(&self) -> &NodeHandle<Store<M>> {
+        &self.node
+    }
+
+    /// Sets the value of a key. Awaiting the result performs the write and returns the key's new version.
+    ///
+    /// When the write completes, it is committed and durable on a quorum. Use [`Put::if_version`] for a
+    /// compare-and-swap.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// let version = store.put("limits/api", "100").await?;
+    ///
+    /// // Fails with `StoreError::Changed` if the key was written in the meantime.
+    /// store.put("limits/api", "200").if_version(version).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// After [`StoreError::Unknown`] or [`StoreError::Stopped`], the write may have been applied, or may
+    /// still be applied later. After any other error it was not applied:
+    ///
+    /// - [`StoreError::Changed`] if the condition of [`Put::if_version`] does not hold.
+    /// - [`StoreError::NoMajority`] if there was no leader with a quorum before the timeout.
+    /// - [`StoreError::Busy`] if too many writes were in flight until the timeout.
+    /// - [`StoreError::Full`] or [`StoreError::StorageFull`] if the map or the leader's disk is full.
+    /// - [`StoreError::Invalid`] if the key exceeds 1 KiB or starts with a NUL character, or the value
+    ///   exceeds 1 MiB.
+    /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops its retries, but does not revoke a write that has already been sent to the
+    /// leader. Treat a cancelled write like [`StoreError::Unknown`]: it is applied at most once, possibly
+    /// after the future was dropped. To retry it safely, use [`Put::if_version`].
+    pub fn put(&self, key: impl Into<String>, value: impl AsRef<[u8]>) -> Put<M> {
+        self.write(key.into(), Some(Bytes::copy_from_slice(value.as_ref())))
+    }
+
+    /// Deletes a key. Awaiting the result performs the write and returns its version.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::put`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`StoreHandle::put`].
+    pub fn delete(&self, key: impl Into<String>) -> Put<M> {
+        self.write(key.into(), None)
+    }
+
+    fn write(&self, key: String, value: Option<Bytes>) -> Put<M> {
+        Put {
+            client: self.client.clone(),
+            write: Write { key, value, precondition: Precondition::Always },
+            machine: PhantomData,
+        }
+    }
+
+    /// Returns the value and the version of a key.
+    ///
+    /// The read is linearizable: it reflects every write that completed, on any node, before this call
+    /// started.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// if let Some(limit) = store.get("limits/api").await? {
+    ///     println!("{:?} at version {}", limit.value, limit.version);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`StoreError::NoMajority`] if no leader had a quorum, or this node did not catch up, before the
+    ///   timeout.
+    /// - [`StoreError::Busy`] if too many calls were in flight until the timeout.
+    /// - [`StoreError::StorageFull`] if this node cannot catch up because its disk is full.
+    /// - [`StoreError::Stopped`] if the node is stopping.
+    /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, StoreError> {
+        self.client.get(key).await
+    }
+
+    /// Returns all entries whose key starts with `prefix`, sorted by key. The read is linearizable.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, StoreError> {
+        self.client.scan(prefix).await
+    }
+
+    /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
+    /// prefix.
+    ///
+    /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
+    /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is
+    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// use devts::FeedItem;
+    ///
+    /// let (limits, mut changes) = store.watch("limits/").await?;
+    /// println!("{} limits are set", limits.len());
+    /// while let Some(next) = changes.next().await {
+    ///     if let FeedItem::Item(change) = next {
+    ///         println!("{} is now {:?}", change.key, change.value);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Dropping the future or the stream unsubscribes.
+    pub async fn watch(&self, prefix: &str) -> Result<(Vec<(String, Versioned)>, Feed<Change>), StoreError> {
+        self.client.watch(prefix).await
+    }
+
+    /// Returns a builder for the lease with this name. At most one node holds a lease at a time.
+    ///
+    /// The node does not compete for the lease until work is started with [`LeaseBuilder::spawn`], or through
+    /// [`LeaseBuilder::schedule`].
+    pub fn lease(&self, name: &str) -> LeaseBuilder<M> {
+        LeaseBuilder::new(LeaseClient::new(self.client.clone(), name))
+    }
+
+    /// Applies a command to the state machine, and returns its reply.
+    ///
+    /// When this returns `Ok`, the command is committed, durable on a quorum, and has been applied exactly
+    /// once. It is resent after a leader change only if it is certain not to have been applied.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::{At, Machine, StoreHandle};
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Counter(u64);
+    ///
+    /// impl Machine for Counter {
+    ///     const NAME: &'static str = "counter";
+    ///     type Command = u64;
+    ///     type Reply = u64;
+    ///
+    ///     fn apply(&mut self, amount: u64, _at: &mut At) -> u64 {
+    ///         self.0 += amount;
+    ///         self.0
+    ///     }
+    /// }
+    ///
+    /// # async fn example(counter: StoreHandle<Counter>) -> devts::Result {
+    /// let visits = counter.apply(1).await?;
+    /// assert!(counter.read(|counter| counter.0).await? >= visits);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// After [`StoreError::Unknown`] or [`StoreError::Stopped`], the command may have been applied, or may
+    /// still be applied later. After any other error it was not applied:
+    ///
+    /// - [`StoreError::NoMajority`] or [`StoreError::Busy`] if there was no quorum, or no capacity, before
+    ///   the timeout.
+    /// - [`StoreError::NotYet`] or [`StoreError::Unresponsive`] if another node cannot decode the command, or
+    ///   did not confirm that it can.
+    /// - [`StoreError::Full`] if the state exceeds [`Machine::MAX_BYTES`].
+    /// - [`StoreError::StorageFull`] if the disk of this node or of the leader is full.
+    /// - [`StoreError::Invalid`] if the command exceeds 1 MiB or cannot be encoded, or the state cannot be
+    ///   stored.
+    /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not revoke a command that the node has already queued or sent. Treat a
+    /// cancelled call like [`StoreError::Unknown`]: the command is applied at most once, possibly after the
+    /// future was dropped, and its reply is lost. Calling `apply` again submits a second command, so retry
+    /// only if the command is idempotent, for example because it carries a request id that the state machine
+    /// remembers.
+    pub async fn apply(&self, command: M::Command) -> Result<M::Reply, StoreError> {
+        let makes_room = M::makes_room(&command);
+        let encoded = encode_checked(&command);
+        drop(command);
+        let reply: Box<dyn Any> = self.client.apply(M::NAME, encoded, makes_room).await?;
+        Ok(*reply.downcast().expect("the node runs a machine of this type"))
+    }
+
+    /// Returns the time of the store: the [`At::time`](crate::At::time) that a command would get if
+    /// this node issued it now.
+    ///
+    /// Compare deadlines in a state machine with this time, because the wall clock of this node may be wrong.
+    /// The call contacts no other node.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::StoreHandle;
+    /// # async fn example(store: StoreHandle, due: std::time::Duration) -> devts::Result {
+    /// let remaining = due.saturating_sub(store.time().await?);
+    /// store.node().sleep(remaining).await;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn time(&self) -> Result<Duration, StoreError> {
+        self.client.time().await
+    }
+
+    /// Returns a number that identifies the store and its history. It is never 0.
+    ///
+    /// It is the same on all nodes, also after they have been replaced one by one. It changes when the store
+    /// is restored, recovered or created again, so [log indexes](crate::At::index) belong to one
+    /// history only if their ids are equal. The call contacts no other node.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn id(&self) -> Result<u64, StoreError> {
+        self.client.store_id().await
+    }
+
+    /// Lets this node create an empty store although it has joined with
+    /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may or may not take effect.
+    pub async fn allow_bootstrap(&self) -> Result<(), StoreError> {
+        Ok(self.node.with(|store, _| store.server().allow_bootstrap()).await?)
+    }
+
+    /// Runs a closure on the state machine, and returns its result.
+    ///
+    /// The read is linearizable: the state includes every command that completed, on any node, before this
+    /// call started. The closure blocks the node while it runs, so keep it short. See [`StoreHandle::apply`]
+    /// for an example.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::get`]. If the closure panics, this returns [`StoreError::Panicked`] and the
+    /// node keeps running.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If the future is dropped, the closure may or may not have run.
+    pub async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&M) -> T + Send + 'static,
+    {
+        self.client.read(move |state| read(downcast_state(state))).await
+    }
+
+    /// Runs a closure on this node's replica of the state machine, without contacting the leader.
+    ///
+    /// The state includes every command that has returned a reply on this node, and never goes backwards. It
+    /// may be missing recent commands from other nodes.
+    ///
+    /// # Errors
+    ///
+    /// - [`StoreError::NoMajority`] if this node has no state before the timeout, such as before the store is
+    ///   bootstrapped.
+    /// - [`StoreError::StorageFull`] if it has none because its disk is full.
+    /// - [`StoreError::Panicked`] if the closure panics.
+    /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`StoreHandle::read`].
+    pub async fn read_local<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&M) -> T + Send + 'static,
+    {
+        self.client.read_local(move |state| read(downcast_state(state))).await
+    }
+
+    /// Streams a value derived from this node's replica of the state machine: the current value, then each
+    /// change.
+    ///
+    /// Intermediate values may be skipped when commands arrive quickly, but the latest value is always
+    /// delivered. The closure runs after every batch of commands and blocks the node, so keep it short. If it
+    /// panics later, the stream ends. For many observers, use [`StoreHandle::observe_key`].
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Dropping the future or the stream unsubscribes.
+    pub async fn observe<T, F>(&self, project: F) -> Result<Feed<T>, StoreError>
+    where
+        T: Clone + PartialEq + Send + 'static,
+        F: Fn(&M) -> T + Send + 'static,
+    {
+        self.client.observe(None, move |state| project(downcast_state(state))).await
+    }
+
+    /// Like [`StoreHandle::observe`], for a value that depends only on the part of the state with this key.
+    ///
+    /// The closure does not run after commands that [mark](crate::At::mark_changed) only other keys as
+    /// changed. The cost of a command is then independent of how many other keys are observed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::{At, Machine, StoreHandle};
+    /// # use std::collections::BTreeMap;
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Likes(BTreeMap<String, u64>);
+    ///
+    /// impl Machine for Likes {
+    ///     const NAME: &'static str = "likes";
+    ///     type Command = String;
+    ///     type Reply = ();
+    ///
+    ///     fn apply(&mut self, post: String, at: &mut At) {
+    ///         at.mark_changed(&post);
+    ///         *self.0.entry(post).or_default() += 1;
+    ///     }
+    /// }
+    ///
+    /// # async fn example(likes: StoreHandle<Likes>) -> devts::Result {
+    /// let mut counts = likes.observe_key("post/7", |likes| likes.0.get("post/7").copied()).await?;
+    /// while let Some(count) = counts.next().await {
+    ///     println!("{count:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`StoreHandle::observe`].
+    pub async fn observe_key<T, F>(&self, key: &str, project: F) -> Result<Feed<T>, StoreError>
+    where
+        T: Clone + PartialEq + Send + 'static,
+        F: Fn(&M) -> T + Send + 'static,
+    {
+        let scope = Some(hash_bytes(key.as_bytes()));
+        self.client.observe(scope, move |state| project(downcast_state(state))).await
+    }
+}
+
+/// A write that is performed when it is awaited. Created by [`StoreHandle::put`] and [`StoreHandle::delete`].
+#[must_use = "a write does nothing until it is awaited"]
+#[derive(Clone, Debug)]
+pub struct Put<M: Machine = ()> {
+    client: Client,
+    write: Write,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: Machine> Put<M> {
+    /// Makes the write a compare-and-swap: it is applied only if the key has this
+    /// [version](Versioned::version), and fails with [`StoreError::Changed`] otherwise. Version 0 means that
+    /// the key must not exist.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// use devts_store::StoreError;
+    ///
+    /// match store.put("users/ada", "ada@example.com").if_version(0).await {
+    ///     Ok(_) => println!("registered"),
+    ///     Err(StoreError::Changed { .. }) => println!("the name is taken"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn if_version(mut self, version: u64) -> Put<M> {
+        self.write.precondition = Precondition::Version(version);
+        self
+    }
+}
+
+impl<M: Machine> IntoFuture for Put<M> {
+    type Output = Result<u64, StoreError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.client.put(self.write)
+    }
+}

@@ -1,0 +1,162 @@
+//! `StoreError`: why a call failed, and whether it may have taken effect.
+
+use crate::raft::message::Refusal;
+use crate::storage::map::Versioned;
+use devts::NodeId;
+use devts::errors::TurnError;
+use std::fmt;
+
+/// An error from a store operation.
+///
+/// After [`StoreError::Unknown`] and [`StoreError::Stopped`], a write may have been applied. After every
+/// other error it was not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// No quorum was available before the timeout. The store needs more than half of its voters, and all
+    /// expected nodes for its first start.
+    NoMajority,
+    /// The outcome is unknown, because the response was lost. The write may have been applied, or may still
+    /// be applied.
+    ///
+    /// Retry a write only with [`if_version`](super::Put::if_version), so that it is applied at most once.
+    /// Reading the key does not always reveal the outcome, because a later write may have replaced it.
+    ///
+    /// Retry a command of a [`Machine`](super::Machine) only if it is idempotent, for example because it
+    /// carries a request id that the state machine remembers.
+    Unknown,
+    /// The key does not have the version that was passed to [`if_version`](super::Put::if_version).
+    Changed {
+        /// The current value and version of the key, or `None` if it does not exist.
+        now: Option<Versioned>,
+    },
+    /// The lease has expired or was released, and another node may hold it.
+    LeaseLost,
+    /// The leader's disk is full. For a read or a command, it can also be this node's disk.
+    StorageFull,
+    /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
+    /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.
+    Full,
+    /// Too many other calls were in flight until the timeout. The call can be retried.
+    Busy,
+    /// The key, value, command or state cannot be stored.
+    Invalid {
+        /// The reason.
+        text: &'static str,
+    },
+    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The
+    /// command was not applied.
+    NotYet {
+        /// The node to upgrade first.
+        node: NodeId,
+    },
+    /// The node is stopping or has stopped. A write may have been applied.
+    Stopped,
+    /// The call was awaited in one of the node's own turns, which would deadlock. Use a task instead, for
+    /// example with [`devts::Context::then`].
+    InTurn,
+    /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be
+    /// paused or overloaded. The command was not applied and can be retried.
+    Unresponsive {
+        /// The node that did not respond.
+        node: NodeId,
+    },
+    /// The closure of a read panicked. The store is unaffected.
+    Panicked {
+        /// The panic's message.
+        message: String,
+    },
+}
+
+impl StoreError {
+    /// Returns the error for a call that was still being refused at its deadline.
+    pub(crate) fn of(refused: Refusal) -> StoreError {
+        match refused {
+            Refusal::NotLeader => StoreError::NoMajority,
+            Refusal::StorageFull => StoreError::StorageFull,
+            Refusal::Full => StoreError::Full,
+            Refusal::Busy => StoreError::Busy,
+        }
+    }
+}
+
+/// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
+/// it in errors without a code, so it must never change.
+pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            StoreError::NoMajority => {
+                "the store has no quorum, so nothing has happened. More than half of its voters must be \
+                 running and connected, and all expected nodes for the first start. The nodes' logs name the \
+                 missing ones: start them again"
+            }
+            StoreError::Unknown => {
+                "the response was lost, so the write may have been applied or may still be: retry a `put` \
+                 only with `if_version`, and a command only if it is idempotent"
+            }
+            StoreError::Changed { now: Some(now) } => {
+                return write!(f, "version conflict: the key now has version {}; read it again", now.version);
+            }
+            StoreError::Changed { now: None } => "version conflict: the key does not exist; read it again",
+            StoreError::LeaseLost => "the lease was lost, and another node may hold it: stop the work",
+            StoreError::StorageFull => {
+                "a disk of the store is full, so nothing has happened: free up space on the node that logs \
+                 the full disk"
+            }
+            StoreError::Full => {
+                "the store is full, so nothing has happened: the limits are 8 MiB for the map, 7 MiB for \
+                 leases, and `MAX_BYTES` for a state machine"
+            }
+            StoreError::Busy => {
+                "too many writes are in flight, so nothing has happened: retry with fewer concurrent writes, \
+                 or check for a slow disk or network"
+            }
+            StoreError::Invalid { text } => return write!(f, "{text}; {NOT_APPLIED_PHRASE}"),
+            StoreError::NotYet { node } => {
+                return write!(
+                    f,
+                    "node {node} does not know this command, so {NOT_APPLIED_PHRASE}: upgrade it first"
+                );
+            }
+            StoreError::Unresponsive { node } => {
+                return write!(
+                    f,
+                    "node {node} did not respond, so {NOT_APPLIED_PHRASE}: retry, and check whether it is \
+                     paused or overloaded"
+                );
+            }
+            StoreError::Panicked { message } => return write!(f, "the read closure panicked: {message}"),
+            StoreError::Stopped => "the store's node has stopped",
+            StoreError::InTurn => {
+                "cannot await the store in a turn of its own node, which would deadlock: use a task, for \
+                 example with `Context::then`"
+            }
+        })
+    }
+}
+
+impl std::error::Error for StoreError {}
+
+impl From<TurnError> for StoreError {
+    fn from(error: TurnError) -> StoreError {
+        match error {
+            TurnError::Deadlock => StoreError::InTurn,
+            _ => StoreError::Stopped,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NOT_APPLIED_PHRASE, StoreError};
+
+    #[test]
+    fn only_definite_failures_contain_the_not_applied_phrase() {
+        use StoreError::{Busy, Full, Invalid, NoMajority, Stopped, StorageFull, Unknown};
+        let has_phrase = |error: &StoreError| error.to_string().contains(NOT_APPLIED_PHRASE);
+        assert!([NoMajority, StorageFull, Full, Busy, Invalid { text: "" }].iter().all(has_phrase));
+        assert!(![Unknown, Stopped].iter().any(has_phrase));
+    }
+}

@@ -1,0 +1,11 @@
+//! What `devts-nodes` needs beyond the public API: shared helpers, and the requests and files of its backups.
+//!
+//! These items may change in any release, so `devts-nodes` depends on an exact version of this crate.
+
+pub use crate::api::node::store_in_process;
+pub use crate::remote::stale_backup;
+pub use crate::server::restore::replace::{Condition, Replace, Upload};
+pub use crate::server::restore::survey::{Survey, SurveyRequest};
+pub use crate::status::{status_rank, status_within};
+pub use crate::storage::archive::{Archive, KV, Section};
+pub use crate::support::{attempt, feed, hash, limits, network, remote, stamp, sync};

@@ -1,0 +1,144 @@
+//! The scheduled jobs that have been spawned on this node, grouped by lease.
+//!
+//! Each spawned schedule competes for its lease in its own task, but only one task can win. The winner
+//! therefore runs the jobs of all schedules in its group.
+
+use super::ownership::Ownership;
+use crate::cron::schedule::{CronSchedule, Due};
+use crate::support::attempt::TimeLimits;
+use crate::support::sync::lock;
+use devts::Result;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+/// With [`Missed::Skip`], a run is skipped if it is more than this many seconds late, for example after a
+/// suspend.
+const LATE: u64 = 60;
+
+/// The policy for due times that passed while no node held the lease, or while an earlier run was in
+/// progress.
+///
+/// Times that do not run are recorded as [`RunOutcome::Skipped`](crate::RunOutcome::Skipped).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Missed {
+    /// Run only the most recent missed time, immediately.
+    #[default]
+    Newest,
+    /// Run every missed time, oldest first.
+    All,
+    /// Skip all missed times. A run is also skipped if it would start more than a minute late, for example
+    /// after a suspend.
+    Skip,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JobOptions {
+    pub(crate) missed: Missed,
+    pub(crate) limits: TimeLimits,
+    pub(crate) retries: u32,
+    pub(crate) retry_delay: Duration,
+}
+
+/// Starts one attempt of a job, under the ownership of whichever task has won the lease.
+pub(crate) type JobWork = Box<dyn Fn(Arc<Ownership>, Due) -> BoxFuture<'static, Result> + Send>;
+
+/// A spawned schedule.
+pub(crate) struct ScheduledJob {
+    pub(crate) cron: CronSchedule,
+    pub(crate) options: JobOptions,
+    /// The mutex is only here to make the user's closure `Sync`.
+    work: Mutex<JobWork>,
+    cancelled: Shared<oneshot::Receiver<()>>,
+}
+
+impl ScheduledJob {
+    /// Creates a job, which is cancelled when the returned sender is dropped.
+    pub(crate) fn new(
+        cron: CronSchedule,
+        options: JobOptions,
+        work: JobWork,
+    ) -> (Arc<ScheduledJob>, oneshot::Sender<()>) {
+        let (alive, cancelled) = oneshot::channel();
+        let job = ScheduledJob { cron, options, work: Mutex::new(work), cancelled: cancelled.shared() };
+        (Arc::new(job), alive)
+    }
+
+    pub(crate) fn start(&self, ownership: Arc<Ownership>, due: Due) -> BoxFuture<'static, Result> {
+        lock(&self.work)(ownership, due)
+    }
+
+    pub(crate) async fn cancelled(&self) {
+        _ = self.cancelled.clone().await;
+    }
+
+    /// Returns the first due time after `cursor` that this job's [`Missed`] policy does not skip.
+    /// `idle_since` is when the job last became able to run.
+    pub(crate) fn next_run(&self, cursor: u64, idle_since: u64, now: u64) -> Option<u64> {
+        let after = |secs| self.cron.after(secs).map(|due| due.secs());
+        match self.options.missed {
+            Missed::All => after(cursor),
+            Missed::Newest => match after(cursor)? {
+                next if next < now => Some(self.cron.until(now).map_or(next, |due| due.secs().max(next))),
+                next => Some(next),
+            },
+            Missed::Skip => match after(cursor.max(idle_since))? {
+                next if now > next + LATE => after(now),
+                next => Some(next),
+            },
+        }
+    }
+}
+
+/// The jobs of one lease on this node, in the order in which they were registered.
+pub(crate) struct JobGroup {
+    jobs: Mutex<Vec<Weak<ScheduledJob>>>,
+    /// See [`ScheduledJobs::attempts`].
+    pub(crate) attempts: Weak<()>,
+}
+
+impl JobGroup {
+    /// Returns the jobs that have not been cancelled.
+    pub(crate) fn jobs(&self) -> Vec<Arc<ScheduledJob>> {
+        let mut jobs = lock(&self.jobs);
+        jobs.retain(|job| job.strong_count() > 0);
+        let alive = jobs.iter().filter_map(Weak::upgrade);
+        alive.filter(|job| job.cancelled.clone().now_or_never().is_none()).collect()
+    }
+}
+
+/// The state that a store's node keeps for schedules.
+#[derive(Default)]
+pub(crate) struct ScheduledJobs {
+    groups: BTreeMap<String, Weak<JobGroup>>,
+    /// Each attempt on this node holds a strong reference until its outcome is recorded.
+    attempts: Arc<()>,
+}
+
+impl ScheduledJobs {
+    pub(crate) fn register(&mut self, name: String, job: &Arc<ScheduledJob>) -> Arc<JobGroup> {
+        self.groups.retain(|_, group| group.strong_count() > 0);
+        let known = self.groups.get(&name).and_then(Weak::upgrade);
+        let group = known.unwrap_or_else(|| {
+            Arc::new(JobGroup { jobs: Mutex::default(), attempts: Arc::downgrade(&self.attempts) })
+        });
+        lock(&group.jobs).push(Arc::downgrade(job));
+        self.groups.insert(name, Arc::downgrade(&group));
+        group
+    }
+
+    /// Returns whether a scheduled job is running on this node.
+    pub(crate) fn is_running(&self) -> bool {
+        Arc::strong_count(&self.attempts) > 1
+    }
+}
+
+impl fmt::Debug for ScheduledJobs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScheduledJobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
+    }
+}

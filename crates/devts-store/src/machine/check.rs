@@ -1,0 +1,186 @@
+//! `Check`: a linearizability checker for simulation tests. The Raft log supplies the order to verify, so no
+//! search is needed.
+
+use super::Machine;
+use super::digest::Digest;
+use super::erased::{AnyReply, downcast_state};
+use super::replay::{DecodedMachine, Effects, Input};
+use super::timers::PendingTimers;
+use crate::error::StoreError;
+use crate::support::hash::{hash_bytes, hash_words};
+use crate::support::sync::lock;
+use devts::codecs::Cbor;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// A linearizability checker for a state machine in a simulated cluster.
+///
+/// Give it to every node with [`Store::check`](crate::Store::check). Clones share their state. It
+/// verifies that:
+///
+/// - After each command, every node has the same state, reply and pending timers as a reference instance,
+///   even across restarts. So no timer is lost, and none fires twice.
+/// - Each command is applied at most once, and never after an error that says it was not applied.
+/// - A command or read that starts after another one has completed is ordered after it.
+///
+/// # Examples
+///
+/// ```
+/// use devts::sim::{Faults, Sim, seeds};
+/// use devts_store::{Check, Machine, Store};
+///
+/// fn is_linearizable<M: Machine>(sim: &mut Sim<Store<M>>) {
+///     let check = Check::<M>::default();
+///     let seen = check.clone();
+///     sim.joining(3, move |place| {
+///         let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
+///         devts::join(place.seeds(), Store::on(disk).machine::<M>().check(&seen)).expect(3)
+///     });
+///     sim.faults(Faults::all());
+///     sim.always("the machine is linearizable", move || check.verdict());
+/// }
+/// ```
+#[derive(Debug, Default)]
+pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
+
+#[derive(Debug, Default)]
+struct Record<M> {
+    /// The reference instance. It applies each command when the first node does.
+    model: M,
+    model_timers: PendingTimers,
+    /// A hash of the state, the timers and the reply after each command, by its index.
+    results: BTreeMap<u64, u64>,
+    /// For each command id, the highest index that any caller had seen when the call started.
+    seen_at_start: BTreeMap<u64, u64>,
+    /// The log index of each applied command, by id.
+    applied_at: BTreeMap<u64, u64>,
+    /// Calls that failed and were definitely not applied.
+    definitely_failed: BTreeSet<u64>,
+    /// The highest index that any caller has seen.
+    highest_seen: u64,
+    violation: Option<String>,
+}
+
+impl<M: Machine> Clone for Check<M> {
+    fn clone(&self) -> Check<M> {
+        Check(self.0.clone())
+    }
+}
+
+impl<M: Machine> Record<M> {
+    fn verify(&mut self, holds: bool, text: impl FnOnce() -> String) {
+        if !holds {
+            self.violation.get_or_insert_with(text);
+        }
+    }
+}
+
+impl<M: Machine> Check<M> {
+    /// Returns `Ok` if no violation has been observed so far.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the first violation.
+    pub fn verdict(&self) -> Result<(), String> {
+        self.lock().violation.clone().map_or(Ok(()), Err)
+    }
+
+    /// Returns the number of timers that are pending after the last command that any node has applied.
+    ///
+    /// Use it with `Sim::eventually` to check that all timers fire.
+    pub fn pending_timers(&self) -> usize {
+        self.lock().model_timers.len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Record<M>> {
+        lock(&self.0)
+    }
+}
+
+/// The observations that a node reports to a [`Check`].
+pub(crate) trait Verifier: Send + Sync {
+    /// The node has detected a violation itself.
+    fn fail(&self, text: &str);
+    /// The highest log index that any caller has seen.
+    fn highest_seen(&self) -> u64;
+    /// A caller submits the command with this id.
+    fn call_started(&self, id: u64);
+    /// The node has applied a command or a tick.
+    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply);
+    /// A caller has received its reply, or this error.
+    fn call_ended(&self, id: u64, error: Option<&StoreError>);
+    /// A read that started when `highest_seen` was the highest index seen has observed the state at `index`.
+    fn read(&self, highest_seen: u64, index: u64);
+}
+
+impl<M: Machine> Verifier for Check<M> {
+    fn fail(&self, text: &str) {
+        self.lock().verify(false, || text.into());
+    }
+
+    fn highest_seen(&self) -> u64 {
+        self.lock().highest_seen
+    }
+
+    fn call_started(&self, id: u64) {
+        let mut record = self.lock();
+        let highest_seen = record.highest_seen;
+        record.seen_at_start.insert(id, highest_seen);
+    }
+
+    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply) {
+        let Input { id, index, .. } = *input;
+        let mut record = self.lock();
+        let result = result(downcast_state::<M>(&*machine.state), &machine.timers, reply);
+        if !record.results.contains_key(&index) {
+            let Record { model, model_timers, .. } = &mut *record;
+            let Ok(Effects { reply, .. }) = input.apply_to(model, model_timers) else { return };
+            let expected = self::result(model, model_timers, &*reply);
+            record.results.insert(index, expected);
+            let seen_at_start = record.seen_at_start.get(&id).copied();
+            let earlier = record.applied_at.insert(id, index);
+            record
+                .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
+            record.verify(seen_at_start < Some(index), || {
+                format!(
+                    "command {index} is ordered before index {seen_at_start:?}, which completed before it started"
+                )
+            });
+            let has_failed = record.definitely_failed.contains(&id);
+            record.verify(!has_failed, || {
+                format!("command {index} was applied after it had definitely failed")
+            });
+        }
+        let is_same = record.results[&index] == result;
+        record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
+    }
+
+    fn call_ended(&self, id: u64, error: Option<&StoreError>) {
+        let mut record = self.lock();
+        let index = record.applied_at.get(&id).copied();
+        match error {
+            None => record.highest_seen = record.highest_seen.max(index.unwrap_or_default()),
+            Some(StoreError::Unknown | StoreError::Stopped) => {}
+            Some(error) => {
+                record.definitely_failed.insert(id);
+                record.verify(index.is_none(), || {
+                    format!("command {index:?} was applied, but its caller got a definite failure: {error}")
+                });
+            }
+        }
+    }
+
+    fn read(&self, highest_seen: u64, index: u64) {
+        let mut record = self.lock();
+        record.highest_seen = record.highest_seen.max(index);
+        record.verify(highest_seen <= index, || {
+            format!("stale read: it saw index {index} after {highest_seen} had completed")
+        });
+    }
+}
+
+fn result<M: Machine>(state: &M, timers: &PendingTimers, reply: &dyn AnyReply) -> u64 {
+    let state = postcard::to_allocvec(&Cbor(state)).unwrap_or_default();
+    let timers = timers.extend_digest(Digest::default()).content;
+    hash_words(&[hash_bytes(&state), timers, hash_bytes(format!("{reply:?}").as_bytes())])
+}

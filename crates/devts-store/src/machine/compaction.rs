@@ -1,0 +1,205 @@
+//! Decides when to compact: when to fold the stored commands into a new stored state.
+//!
+//! A compaction also measures the size of the state, and produces the digest that nodes compare.
+
+use super::digest::Sample;
+use super::replay::{DecodedMachine, EncodedState};
+use crate::error::StoreError;
+use crate::storage::encoded::EncodedMachine;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The minimum size of the stored commands that justifies a compaction.
+const MIN_COMMAND_BYTES: usize = 1 << 20;
+/// The size of state that turns encode per sample, on average. A state of three times this size is encoded
+/// for every third sample, and the other samples come from a replay on another thread.
+const ROUTINE_LEN: usize = 2 << 20;
+/// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
+const EXCEPTIONAL_LEN: usize = 32 << 20;
+/// All nodes sample the state after the first command of each such period, by the commands' timestamps.
+const PERIOD: Duration = Duration::from_secs(60);
+/// The period doubles when the state reaches twice this size, and again with each further doubling.
+const LARGE_STATE: usize = 16 << 20;
+/// The minimum interval between two samples. After a restart, a node may apply many minutes' worth of
+/// commands at once.
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of samples that are kept for comparison with lagging nodes.
+const SAMPLES: usize = 64;
+
+/// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.
+struct Sampling {
+    index: u64,
+    /// The encoding of the running state after that command, unless the state is too large.
+    served: Option<EncodedState>,
+}
+
+/// The compaction schedule of a state. It is reset when the state is replaced.
+#[derive(Default)]
+pub(crate) struct Compaction {
+    max_bytes: usize,
+    /// The last index that the previous compaction covered, and whether that compaction failed.
+    last_index: u64,
+    has_failed: bool,
+    /// The earliest time for the next compaction after a failure.
+    retry_at: Duration,
+    planned: Option<Sampling>,
+    next_sample: Duration,
+    /// The number of samples since the running state was last encoded. Replays agree with each other even if
+    /// they all differ from the running state, so they alone would never reveal a field that is not
+    /// serialized.
+    replayed_samples: usize,
+    /// The last command, and when to sample the state after it if no other command follows.
+    idle: (u64, Option<Duration>),
+    /// The last samples with the indexes of their commands, newest first.
+    samples: VecDeque<(u64, Sample)>,
+}
+
+fn period(encoded: &EncodedMachine) -> Duration {
+    PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
+}
+
+/// Estimates the encoded size of the running state.
+fn running_len(encoded: &EncodedMachine) -> usize {
+    encoded.state_len() + encoded.commands_len()
+}
+
+/// Returns whether the running state is small enough for a turn to encode it occasionally.
+pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
+    running_len(encoded) <= EXCEPTIONAL_LEN
+}
+
+/// A compaction to start.
+pub(crate) struct NextCompaction {
+    /// The last command to fold into the state.
+    pub(crate) index: u64,
+    pub(crate) served: Option<EncodedState>,
+    pub(crate) takes_sample: bool,
+}
+
+impl Compaction {
+    pub(crate) fn new(max_bytes: usize) -> Compaction {
+        Compaction { max_bytes, ..Compaction::default() }
+    }
+
+    /// Returns the compaction that is due, if any.
+    pub(crate) fn next(
+        &mut self,
+        running: &DecodedMachine,
+        encoded: &EncodedMachine,
+        now: Duration,
+    ) -> Option<NextCompaction> {
+        self.plan_if_idle(running, encoded, now);
+        match self.planned.take() {
+            Some(Sampling { index, served }) => Some(NextCompaction { index, served, takes_sample: true }),
+            None if self.is_due(encoded, now) => {
+                Some(NextCompaction { index: encoded.last(), served: None, takes_sample: false })
+            }
+            None => None,
+        }
+    }
+
+    pub(super) fn succeeded(&mut self, index: u64, sample: Option<Sample>) {
+        self.last_index = index;
+        self.has_failed = false;
+        if let Some(sample) = sample {
+            self.samples.truncate(SAMPLES - 1);
+            self.samples.push_front((index, sample));
+        }
+    }
+
+    /// Backs off, so that failing compactions use at most a tenth of a thread.
+    pub(crate) fn failed(&mut self, index: u64, started: Duration, now: Duration) {
+        self.last_index = index;
+        self.has_failed = true;
+        self.retry_at = now + 9 * (now - started);
+    }
+
+    /// Returns the index of the command after which the newest sample was taken.
+    pub(crate) fn last_sampled(&self) -> Option<u64> {
+        self.samples.front().map(|(index, _)| *index)
+    }
+
+    /// Returns the sample of the state after this command, if this node has taken one.
+    pub(crate) fn sample(&self, index: u64) -> Option<Sample> {
+        self.samples.iter().find(|(at, _)| *at == index).map(|(_, sample)| *sample)
+    }
+
+    /// Plans a sample if the last command has moved the time from `before` into a new period.
+    pub(crate) fn applied(
+        &mut self,
+        before: Duration,
+        running: &DecodedMachine,
+        encoded: &EncodedMachine,
+        has_diverged: bool,
+        now: impl Fn() -> Duration,
+    ) {
+        let period = period(encoded).as_secs();
+        if running.time.as_secs() / period > before.as_secs() / period && now() >= self.next_sample {
+            let saved_up = ROUTINE_LEN.saturating_mul(self.replayed_samples + 1).min(EXCEPTIONAL_LEN);
+            self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { saved_up });
+            self.next_sample = now() + MIN_SAMPLE_INTERVAL;
+        }
+    }
+
+    /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last
+    /// commands would stay unnoticed for as long as the store only serves reads.
+    fn plan_if_idle(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, now: Duration) {
+        let last = encoded.last();
+        if self.idle.0 != last {
+            self.idle = (last, Some(now + period(encoded)));
+        }
+        if self.idle.1.take_if(|due| now >= *due).is_some() {
+            let cannot_improve = |sample: Sample| sample.is_served || !can_encode_in_turn(encoded);
+            if !self.sample(last).is_some_and(cannot_improve) {
+                self.plan(running, encoded, EXCEPTIONAL_LEN);
+            }
+        }
+    }
+
+    fn plan(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, max_len: usize) {
+        let served = (running_len(encoded) <= max_len).then(|| running.encode().ok()).flatten();
+        self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
+        self.planned = Some(Sampling { index: encoded.last(), served });
+    }
+
+    /// Returns why timers must not fire, if they must not.
+    ///
+    /// A full state does not stop them, because expiry is often what frees space. But a repeating timer has
+    /// no caller that an error would slow down, so it could grow the state or its log without bound.
+    pub(crate) fn why_timers_wait(&self, encoded: &EncodedMachine) -> Option<&'static str> {
+        if self.has_failed {
+            return Some("the state cannot be stored. See the earlier errors of this node");
+        }
+        let text = "the state exceeds `MAX_BYTES` by more than half. Free space, or raise the limit";
+        (encoded.state_len() > self.max_bytes.saturating_add(self.max_bytes / 2)).then_some(text)
+    }
+
+    /// Returns the error for new commands, if the state currently accepts only commands that free up space.
+    pub(crate) fn refusal(&self, encoded: &EncodedMachine) -> Option<StoreError> {
+        if self.has_failed {
+            return Some(StoreError::Invalid { text: "the state cannot be stored: see the node's log" });
+        }
+        if encoded.state_len() > self.max_bytes {
+            return Some(StoreError::Full);
+        }
+        // Apply backpressure when commands arrive faster than they can be compacted.
+        (running_len(encoded) > self.max_bytes / 4 * 5).then_some(StoreError::Busy)
+    }
+
+    /// Returns whether the last compaction covered all commands.
+    pub(crate) fn is_current(&self, encoded: &EncodedMachine) -> bool {
+        encoded.last() <= self.last_index.max(encoded.base().index)
+    }
+
+    /// Returns whether to compact: either the commands are large relative to the state, or commands are being
+    /// refused and a new measurement may change that.
+    fn is_due(&self, encoded: &EncodedMachine, now: Duration) -> bool {
+        let len = encoded.state_len();
+        // Only a compaction measures the state, so one is due before the state can be far past the 80 % at
+        // which its size is announced, and again at the limit.
+        let mark = if len < self.max_bytes / 5 * 4 { self.max_bytes / 10 * 9 } else { self.max_bytes };
+        let is_large =
+            encoded.commands_len() >= (len / 2).min(mark.saturating_sub(len)).max(MIN_COMMAND_BYTES);
+        (is_large || self.refusal(encoded).is_some()) && !self.is_current(encoded) && now >= self.retry_at
+    }
+}

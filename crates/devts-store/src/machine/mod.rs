@@ -1,0 +1,293 @@
+//! The user's state machine: every node applies the same commands to it, in the order of the Raft log.
+//!
+//! Each node applies a command to its running state, and appends it to the encoded state in its map. So a
+//! store with a state machine uses the same log, files and messages as one without.
+
+pub(crate) mod callers;
+pub(crate) mod check;
+pub(crate) mod clock;
+mod compaction;
+pub(crate) mod digest;
+pub(crate) mod erased;
+pub(crate) mod fields;
+mod filter;
+pub(crate) mod format;
+mod head;
+pub(crate) mod observers;
+pub(crate) mod replay;
+pub(crate) mod running;
+pub(crate) mod served;
+pub(crate) mod timers;
+
+use crate::support::hash::{hash_bytes, hash_words};
+use devts::Cluster;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::any::TypeId;
+use std::fmt;
+use std::time::Duration;
+use timers::{PendingTimers, Refusals};
+
+/// A deterministic state machine that a store replicates with Raft.
+///
+/// Every node applies the same commands in the same order. Add it with
+/// [`Store::machine`](crate::Store::machine), change it with [`StoreHandle::apply`], and query it with
+/// [`StoreHandle::read`](super::StoreHandle::read). A command can also schedule later commands, with
+/// [`At::timers`].
+///
+/// # Examples
+///
+/// ```
+/// use devts_store::{At, Machine, Store, StoreHandle};
+/// use serde::{Deserialize, Serialize};
+/// use std::collections::BTreeMap;
+///
+/// #[derive(Default, Serialize, Deserialize)]
+/// struct Bank(BTreeMap<String, i64>);
+///
+/// #[derive(Serialize, Deserialize)]
+/// enum Order {
+///     Pay { from: String, to: String, amount: i64 },
+/// }
+///
+/// impl Machine for Bank {
+///     const NAME: &'static str = "bank";
+///     type Command = Order;
+///     type Reply = i64;
+///
+///     fn apply(&mut self, Order::Pay { from, to, amount }: Order, _at: &mut At) -> i64 {
+///         *self.0.entry(from).or_default() -= amount;
+///         let account = self.0.entry(to).or_default();
+///         *account += amount;
+///         *account
+///     }
+/// }
+///
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// # let directory = std::env::temp_dir().join(format!("devts-machine-{}", std::process::id()));
+/// // A production store usually has three nodes.
+/// let node = devts::join((), Store::open(&directory)?.machine::<Bank>()).expect(1).await?;
+/// let bank = StoreHandle::from(node.clone());
+/// let savings = bank.apply(Order::Pay { from: "wages".into(), to: "savings".into(), amount: 5 }).await?;
+/// assert_eq!(savings, 5);
+/// assert_eq!(bank.read(|bank| bank.0.values().sum::<i64>()).await?, 0);
+/// # node.stop().await?;
+/// # std::fs::remove_dir_all(directory)?;
+/// # Ok(()) }) }
+/// ```
+///
+/// # Upgrades
+///
+/// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a
+/// node replays its last commands with the binary that it runs then. So once a store has data:
+///
+/// - Never change what a command does. Add a variant instead. Until all running nodes know it,
+///   [`StoreHandle::apply`] returns [`StoreError::NotYet`].
+/// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new
+///   binaries can run side by side and replace each other until the first new command is applied.
+/// - Only a field that no command reads can be removed, in two releases. In the first, give it
+///   `#[serde(default)]`, stop issuing commands that change it, and apply a new command that resets it to its
+///   default. In the second, declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
+/// - Defaults may change. A store keeps the values that it got when it was bootstrapped, or when a field was
+///   added.
+///
+/// A node refuses a state with an unknown field that holds data. It cannot see unknown fields inside
+/// `#[serde(flatten)]`, `#[serde(tag = "..")]` and `#[serde(untagged)]`.
+///
+/// Keep the declaration of a removed field and the command that resets it, because checkpoints and backups
+/// may still contain them. The first start with a new field rewrites the stored state, which takes several
+/// times as long as a normal start.
+///
+/// To add a state machine to a store that has none, restore a backup of that store into the new one.
+///
+/// [`StoreHandle::apply`]: super::StoreHandle::apply
+/// [`StoreError::NotYet`]: super::StoreError::NotYet
+pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
+    /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
+    /// `raft-store/<NAME>`.
+    const NAME: &'static str;
+    /// The maximum size of the state and its timers, encoded as CBOR. The default is 256 MiB, and it can be
+    /// raised to 2 GiB.
+    ///
+    /// This is a soft limit. The size is measured at each compaction, and in between each command is assumed
+    /// to add its own length. So the state can overshoot, and a command that adds much more than its length
+    /// must check the size itself.
+    ///
+    /// A node needs memory for three copies of the state, and up to five copies of its encoding. The
+    /// allocator may retain more: see "Large states" in `docs/store.md`.
+    const MAX_BYTES: usize = 256 << 20;
+    /// The input that changes the state. An encoded command can have up to 1 MiB.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a command, which is returned to the caller. The caller's node computes it, so it need
+    /// not be serializable.
+    type Reply: fmt::Debug + Send + 'static;
+
+    /// Applies a command to the state, and returns the reply.
+    ///
+    /// This must be deterministic. Each node applies a command twice, once to the state that serves callers
+    /// and once to the state that it stores, and again after a restart. The result may depend only on the
+    /// state, the command and `at`: not on clocks, random numbers, files or the iteration order of a
+    /// `HashMap`. Every field that it depends on must be serialized.
+    ///
+    /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node
+    /// stops only if a majority is known to agree on a different state.
+    ///
+    /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
+    /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but
+    /// never stops a node. A state above 32 MiB is only compared through replays. These cannot reveal a field
+    /// that is not serialized, so test the machine with [`Check`](crate::Check) while its state is
+    /// small.
+    ///
+    /// It must not panic. If it does, each node stops with an error at this command, and resumes there once
+    /// it runs a corrected binary.
+    fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
+
+    /// Returns whether a command only removes data. The default is `false`.
+    ///
+    /// While the state exceeds [`MAX_BYTES`](Machine::MAX_BYTES), all other commands fail with
+    /// [`StoreError::Full`](super::StoreError::Full).
+    fn makes_room(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Publishes metrics of the state with [`Cluster::set_gauge`]. The default publishes nothing.
+    ///
+    /// Each node calls this once a second, with the [time of the store](super::StoreHandle::time). It blocks
+    /// the node while it runs, so keep it short.
+    fn publish_gauges(&self, _node: &Cluster, _time: Duration) {}
+
+    /// Responds to a query from [`RemoteStore::query`](super::RemoteStore::query), at this
+    /// [time of the store](super::StoreHandle::time).
+    ///
+    /// The machine chooses the encoding of queries and responses. Return `None` for an unknown query, which
+    /// is the default. This blocks the node while it runs, so keep it short.
+    fn query(&self, _query: &[u8], _time: Duration) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Encodes the reply to a command from [`RemoteStore::apply`](super::RemoteStore::apply). By default,
+    /// such a caller receives no bytes.
+    fn encode_reply(_reply: Self::Reply) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+/// The deterministic context of a command: its log index, its time, random numbers and the pending timers. It
+/// is the same on all nodes.
+///
+/// A clone has its own copy of the timers, so changing them there has no effect on the store.
+#[derive(Clone)]
+pub struct At {
+    index: u64,
+    time: Duration,
+    random: u64,
+    /// The timers of the state machine, which are moved here while it applies the command.
+    pub(crate) timers: PendingTimers,
+    pub(crate) refusals: Refusals,
+    /// The type of the commands in `timers`. In a unit test, the first use of the timers determines it.
+    pub(crate) command_type: Option<TypeId>,
+    /// The hashes of the keys that the command has marked as changed.
+    changed: Vec<u64>,
+}
+
+impl fmt::Debug for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let At { index, time, random, .. } = self;
+        f.debug_struct("At").field("index", index).field("time", time).field("random", random).finish()
+    }
+}
+
+impl At {
+    /// Creates the context for calling [`Machine::apply`] in a unit test, without a store.
+    ///
+    /// The random numbers are derived from `index`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use devts_store::{At, Machine};
+    /// use std::time::Duration;
+    ///
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct LastSeen(Duration);
+    ///
+    /// impl Machine for LastSeen {
+    ///     const NAME: &'static str = "last-seen";
+    ///     type Command = ();
+    ///     type Reply = Duration;
+    ///
+    ///     fn apply(&mut self, (): (), at: &mut At) -> Duration {
+    ///         at.time() - std::mem::replace(&mut self.0, at.time())
+    ///     }
+    /// }
+    ///
+    /// let mut seen = LastSeen::default();
+    /// seen.apply((), &mut At::new(1, Duration::from_secs(60)));
+    /// assert_eq!(seen.apply((), &mut At::new(2, Duration::from_secs(65))), Duration::from_secs(5));
+    /// ```
+    pub fn new(index: u64, time: Duration) -> At {
+        At::seeded(index, time, index)
+    }
+
+    fn seeded(index: u64, time: Duration, random: u64) -> At {
+        let timers = PendingTimers::default();
+        At {
+            index,
+            time,
+            random,
+            timers,
+            refusals: Refusals::default(),
+            command_type: None,
+            changed: Vec::new(),
+        }
+    }
+
+    /// Returns the command's index in the Raft log. Indexes are unique and increasing, so they make good ids.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// Returns the time at which the command was issued, as a duration since the Unix epoch.
+    ///
+    /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong
+    /// clock does not move it. It never goes back: if an earlier command had a later time, this is that time.
+    ///
+    /// After most clocks have been set back, the time therefore stands still until they catch up. While a
+    /// [timer](At::timers) is pending it keeps running instead, 1 % slower than real time.
+    pub fn time(&self) -> Duration {
+        self.time
+    }
+
+    /// Returns the next pseudo-random number. It is not cryptographically secure.
+    pub fn random(&mut self) -> u64 {
+        self.random = hash_words(&[self.random]);
+        self.random
+    }
+
+    /// Declares that this command changes the part of the state that has this key, so that the
+    /// [observers of other keys](super::StoreHandle::observe_key) need not run.
+    ///
+    /// The machine chooses its keys. A command that marks one must mark every key whose part it changes. A
+    /// command that marks none runs all observers. Marks are not stored, so any release can add or change
+    /// them. See [`StoreHandle::observe_key`](super::StoreHandle::observe_key) for an example.
+    pub fn mark_changed(&mut self, key: &str) {
+        self.changed.push(hash_bytes(key.as_bytes()));
+    }
+}
+
+/// The uninhabited command type of a store without a state machine.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Never {}
+
+#[doc(hidden)]
+impl Machine for () {
+    const NAME: &'static str = "";
+    const MAX_BYTES: usize = 0;
+    type Command = Never;
+    type Reply = ();
+
+    fn apply(&mut self, command: Never, _at: &mut At) {
+        match command {}
+    }
+}

@@ -1,0 +1,349 @@
+//! Rebuilds a state from a stored base and the commands after it. This is slow for a large state, so it runs
+//! on a blocking thread.
+
+use super::At;
+use super::digest::Digest;
+use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::fields::{FieldSet, FieldUsage};
+use super::filter::Field;
+use super::format::{CommandEnvelope, guard};
+use super::head;
+use super::timers::{PendingTimers, Refusals};
+use crate::compat::head::BaseContents;
+use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
+use bytes::Bytes;
+use devts::codecs::Codec;
+use std::cell::RefCell;
+use std::fmt;
+use std::time::Duration;
+
+/// A decoded state machine.
+pub(crate) struct DecodedMachine {
+    machine_type: MachineType,
+    pub(crate) state: Box<dyn AnyMachine>,
+    pub(crate) timers: PendingTimers,
+    /// The time of the last command.
+    pub(crate) time: Duration,
+}
+
+impl fmt::Debug for DecodedMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DecodedMachine").field("time", &self.time).finish_non_exhaustive()
+    }
+}
+
+/// An encoded state, and the timers that were pending in it.
+pub(crate) struct EncodedState {
+    state: Bytes,
+    timers: PendingTimers,
+}
+
+impl EncodedState {
+    fn digest(&self) -> Digest {
+        self.timers.extend_digest(Digest::of(&self.state))
+    }
+}
+
+/// What a log entry gives to the state machine.
+pub(crate) struct Input {
+    /// The id of its call.
+    pub(crate) id: u64,
+    pub(crate) index: u64,
+    time: Duration,
+    /// `None` for a tick, which takes its command from a timer.
+    command: Option<Bytes>,
+}
+
+impl Input {
+    pub(super) fn apply_to(
+        &self,
+        state: &mut dyn AnyMachine,
+        timers: &mut PendingTimers,
+    ) -> Result<Effects, String> {
+        let Some(command) = self.command.clone().or_else(|| timers.take_due(self.time)) else {
+            return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
+        };
+        let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
+        let reply = state.apply_encoded(&command, &mut at);
+        *timers = at.timers;
+        Ok(Effects { reply: reply?, refusals: at.refusals, changed: at.changed })
+    }
+}
+
+/// What a command or a tick produces beside the new state.
+pub(crate) struct Effects {
+    pub(crate) reply: Box<dyn AnyReply>,
+    pub(crate) refusals: Refusals,
+    /// The hashes of the keys that it has marked as changed.
+    pub(crate) changed: Vec<u64>,
+}
+
+impl DecodedMachine {
+    /// Returns the default state, before any command.
+    pub(crate) fn initial(machine_type: MachineType) -> DecodedMachine {
+        let timers = PendingTimers::default();
+        DecodedMachine { machine_type, state: (machine_type.default)(), timers, time: Duration::ZERO }
+    }
+
+    pub(super) fn encode(&self) -> Result<EncodedState, String> {
+        Ok(EncodedState { state: freed_in_steps(self.state.encode()?), timers: self.timers.clone() })
+    }
+
+    /// Replays all commands. Fails if this binary cannot read the state or apply a command.
+    ///
+    /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state,
+    /// or its base is missing fields of the state, the base is replaced, and the caller must persist it.
+    pub(crate) fn of(
+        machine_type: MachineType,
+        encoded: &mut EncodedMachine,
+    ) -> Result<DecodedMachine, String> {
+        if machine_type.is_none() {
+            return match *encoded == EncodedMachine::default() {
+                true => Ok(DecodedMachine::initial(machine_type)),
+                false => {
+                    Err("the data belongs to a `Store` with a state machine: add `.machine::<..>()`".into())
+                }
+            };
+        }
+        if !encoded.has_base() {
+            let initial = || DecodedMachine::initial(machine_type).encode();
+            let (base, _) =
+                guard(|| to_base(machine_type, initial()?, Duration::ZERO, 0, FieldSet::default())).map_err(
+                    |why| format!("cannot store the initial state of `{}`: {why}", machine_type.name),
+                )?;
+            encoded.replace_base(base);
+        }
+        let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
+        if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
+            encoded.replace_base(base);
+        }
+        loaded.replay(encoded, u64::MAX)?;
+        Ok(loaded)
+    }
+
+    /// Returns a replacement for the base that `self` was decoded from, if decoding filled in any field with
+    /// its default.
+    ///
+    /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
+    fn base_with_new_fields(&self, base: &BaseState, in_use: FieldSet) -> Option<BaseState> {
+        let written = freed_in_steps(self.state.encode().ok()?);
+        // The common case is an unchanged type, which must not cost further passes over a large state.
+        if written.len() == base.state.len() {
+            return None;
+        }
+        let (contents, timers) = head::read(base).ok()?;
+        let (_, stored) = decode_with_fields(self.machine_type, &contents.state, true).ok()?;
+        let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
+        if current.iter().all(|field| stored.contains(field)) {
+            return None;
+        }
+        let written = EncodedState { state: written, timers };
+        to_base(self.machine_type, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+    }
+
+    /// Applies the commands after the base, up to this index.
+    fn replay(&mut self, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
+        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
+            self.apply(index, value)?;
+        }
+        Ok(())
+    }
+
+    /// Decodes the state in a base. Also returns the fields that it is known to use.
+    fn read(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
+        DecodedMachine::decode(machine_type, base).map_err(|why| {
+            format!(
+                "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
+                machine_type.name
+            )
+        })
+    }
+
+    fn decode(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
+        let (BaseContents { state: bytes, time, fields }, timers) = head::read(base)?;
+        if let Some((key, _)) = timers.iter().find(|(_, timer)| !machine_type.can_decode(&timer.command)) {
+            return Err(format!("this binary cannot decode the command of the pending timer {key:?}"));
+        }
+        let (state, in_use) = match &fields {
+            Some(FieldUsage { defaults, in_use }) => {
+                let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
+                ((machine_type.decode)(&bytes, &is_droppable)?, in_use.clone())
+            }
+            None => decode_with_fields(machine_type, &bytes, false)?,
+        };
+        Ok((DecodedMachine { machine_type, state, timers, time }, in_use))
+    }
+
+    /// Applies the command or the tick in the log entry at `index`.
+    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<(Input, Effects), String> {
+        let applied = guard(|| {
+            let (id, time, command) = match Codec::Cbor.decode(value) {
+                Ok(CommandEnvelope::Command { id, time, command }) => (id, time, Some(command)),
+                Ok(CommandEnvelope::Tick { id, time }) => (id, time, None),
+                Err(_) => return Err("it was written by a newer release of devts".into()),
+            };
+            self.time = self.time.max(time);
+            let input = Input { id, index, time: self.time, command };
+            let effects = input.apply_to(&mut *self.state, &mut self.timers)?;
+            Ok((input, effects))
+        });
+        applied.map_err(|why| {
+            format!(
+                "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node \
+                 runs a binary that can apply it",
+                self.machine_type.name
+            )
+        })
+    }
+}
+
+/// The result of [`compact`].
+pub(crate) struct Compacted {
+    pub(crate) base: BaseState,
+    pub(crate) digest: Digest,
+    /// The digest of the replayed state, if the base was made of the served state instead.
+    pub(crate) replayed: Option<Digest>,
+}
+
+/// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the
+/// running state at that index, and takes precedence over the replay.
+pub(super) fn compact(
+    machine_type: MachineType,
+    encoded: &EncodedMachine,
+    index: u64,
+    served: Option<EncodedState>,
+) -> Result<Compacted, String> {
+    let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
+    loaded.replay(encoded, index)?;
+    let DecodedMachine { state, timers, time, .. } = loaded;
+    let written = EncodedState { state: into_bytes(state)?, timers };
+    let replayed = served.is_some().then(|| written.digest());
+    let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
+    Ok(Compacted { base, digest, replayed })
+}
+
+/// Returns the warning for a replay up to `index` whose result differs from the running state.
+pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
+    format!(
+        "replaying the commands up to {index} on the stored state of `{}` does not reproduce the running \
+         state, so a restart would change it. `apply` must be deterministic, and every field that it depends \
+         on must be serialized",
+        machine_type.name
+    )
+}
+
+/// Builds a base from an encoded state, after checking that the state survives a round trip.
+///
+/// Each value is dropped before the next one is made, to keep the peak memory low.
+pub(super) fn to_base(
+    machine_type: MachineType,
+    EncodedState { state: written, timers }: EncodedState,
+    time: Duration,
+    index: u64,
+    in_use: FieldSet,
+) -> Result<(BaseState, Digest), String> {
+    let digest = Digest::of(&written);
+    let (copy, present) = decode_with_fields(machine_type, &written, false)?;
+    drop(written);
+    let state = into_bytes(copy)?;
+    if Digest::of(&state).content != digest.content {
+        return Err("it changes when it is serialized and deserialized".into());
+    }
+    let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
+    let head = head::write(time, fields, &timers)?;
+    Ok((BaseState { head, state, index }, timers.extend_digest(digest)))
+}
+
+/// Decodes a state, and collects the fields that occur in it.
+fn decode_with_fields(
+    machine_type: MachineType,
+    bytes: &[u8],
+    drops_unknown: bool,
+) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
+    let present = RefCell::new(FieldSet::default());
+    let collect = |field: Field<'_>| {
+        present.borrow_mut().insert(field);
+        drops_unknown && !field.is_known
+    };
+    let state = (machine_type.decode)(bytes, &collect)?;
+    Ok((state, present.into_inner()))
+}
+
+/// Encodes a state and frees it.
+fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
+    let bytes = state.encode();
+    // A lasting allocation after those of the state could keep the allocator from releasing their memory.
+    drop(state);
+    bytes.map(freed_in_steps)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, compact};
+    use crate::Machine;
+    use crate::machine::erased::downcast_state;
+    use crate::machine::format::encode;
+    use serde::{Deserialize, Serialize};
+    use std::time::Duration;
+
+    /// Does not round-trip: `Twice` is deserialized as `Once`.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Amount {
+        Once(f64),
+        Twice(u64),
+    }
+
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Stock {
+        tea: u64,
+        #[serde(default)]
+        rest: Option<Amount>,
+    }
+
+    impl Machine for Stock {
+        const NAME: &'static str = "stock";
+        type Command = u64;
+        type Reply = ();
+
+        fn apply(&mut self, boxes: u64, _at: &mut At) {
+            self.tea += boxes;
+            self.rest = (boxes == 0).then_some(Amount::Twice(1));
+        }
+    }
+
+    /// Builds a stored state with `tea: 2` at 300 s, embedded in its head, followed by these commands.
+    fn stored(commands: &[u64]) -> EncodedMachine {
+        let head = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x00";
+        let mut encoded = EncodedMachine::default();
+        encoded.replace_base(BaseState { head: head[..].into(), ..BaseState::default() });
+        for (index, boxes) in (1..).zip(commands) {
+            let sent =
+                CommandEnvelope::Command { id: index, time: Duration::ZERO, command: encode(boxes).unwrap() };
+            encoded.push(index, &encode(&sent).unwrap());
+        }
+        encoded
+    }
+
+    #[test]
+    fn compaction_preserves_the_state() {
+        let stock = MachineType::of::<Stock>();
+        let tea = |loaded: &DecodedMachine| downcast_state::<Stock>(&*loaded.state).tea;
+        let mut encoded = stored(&[10, 100, 1000]);
+        for index in 1..=3 {
+            let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
+            assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
+            encoded.replace_base(compact(stock, &encoded, index, None).unwrap().base);
+        }
+        assert_eq!(
+            (tea(&DecodedMachine::of(stock, &mut encoded).unwrap()), encoded.commands_len()),
+            (1112, 0)
+        );
+    }
+
+    #[test]
+    fn compaction_fails_if_the_state_does_not_round_trip() {
+        let refused = compact(MachineType::of::<Stock>(), &stored(&[0]), 1, None).err();
+        assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));
+    }
+}

@@ -1,0 +1,269 @@
+//! The running state machine of a node: it applies committed commands, and notifies callers and observers.
+
+use super::callers::Callers;
+use super::check::Verifier;
+use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
+use super::digest::Sample;
+use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::format::catch;
+use super::observers::{Observer, Observers, Scope};
+use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
+use super::served::ServedState;
+use super::timers::PendingTimers;
+use crate::error::StoreError;
+use crate::raft::replica::{Applied, Effect};
+use crate::storage::discard::discard;
+use crate::storage::encoded::{BaseState, EncodedMachine};
+use crate::storage::record::Position;
+use crate::support::hash::hash_bytes;
+use devts::Cluster;
+use devts::toolkit::warn_throttled;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::machine::running";
+
+/// The state that serves reads, with its pending commands, observers and compactions.
+pub(crate) struct RunningMachine {
+    machine_type: MachineType,
+    running: DecodedMachine,
+    /// Whether this node has seen two different states after the same command.
+    has_diverged: bool,
+    /// How often the state has been replaced. A compaction of an earlier state is discarded.
+    restores: u64,
+    compaction: Compaction,
+    /// Whether a compaction is running, possibly of a state that has been replaced since.
+    is_compacting: bool,
+    /// The schema fingerprints of the commands and of the state.
+    fingerprints: [u64; 2],
+    callers: Callers<Box<dyn AnyReply>>,
+    observers: Observers,
+    /// The highest log index that local readers and observers have seen.
+    observed_index: u64,
+    /// How many timers the commands that this node has applied could not set.
+    refused_timers: u64,
+    check: Option<Arc<dyn Verifier>>,
+}
+
+/// A compaction that is running on another thread.
+pub(crate) struct RunningCompaction {
+    index: u64,
+    takes_sample: bool,
+    started: Duration,
+    restores: u64,
+}
+
+impl fmt::Debug for RunningMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.machine_type.name)
+    }
+}
+
+impl RunningMachine {
+    pub(crate) fn new(machine_type: MachineType) -> RunningMachine {
+        RunningMachine {
+            machine_type,
+            running: DecodedMachine::initial(machine_type),
+            has_diverged: false,
+            restores: 0,
+            compaction: Compaction::new(machine_type.max_bytes),
+            is_compacting: false,
+            fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
+            callers: Callers::default(),
+            observers: Observers::default(),
+            observed_index: 0,
+            refused_timers: 0,
+            check: None,
+        }
+    }
+
+    pub(crate) fn state(&self) -> &dyn AnyMachine {
+        &*self.running.state
+    }
+
+    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its
+    /// call.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn AnyMachine) -> T) -> Result<T, StoreError> {
+        catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
+    }
+
+    /// Returns the timestamp of the last command.
+    pub(crate) fn time(&self) -> Duration {
+        self.running.time
+    }
+
+    pub(crate) fn timers(&self) -> &PendingTimers {
+        &self.running.timers
+    }
+
+    pub(crate) fn refused_timers(&self) -> u64 {
+        self.refused_timers
+    }
+
+    pub(crate) fn fingerprints(&self) -> [u64; 2] {
+        self.fingerprints
+    }
+
+    pub(crate) fn compaction(&self) -> &Compaction {
+        &self.compaction
+    }
+
+    pub(crate) fn is_compacting(&self) -> bool {
+        self.is_compacting
+    }
+
+    pub(crate) fn callers(&mut self) -> &mut Callers<Box<dyn AnyReply>> {
+        &mut self.callers
+    }
+
+    pub(crate) fn verifier(&self) -> Option<&Arc<dyn Verifier>> {
+        self.check.as_ref()
+    }
+
+    pub(crate) fn set_verifier(&mut self, verifier: Arc<dyn Verifier>) {
+        self.check = Some(verifier);
+    }
+
+    /// Encodes the running state for a backup, unless that would block the node for long without any sign
+    /// that it is needed.
+    pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
+        let is_needed = self.has_diverged || (!self.machine_type.is_none() && can_encode_in_turn(encoded));
+        is_needed.then(|| ServedState {
+            machine_type: self.machine_type,
+            state: self.running.encode(),
+            time: self.running.time,
+            has_diverged: self.has_diverged,
+        })
+    }
+
+    pub(crate) fn mark_diverged(&mut self) {
+        self.has_diverged = true;
+    }
+
+    pub(crate) fn observed_index(&self) -> u64 {
+        self.observed_index
+    }
+
+    /// Forgets the highest index seen. Called when the disk was replaced, since log indexes may then start
+    /// over.
+    pub(crate) fn reset_observed_index(&mut self) {
+        self.observed_index = 0;
+    }
+
+    /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply
+    /// the command.
+    pub(crate) fn applied(
+        &mut self,
+        applied: &Applied,
+        encoded: &EncodedMachine,
+        node: &Cluster,
+    ) -> Result<(), String> {
+        let Effect::Command(payload) = &applied.effect else { return Ok(()) };
+        let before = self.running.time;
+        let (input, Effects { reply, refusals, changed }) =
+            self.running.apply(applied.position.index, payload)?;
+        if let Some(check) = &self.check {
+            check.applied(&input, &self.running, &*reply);
+        }
+        if let Some(error) = refusals.last {
+            self.refused_timers += refusals.count;
+            let text = format!("command {} of `{}`: {error}", input.index, self.machine_type.name);
+            warn_throttled(node, LOG_TARGET, "refused timer", text);
+        }
+        self.callers.end(input.id, Ok(reply));
+        self.observers.mark_changed(&changed);
+        self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
+        Ok(())
+    }
+
+    /// Replaces the running state, from a snapshot or from the disk.
+    pub(crate) fn restore(&mut self, loaded: DecodedMachine, node: &Cluster) {
+        self.callers.on_snapshot_restored();
+        self.restores += 1;
+        self.observers.mark_everything_changed();
+        self.compaction = Compaction::new(self.machine_type.max_bytes);
+        discard(node, std::mem::replace(&mut self.running, loaded));
+    }
+
+    /// Requeues lost commands and times out callers. `applied` is the replica's last applied position.
+    pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
+        self.callers.tick(applied, now);
+    }
+
+    /// Notifies the observers of the state at index `applied`, unless they saw a later state before a disk
+    /// error.
+    pub(crate) fn notify_observers_at(&mut self, applied: u64, node: &Cluster) {
+        if applied > self.observed_index {
+            self.observed_index = applied;
+            self.observers.notify(&*self.running.state, |why| {
+                let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
+                warn_throttled(node, LOG_TARGET, "observer", text);
+            });
+        }
+    }
+
+    pub(crate) fn add_observer(&mut self, scope: Scope, observer: Box<dyn Observer>) {
+        self.observers.add(scope, observer);
+    }
+
+    /// Starts a compaction if one is due and none is running. The caller runs the closure on another thread.
+    pub(crate) fn start_compaction(
+        &mut self,
+        encoded: &EncodedMachine,
+        now: Duration,
+    ) -> Option<(RunningCompaction, impl FnOnce() -> Result<Compacted, String> + Send + use<>)> {
+        if self.is_compacting {
+            return None;
+        }
+        let NextCompaction { index, served, takes_sample } =
+            self.compaction.next(&self.running, encoded, now)?;
+        self.is_compacting = true;
+        let machine_type = self.machine_type;
+        let encoded = encoded.clone();
+        let work = move || compact(machine_type, &encoded, index, served);
+        Some((RunningCompaction { index, takes_sample, started: now, restores: self.restores }, work))
+    }
+
+    /// Records the result of a compaction. Returns the new base of the encoded state, if there is one.
+    pub(crate) fn finish_compaction(
+        &mut self,
+        running: RunningCompaction,
+        result: Result<Compacted, String>,
+        node: &Cluster,
+    ) -> Option<BaseState> {
+        self.is_compacting = false;
+        if self.restores != running.restores {
+            discard(node, result);
+            return None;
+        }
+        let Compacted { base, digest, replayed } = match result {
+            Ok(compacted) => compacted,
+            Err(why) => {
+                self.compaction.failed(running.index, running.started, node.now());
+                let name = self.machine_type.name;
+                let text = format!("cannot store the state of `{name}`, so commands are rejected: {why}");
+                warn_throttled(node, LOG_TARGET, "state", text);
+                return None;
+            }
+        };
+        let sample = running.takes_sample.then_some(Sample { digest, is_served: replayed.is_some() });
+        self.compaction.succeeded(running.index, sample);
+        if replayed.is_some_and(|replayed| replayed.content != digest.content) {
+            self.has_diverged = true;
+            let text = not_reproduced(self.machine_type, base.index);
+            warn_throttled(node, LOG_TARGET, "replay", &text);
+            self.check.iter().for_each(|check| check.fail(&text));
+        }
+        let len = base.head.len() + base.state.len();
+        if len > self.machine_type.max_bytes {
+            let text = format!(
+                "the state of `{}` has {} bytes and exceeds its `MAX_BYTES` of {}: only commands for which \
+                 `makes_room` is true are accepted",
+                self.machine_type.name, len, self.machine_type.max_bytes
+            );
+            warn_throttled(node, LOG_TARGET, "full", text);
+        }
+        Some(base)
+    }
+}

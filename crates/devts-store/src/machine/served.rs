@@ -1,0 +1,60 @@
+//! Makes a backup hold the state that its node serves.
+//!
+//! A backup normally holds an earlier state and the commands after it. If `apply` is not deterministic or
+//! reads a field that is not serialized, replaying those commands would restore another state.
+
+use super::erased::MachineType;
+use super::fields::FieldSet;
+use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
+use crate::error::StoreError;
+use crate::storage::encoded::EncodedMachine;
+use devts::Cluster;
+use devts::toolkit::{unblock_disk, warn_throttled};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::machine::served";
+
+/// The encoding of a node's running state.
+pub(crate) struct ServedState {
+    pub(super) machine_type: MachineType,
+    pub(super) state: Result<EncodedState, String>,
+    /// The time of the last command.
+    pub(super) time: Duration,
+    /// Whether the node has seen two different states after the same command.
+    pub(super) has_diverged: bool,
+}
+
+impl ServedState {
+    /// Replaces the content of `encoded` with this state, unless a replay reproduces it. Both must have been
+    /// taken in the same turn.
+    pub(crate) async fn correct(
+        self,
+        encoded: &mut EncodedMachine,
+        node: &Cluster,
+    ) -> Result<(), StoreError> {
+        let ServedState { machine_type, state, time, has_diverged } = self;
+        let index = encoded.last();
+        if has_diverged {
+            let base =
+                unblock_disk(node, move || to_base(machine_type, state?, time, index, FieldSet::default()));
+            let (base, _) = base.await.map_err(|why| {
+                let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
+                warn_throttled(node, LOG_TARGET, "backup", text);
+                StoreError::Invalid { text: "the state cannot be stored: see the node's log" }
+            })?;
+            encoded.replace_base(base);
+            return Ok(());
+        }
+        let stored = encoded.clone();
+        let compared = unblock_disk(node, move || compact(machine_type, &stored, index, Some(state?))).await;
+        // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
+        // next compaction reports the reason.
+        if let Ok(Compacted { base, digest, replayed: Some(replayed) }) = compared
+            && replayed.content != digest.content
+        {
+            warn_throttled(node, LOG_TARGET, "replay", not_reproduced(machine_type, index));
+            encoded.replace_base(base);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Measures the latency of the disk, so that a slow disk does not cause elections and a hung one does.
+
+use super::timer::HEARTBEAT;
+use devts::Cluster;
+use devts::toolkit::warn_throttled;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::raft::latency";
+
+/// A write that takes longer than this, and four times as long as the previous one, is considered hung. The
+/// leader then stops sending heartbeats, so that another node is elected.
+const HANG_THRESHOLD: Duration = Duration::from_secs(2);
+/// Writes that take longer than this are logged.
+const SLOW: Duration = Duration::from_millis(500);
+/// The upper bound for the measured latency.
+const MAX_LATENCY: Duration = Duration::from_secs(5);
+
+/// A running node observes the time on every tick. A longer gap means that the process was paused.
+const PAUSED: Duration = Duration::from_millis(250);
+
+/// Tracks how long writes to the journal take.
+#[derive(Debug, Default)]
+pub(crate) struct DiskLatency {
+    started: Duration,
+    /// The duration of the last write.
+    latency: Duration,
+    /// When the next heartbeat is due during the current write.
+    next: Duration,
+    /// When the node was last seen running.
+    observed: Duration,
+}
+
+impl DiskLatency {
+    pub(crate) fn begin(&mut self, now: Duration) {
+        self.started = now;
+        self.observed = now;
+        self.next = now + HEARTBEAT;
+    }
+
+    /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the
+    /// disk, and counting it would lengthen the election timeout just when the store needs a leader.
+    pub(crate) fn observe(&mut self, now: Duration) {
+        let gap = now - std::mem::replace(&mut self.observed, now);
+        if gap > PAUSED {
+            self.started += gap;
+        }
+    }
+
+    /// Returns the extra time that an election needs for two fsyncs in sequence: the candidate's own vote,
+    /// then each voter's.
+    pub(crate) fn vote_delay(&self) -> Duration {
+        2 * self.latency
+    }
+
+    /// Returns whether the current write is taking so long that the disk may be hung.
+    pub(crate) fn may_hang(&self, now: Duration) -> bool {
+        now >= self.started + HANG_THRESHOLD.max(4 * self.latency)
+    }
+
+    /// Records the end of a write, and warns if it was slow.
+    pub(crate) fn end(&mut self, node: &Cluster) {
+        self.observe(node.now());
+        let latency = self.observed - self.started;
+        self.latency = latency.min(MAX_LATENCY);
+        if latency > SLOW {
+            let text = format!(
+                "the store's disk is slow: a write took {latency:.1?}. Leases shorter than ten times that \
+                 may expire"
+            );
+            warn_throttled(node, LOG_TARGET, "slow disk", text);
+        }
+    }
+
+    /// Returns whether a heartbeat is due during a write. If so, schedules the next one.
+    pub(crate) fn is_heartbeat_due(&mut self, now: Duration) -> bool {
+        let is_due = now >= self.next && !self.may_hang(now);
+        if is_due {
+            self.next = now + HEARTBEAT;
+        }
+        is_due
+    }
+}

@@ -1,0 +1,227 @@
+//! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
+
+use super::message::Hello;
+use crate::storage::record::{Configuration, DiskId};
+use devts::remote::{Name, Names};
+use devts::toolkit::log_line;
+use devts::{Cluster, Member, NodeId};
+use log::Level;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::raft::members";
+
+/// The interval between two reviews of the membership.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The interval between two log lines about a missing quorum.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The other nodes of this kind, as described by their `Hello` messages.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    known: BTreeMap<NodeId, Hello>,
+    /// The last node that was seen with each disk.
+    last_member: BTreeMap<DiskId, Member>,
+    /// The peers that have the same command schema as this node.
+    verified: BTreeSet<NodeId>,
+    /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
+    left: BTreeSet<DiskId>,
+    /// The nodes that have announced their stop, with their disks and the time of the first announcement.
+    stopping: BTreeMap<NodeId, (DiskId, Duration)>,
+    /// Whether a node has joined the store or restarted since the last tick.
+    has_newcomer: bool,
+    /// The blank disks at the last review, and since when they have been the same.
+    last_blank: (BTreeSet<DiskId>, Duration),
+    /// When the next review of the membership is due.
+    next_review: Duration,
+    /// When quorum was lost, or when we last logged that.
+    no_quorum_since: Option<Duration>,
+    /// Whether the loss of quorum has been logged as a warning. Reminders are logged at info level.
+    has_warned: bool,
+
+    /// Whether the cluster contains a second store that has applied more entries than ours.
+    is_behind: bool,
+}
+
+impl Members {
+    /// Returns the member that has this disk.
+    pub(crate) fn node(&self, disk: DiskId) -> Option<NodeId> {
+        self.known.iter().find(|(_, hello)| hello.disk == disk).map(|(node, _)| *node)
+    }
+
+    /// Returns the disk of this member.
+    pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
+        self.known.get(&node).map(|hello| hello.disk)
+    }
+
+    pub(crate) fn set_stopping(&mut self, node: NodeId, disk: DiskId, now: Duration) {
+        self.stopping.entry(node).or_insert((disk, now));
+    }
+
+    /// Returns when the running node with this disk announced its stop, if it has.
+    pub(crate) fn stopping_since(&self, disk: DiskId) -> Option<Duration> {
+        self.stopping.values().find(|(stopping, _)| *stopping == disk).map(|(_, since)| *since)
+    }
+
+    /// Returns the disks that belong to no store yet, including `me`.
+    pub(crate) fn blank(&self, me: DiskId) -> BTreeSet<DiskId> {
+        let others = self.known.values().filter(|hello| hello.founders.is_empty());
+        others.map(|hello| hello.disk).chain([me]).collect()
+    }
+
+    /// Records the current blank disks, and returns since when they have been the same.
+    pub(crate) fn blank_since(&mut self, blank: &BTreeSet<DiskId>, now: Duration) -> Duration {
+        if self.last_blank.0 != *blank {
+            self.last_blank = (blank.clone(), now);
+        }
+        self.last_blank.1
+    }
+
+    /// Returns whether a peer belongs to a store.
+    pub(crate) fn knows_store(&self) -> bool {
+        self.known.values().any(|hello| !hello.founders.is_empty())
+    }
+
+    /// Returns whether every peer has reported exactly these blank disks.
+    pub(crate) fn all_report(&self, blank: &BTreeSet<DiskId>) -> bool {
+        self.known.values().all(|hello| hello.blank == *blank)
+    }
+
+    /// Returns whether a peer has this disk and belongs to this store. A blank disk counts too, because it
+    /// may be an initial voter that has yet to join.
+    pub(crate) fn may_vote(&self, disk: DiskId, founders: &BTreeSet<DiskId>) -> bool {
+        self.known
+            .values()
+            .any(|hello| hello.disk == disk && (hello.founders.is_empty() || hello.founders == *founders))
+    }
+
+    /// Returns whether a peer is known to belong to this store, and so needs no further `Hello`.
+    pub(crate) fn has_joined(&self, node: NodeId, founders: &BTreeSet<DiskId>) -> bool {
+        self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders == *founders)
+    }
+
+    /// Records a peer's introduction. `member` is the peer's entry in the view.
+    pub(crate) fn record(&mut self, node: NodeId, member: Option<&Member>, hello: Hello) {
+        if let Some(member) = member {
+            self.last_member.insert(hello.disk, member.clone());
+        }
+        self.left.remove(&hello.disk);
+        self.has_newcomer |= self.known.get(&node).is_none_or(|before| before.founders != hello.founders);
+        // If the disk has moved to a new process, forget the old process.
+        self.known.retain(|_, other| other.disk != hello.disk);
+        let blank = hello.blank.clone();
+        if self.known.insert(node, hello).is_none_or(|before| before.blank != blank) {
+            self.next_review = Duration::ZERO; // bootstrap waits until all nodes know each other
+        }
+    }
+
+    /// Returns whether a peer has joined the store or restarted since the last call.
+    pub(crate) fn take_newcomer(&mut self) -> bool {
+        std::mem::take(&mut self.has_newcomer)
+    }
+
+    /// Returns whether the periodic review of the membership is due. If so, schedules the next one.
+    pub(crate) fn start_review(&mut self, now: Duration) -> bool {
+        let is_due = now >= self.next_review;
+        if is_due {
+            self.next_review = now + REVIEW_INTERVAL;
+        }
+        is_due
+    }
+
+    pub(crate) fn retain_nodes(&mut self, nodes: &[NodeId]) {
+        self.known.retain(|node, _| nodes.contains(node));
+    }
+
+    /// Forgets the disks that are no longer part of the Raft configuration.
+    pub(crate) fn retain_disks(&mut self, config: &Configuration) {
+        let Configuration { voters, new_voters, learners } = config;
+        let is_of_store =
+            |disk: &DiskId| [voters, new_voters, learners].iter().any(|disks| disks.contains(disk));
+        // A new disk is known before it is part of the configuration.
+        self.last_member.retain(|disk, member| is_of_store(disk) || self.known.contains_key(&member.id));
+        self.left.retain(is_of_store);
+    }
+
+    pub(crate) fn has_left(&self, disk: DiskId) -> bool {
+        self.left.contains(&disk)
+    }
+
+    /// Records that a peer has the same command schema as this node.
+    pub(crate) fn mark_verified(&mut self, node: NodeId) {
+        self.verified.insert(node);
+    }
+
+    /// Returns the peers that may not know every command of this binary. A node that has not sent a `Hello`
+    /// yet is treated as absent.
+    pub(crate) fn unverified(&self) -> Vec<NodeId> {
+        self.nodes().filter(|node| !self.verified.contains(node)).collect()
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// Checks whether a peer belongs to another store with a longer log. Returns the peer when it is first
+    /// detected.
+    pub(crate) fn compare_stores(&mut self, applied: u64, founders: &BTreeSet<DiskId>) -> Option<NodeId> {
+        let is_ahead = |hello: &Hello| {
+            hello.founders != *founders && (Some(applied), founders) < (hello.serving_index, &hello.founders)
+        };
+        let other = self.known.iter().find(|(_, hello)| is_ahead(hello)).map(|(node, _)| *node);
+        let was_behind = std::mem::replace(&mut self.is_behind, other.is_some());
+        other.filter(|_| !was_behind)
+    }
+
+    /// Periodically logs why the store has no quorum. `None` means that it has one.
+    pub(crate) fn report(&mut self, missing: Option<String>, node: &Cluster) {
+        let Some(missing) = missing else {
+            self.no_quorum_since = None;
+            self.has_warned = false;
+            return;
+        };
+        let now = node.now();
+        if now >= *self.no_quorum_since.get_or_insert(now) + REPORT_INTERVAL {
+            self.no_quorum_since = Some(now);
+            let has_warned = std::mem::replace(&mut self.has_warned, true);
+            log_line(node, if has_warned { Level::Info } else { Level::Warn }, LOG_TARGET, missing);
+        }
+    }
+
+    /// Returns a description of a disk for log lines.
+    pub(crate) fn name(&self, disk: DiskId) -> String {
+        match self.last_member.get(&disk) {
+            Some(node) => format!("node {} at {}", short(node.id), node.address),
+            None => format!("the node with the disk {disk:016x}"),
+        }
+    }
+
+    /// Returns the members that have sent a `Hello`.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.known.keys().copied()
+    }
+
+    /// Returns the disks of the other members that belong to this store.
+    pub(crate) fn of_store(&self, founders: &BTreeSet<DiskId>) -> BTreeSet<DiskId> {
+        self.known.values().filter(|hello| hello.founders == *founders).map(|hello| hello.disk).collect()
+    }
+
+    /// Records that a node has left gracefully.
+    pub(crate) fn mark_left(&mut self, node: NodeId) {
+        self.left.extend(self.last_member.iter().filter(|(_, last)| last.id == node).map(|(disk, _)| *disk));
+    }
+
+    /// Forgets a member that has gone or restarted. A new process has to send its own `Hello`.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.known.remove(&node);
+        self.verified.remove(&node);
+        self.left.extend(self.stopping.remove(&node).map(|(disk, _)| disk));
+        self.next_review = Duration::ZERO;
+    }
+}
+
+/// Returns the abbreviated node id for log lines.
+pub(crate) fn short(node: NodeId) -> Name {
+    Names::among([]).of(node)
+}

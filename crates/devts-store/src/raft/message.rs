@@ -1,0 +1,124 @@
+//! The events that the nodes of a store send each other.
+
+use crate::storage::map::{Map, Write, WriteOutcome};
+use crate::storage::record::{Configuration, DiskId, Entry, Position};
+use devts::Event;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Announces a node's disk, and the store that the disk belongs to.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.hello", background)]
+pub(crate) struct Hello {
+    pub(crate) disk: DiskId,
+    /// The initial voters of the sender's store, which identify that store. Empty if the disk belongs to
+    /// none.
+    pub(crate) founders: BTreeSet<DiskId>,
+    /// The blank disks that the sender sees, and could bootstrap a store with.
+    pub(crate) blank: BTreeSet<DiskId>,
+    /// The sender's applied index, if it sees a quorum of its store.
+    #[serde(rename = "decides")]
+    pub(crate) serving_index: Option<u64>,
+    /// Whether the receiver should respond with its own `Hello`.
+    #[serde(rename = "ask")]
+    pub(crate) wants_response: bool,
+}
+
+/// A message of the Raft protocol.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.raft", background)]
+pub(crate) struct Packet {
+    /// A hash of the store's initial voters.
+    #[serde(rename = "store")]
+    pub(crate) store_id: u64,
+    pub(crate) from: DiskId,
+    pub(crate) term: u64,
+    pub(crate) body: Body,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Body {
+    /// Asks for a vote. `last` is the candidate's last log position.
+    #[serde(rename = "Vote")]
+    RequestVote { last: Position },
+    /// The response to `RequestVote`.
+    #[serde(rename = "Voted")]
+    RequestVoteResponse { granted: bool },
+    /// Replicates entries, or is a heartbeat. The follower echoes `round` in its response.
+    #[serde(rename = "Append")]
+    AppendEntries { after: Position, entries: Vec<Entry>, commit: u64, round: u64 },
+    /// The response to `AppendEntries`. `last` is the follower's last log position, and `round` the highest
+    /// that it has received in this term.
+    #[serde(rename = "Appended")]
+    AppendEntriesResponse { last: Position, round: u64 },
+    /// The map as of position `at`, for a follower that needs entries which the leader has discarded.
+    #[serde(rename = "Snapshot")]
+    InstallSnapshot { at: Position, voters: Configuration, map: Map },
+}
+
+/// A client request to the leader.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.ask", reply = ClientResponse, background)]
+pub(crate) enum ClientRequest {
+    Write(Write),
+    /// Requests a read index. A replica that has applied that index has every write that was acknowledged
+    /// before the request.
+    Read,
+}
+
+/// Like [`ClientRequest::Write`], but the leader also sends the write's [`ProposalPosition`] immediately.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.propose", reply = ClientResponse, background)]
+pub(crate) struct Propose {
+    pub(crate) write: Write,
+    /// A random id that matches the `ProposalPosition` to this write.
+    pub(crate) id: u64,
+}
+
+/// The log position of a proposed write. If the leader fails before it responds, the sender learns the
+/// outcome by applying that position.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.place", background)]
+pub(crate) struct ProposalPosition {
+    pub(crate) id: u64,
+    pub(crate) at: Position,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ClientResponse {
+    #[serde(rename = "Wrote")]
+    Write(WriteOutcome),
+    Read(u64),
+    /// The request was refused and had no effect.
+    Refused(Refusal),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    /// This node is not the leader, or is a new leader that has not applied an entry of its own term yet.
+    NotLeader,
+    /// The leader's disk is full.
+    StorageFull,
+    /// The map would be too large.
+    Full,
+    /// Too many writes are waiting to be committed.
+    Busy,
+}
+
+/// Queries whether a node still leads a quorum. A follower sends it when heartbeats stop, before it starts an
+/// election.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.leads", reply = bool, background)]
+pub(crate) struct LeadershipQuery;
+
+/// Queries whether a voter has a log that is more recent than `last`, and is able to lead.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.further", reply = bool, background)]
+pub(crate) struct NewerLogQuery {
+    pub(crate) last: Position,
+}
+
+/// A request to the local node, which responds once it has applied the entry at this index.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.reach", reply = (), background)]
+pub(crate) struct WaitForApplied(pub(crate) u64);

@@ -1,0 +1,485 @@
+//! One replica of the Raft log and the map, without I/O. It wraps the `noraft` core, and stores the payloads
+//! of its entries.
+//!
+//! Every input changes the replica in memory and adds to its [`Output`]. The caller must handle an output in
+//! this order:
+//!
+//! 1. Persist the records. Raft is only safe if a vote or an acknowledgement survives a crash of its sender.
+//! 2. Send the packets. A message therefore never claims more than the disk has.
+//! 3. Apply the committed entries. The leader counts itself towards the quorum, so its own copy must be
+//!    durable first.
+//!
+//! On top of `noraft`, the replica numbers the leader's messages with *rounds*, which followers echo. A round
+//! proves that a response was sent after a given moment. That confirms leadership for reads, limits
+//! retransmissions, and distinguishes a follower that has lost data from a delayed response.
+
+use super::convert::{from_config, from_core, to_config, to_core, to_entries};
+use super::message::{Body, Packet};
+use crate::storage::journal::Records;
+use crate::storage::map::Map;
+use crate::storage::progress::Progress;
+use crate::storage::proposal::Proposal;
+use crate::storage::record::{Configuration, DiskId, DurableState, Position, RecoveredState};
+use crate::support::hash::hash_words;
+pub(crate) use apply::{Applied, Effect};
+use broadcasts::Broadcasts;
+pub(crate) use damage::Conflict;
+use noraft::{Log, LogIndex, Message, Node, Term};
+use proposals::Proposals;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The maximum payload size of one `AppendEntries`. A message always carries at least one entry, however
+/// large.
+const MAX_APPEND: usize = 1 << 20;
+/// The maximum size of the records that wait for the disk. Beyond it, a follower drops incoming entries.
+const MAX_UNWRITTEN: usize = 8 << 20;
+/// The maximum number of packets that wait for the disk. Further ones are dropped, which Raft tolerates like
+/// any message loss.
+const MAX_UNSENT: usize = 4096;
+
+/// The side effects that the replica requests, in the order in which they must be performed.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// The records to persist, as one group commit.
+    records: Records,
+    pub(crate) packets: Vec<(DiskId, Packet)>,
+    /// The followers that need a snapshot.
+    pub(crate) snapshots: BTreeSet<DiskId>,
+    /// The followers that have lost acknowledged entries and are being repaired.
+    pub(crate) lost_data: BTreeSet<DiskId>,
+    /// Entries up to this index can be applied once the records are stored.
+    pub(crate) commit: u64,
+    /// What the disk holds once the records are stored.
+    pub(crate) progress: Progress,
+}
+
+impl Output {
+    /// Returns whether there is anything to persist.
+    pub(crate) fn has_records(&self) -> bool {
+        self.records.state.is_some() || !self.records.encoded.is_empty()
+    }
+
+    pub(crate) fn take_records(&mut self) -> Records {
+        std::mem::take(&mut self.records)
+    }
+}
+
+/// A sequence number for a leader's heartbeats and appends, which followers echo in their responses. It is
+/// only meaningful within its term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Round {
+    term: u64,
+    number: u64,
+}
+
+/// The Raft state of one disk: its log, its vote and its map.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    me: DiskId,
+    founders: BTreeSet<DiskId>,
+    raft: Node,
+    proposals: Proposals,
+    map: Map,
+    applied: u64,
+    /// The digests of the map after the most recent entries, with their indexes, newest first.
+    digests: VecDeque<(u64, u64)>,
+    /// The commit index that was recovered from the journal. `noraft` does not restore it, but relearns it
+    /// from the leader.
+    recovered_commit: u64,
+    output: Output,
+    /// The last log position that is durable while the most recently taken output is being written.
+    on_disk: Position,
+    /// The last log position that will be durable once that write completes.
+    being_written: Position,
+    /// Whether the election timer, or the leader's heartbeat timer, has to be reset.
+    resets_timer: bool,
+    /// The bytes of records since the last checkpoint.
+    since_checkpoint: usize,
+    /// The last round that this replica has started as the leader.
+    round: u64,
+    /// The highest round received from a leader.
+    leader_round: Round,
+    /// The highest round that each follower has echoed.
+    confirmed: BTreeMap<DiskId, Round>,
+    broadcasts: Broadcasts,
+    /// The round of the last catch-up message to each follower.
+    catch_up_rounds: BTreeMap<DiskId, Round>,
+    /// For each follower, the current round at the time its match index last advanced.
+    acknowledged: BTreeMap<DiskId, u64>,
+    /// The followers that are being repaired after losing acknowledged entries.
+    under_repair: BTreeSet<DiskId>,
+}
+
+impl Replica {
+    /// Creates the replica for a blank disk, with an empty map.
+    #[cfg(test)]
+    pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
+        Replica::bootstrap(me, founders, DurableState::default())
+    }
+
+    /// Creates the replica for a blank disk, with an initial map. Its first output persists that state.
+    pub(crate) fn bootstrap(me: DiskId, founders: BTreeSet<DiskId>, initial: DurableState) -> Replica {
+        let voters = Configuration { voters: founders.clone(), ..Configuration::default() };
+        let saved = DurableState { founders, voters, ..initial };
+        let mut replica = Replica::restart(me, saved.clone().into(), 0);
+        replica.output.records.state = Some(saved);
+        replica
+    }
+
+    /// Restores a replica from its journal. `since_checkpoint` is the size of the records after the last
+    /// checkpoint.
+    pub(crate) fn restart(me: DiskId, stored: RecoveredState, since_checkpoint: usize) -> Replica {
+        let RecoveredState { saved, committed } = stored;
+        let entries = to_entries(saved.start, &saved.entries);
+        let log = Log::new(to_config(&saved.voters), entries.clone());
+        let vote = saved.vote.map(noraft::NodeId::new);
+        let raft = Node::restart(noraft::NodeId::new(me), Term::new(saved.term), vote, log);
+        let last = from_core(entries.last_position());
+        let mut replica = Replica {
+            me,
+            founders: saved.founders,
+            raft,
+            proposals: Proposals::default(),
+            map: saved.map,
+            applied: saved.applied,
+            digests: VecDeque::new(),
+            recovered_commit: committed,
+            output: Output { commit: committed, ..Output::default() },
+            on_disk: last,
+            being_written: last,
+            resets_timer: false,
+            since_checkpoint,
+            round: 0,
+            leader_round: Round::default(),
+            confirmed: BTreeMap::new(),
+            broadcasts: Broadcasts::default(),
+            catch_up_rounds: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
+            under_repair: BTreeSet::new(),
+        };
+        replica.store_payloads(&entries, saved.entries);
+        replica
+    }
+
+    // ---- accessors ----
+
+    pub(crate) fn me(&self) -> DiskId {
+        self.me
+    }
+
+    pub(crate) fn founders(&self) -> &BTreeSet<DiskId> {
+        &self.founders
+    }
+
+    /// Returns the id of the store. Every packet carries it, so that two stores in one cluster ignore each
+    /// other's Raft messages.
+    pub(crate) fn store_id(&self) -> u64 {
+        hash_words(&self.founders.iter().copied().collect::<Vec<_>>())
+    }
+
+    pub(crate) fn map(&self) -> &Map {
+        &self.map
+    }
+
+    pub(crate) fn into_map(self) -> Map {
+        self.map
+    }
+
+    /// Returns the index of the last applied entry.
+    pub(crate) fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// Returns the position of the last applied entry.
+    pub(crate) fn applied_at(&self) -> Position {
+        let term = self.raft.log().entries().get_term(LogIndex::new(self.applied));
+        let term = term.expect("the log is never trimmed past the applied index").get();
+        Position { term, index: self.applied }
+    }
+
+    /// Returns the position of the last entry in the log.
+    pub(crate) fn last(&self) -> Position {
+        from_core(self.raft.log().last_position())
+    }
+
+    /// Whether this node knows the leader and has applied an entry of its term, and with it all earlier
+    /// commits.
+    pub(crate) fn is_current(&self) -> bool {
+        self.term() > 0 && self.leader().is_some() && self.applied_at().term == self.term()
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.raft.current_term().get()
+    }
+
+    /// Returns whether this replica believes that it is the leader. It may already have been deposed in a
+    /// later term.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raft.role().is_leader()
+    }
+
+    /// Returns whether this replica is the leader and has applied an entry of its own term.
+    ///
+    /// Until then its commit index may be behind that of the previous leader, so it must not serve reads.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_leader() && self.applied_at().term == self.term()
+    }
+
+    /// Returns the presumed leader: the node that this replica follows or has voted for. This is only a hint
+    /// for routing.
+    pub(crate) fn leader(&self) -> Option<DiskId> {
+        match self.raft.role().is_candidate() {
+            true => None,
+            false => self.raft.voted_for().map(|id| id.get()),
+        }
+    }
+
+    /// Returns whether a packet may be dropped under load.
+    ///
+    /// The leader retransmits appends, so they can be dropped. The first append of a new leader cannot,
+    /// because it is how this replica learns who leads.
+    pub(crate) fn is_droppable(&self, packet: &Packet) -> bool {
+        let leader = self.leader() == Some(packet.from);
+        let is_known = packet.term < self.term() || packet.term == self.term() && leader;
+        is_known && matches!(packet.body, Body::AppendEntries { .. })
+    }
+
+    pub(crate) fn voters(&self) -> Configuration {
+        from_config(self.raft.config())
+    }
+
+    /// Returns whether a disk votes in the latest configuration, or in either half of a joint one.
+    pub(crate) fn is_voter(&self, disk: DiskId) -> bool {
+        let config = self.raft.config();
+        [&config.voters, &config.new_voters].iter().any(|voters| voters.contains(&noraft::NodeId::new(disk)))
+    }
+
+    /// Returns whether the disks that satisfy `has` form a quorum. During joint consensus, that takes a
+    /// majority of both the old and the new voters.
+    pub(crate) fn is_quorum(&self, has: impl Fn(DiskId) -> bool) -> bool {
+        let config = self.raft.config();
+        let majority = |set: &BTreeSet<noraft::NodeId>| {
+            set.is_empty() || set.iter().filter(|id| has(id.get())).count() > set.len() / 2
+        };
+        majority(&config.voters) && majority(&config.new_voters)
+    }
+
+    // ---- input ----
+
+    /// Appends a proposal to the log. Returns `None` if this replica is not the leader.
+    pub(crate) fn propose(&mut self, proposal: Proposal) -> Option<Position> {
+        let at = self.raft.propose_command();
+        (!at.is_invalid()).then(|| {
+            self.proposals.insert(from_core(at), proposal);
+            from_core(at)
+        })
+    }
+
+    /// Starts a heartbeat round for a ReadIndex read, and returns the round and the read index.
+    ///
+    /// The read index is valid once a quorum has [confirmed](Replica::confirmed_round) the round. The replica
+    /// must be [ready](Replica::is_ready).
+    pub(crate) fn begin_round(&mut self) -> (u64, u64) {
+        self.raft.heartbeat();
+        self.round += 1;
+        (self.round, self.committed())
+    }
+
+    /// Broadcasts the commit index now, instead of with the next heartbeat.
+    pub(crate) fn broadcast_commit(&mut self) {
+        self.raft.heartbeat();
+    }
+
+    /// Returns the highest round that a quorum has echoed in this term.
+    ///
+    /// No later leader can have been elected before that round started: its election quorum would overlap
+    /// with this one, and the common voter would have rejected our term.
+    pub(crate) fn confirmed_round(&self) -> u64 {
+        let term = self.raft.current_term().get();
+        let round = |id: &noraft::NodeId| match self.confirmed.get(&id.get()) {
+            _ if id.get() == self.me => u64::MAX,
+            Some(round) if round.term == term => round.number,
+            _ => 0,
+        };
+        // The lower median is the highest round that a majority has reached. An empty set, as outside of
+        // joint consensus, imposes no bound.
+        let majority = |set: &BTreeSet<noraft::NodeId>| {
+            let mut rounds: Vec<u64> = set.iter().map(round).collect();
+            rounds.sort_unstable();
+            rounds.get(set.len().saturating_sub(1) / 2).copied().unwrap_or(u64::MAX)
+        };
+        let config = self.raft.config();
+        majority(&config.voters).min(majority(&config.new_voters)).min(self.round)
+    }
+
+    /// Returns whether a follower has echoed `round` or a later one in this term.
+    pub(super) fn has_echoed(&self, disk: DiskId, round: u64) -> bool {
+        self.confirmed.get(&disk).is_some_and(|echoed| *echoed >= Round { term: self.term(), number: round })
+    }
+
+    /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.
+    pub(crate) fn on_timeout(&mut self) {
+        self.drain();
+        if !self.is_overloaded() {
+            self.raft.handle_election_timeout();
+            self.drain();
+        }
+    }
+
+    /// Returns whether too much output is waiting for the disk. This bounds memory while a disk hangs.
+    fn is_overloaded(&self) -> bool {
+        self.output.records.encoded.len() > MAX_UNWRITTEN || self.output.packets.len() >= MAX_UNSENT
+    }
+
+    /// Handles a Raft message. If it installs a snapshot, returns the map that was replaced.
+    ///
+    /// Fails if the sender's log conflicts with an entry that is committed here.
+    pub(crate) fn receive(&mut self, packet: Packet) -> Result<Option<Map>, Conflict> {
+        self.drain();
+        if self.is_overloaded() && self.is_droppable(&packet) {
+            self.resets_timer = true; // the leader is alive, and will retransmit the entries
+            return Ok(None);
+        }
+        let from = noraft::NodeId::new(packet.from);
+        let term = Term::new(packet.term);
+        let message = match packet.body {
+            Body::RequestVote { last } => {
+                Message::RequestVoteCall { from, term, last_position: to_core(last) }
+            }
+            Body::RequestVoteResponse { granted } => {
+                Message::RequestVoteReply { from, term, vote_granted: granted }
+            }
+            Body::AppendEntries { after, entries, commit, round } => {
+                let list = to_entries(after, &entries);
+                // A deposed leader can legitimately have entries that were overwritten since. A current
+                // leader must have every committed entry.
+                if packet.term >= self.term() {
+                    self.check_committed(&list, packet.from)?;
+                }
+                if after.index <= self.last().index {
+                    // `noraft` rejects entries after a gap. Their payloads would pile up during a snapshot
+                    // transfer.
+                    self.store_payloads(&list, entries);
+                }
+                self.leader_round = self.leader_round.max(Round { term: packet.term, number: round });
+                Message::AppendEntriesCall { from, term, commit_index: LogIndex::new(commit), entries: list }
+            }
+            Body::AppendEntriesResponse { last, round } => {
+                let round = Round { term: packet.term, number: round };
+                self.on_append_response(packet.from, round, last);
+                Message::AppendEntriesReply { from, term, last_position: to_core(last) }
+            }
+            Body::InstallSnapshot { at, voters, map } => {
+                self.check_committed(&to_entries(at, &[]), packet.from)?;
+                // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's
+                // term first, using a message that has no other effect.
+                self.handle(&Message::RequestVoteReply { from, term, vote_granted: false });
+                return Ok(self.install(at, &voters, map));
+            }
+        };
+        let matched_before = self.matched(packet.from);
+        self.handle(&message);
+        // Remember the round in which the match index advanced. A shorter log in the response to any later
+        // round means that the follower has lost data.
+        if self.matched(packet.from) > matched_before {
+            self.acknowledged.insert(packet.from, self.round);
+            self.under_repair.remove(&packet.from);
+        }
+        Ok(None)
+    }
+
+    fn handle(&mut self, message: &Message) {
+        self.raft.handle_message(message).expect("committed entries are the same on all disks");
+        self.drain();
+    }
+
+    /// Installs a snapshot unless this replica has already applied that far, and returns the replaced map. A
+    /// snapshot from a deposed leader is safe too, since it contains only committed entries.
+    fn install(&mut self, at: Position, voters: &Configuration, map: Map) -> Option<Map> {
+        if at.index <= self.applied || !self.raft.handle_snapshot_installed(to_core(at), to_config(voters)) {
+            return None;
+        }
+        let old = std::mem::replace(&mut self.map, map);
+        self.applied = at.index;
+        self.proposals.forget(at);
+        // The new state supersedes the pending records. The pending responses are dropped as well: they
+        // report the old, short log, and would make the leader send the snapshot again.
+        self.output = Output::default();
+        self.output.records.state = Some(self.saved(at.index));
+        self.drain();
+        Some(old)
+    }
+
+    /// Proposes a configuration change. Returns `false` if it cannot start now.
+    pub(crate) fn propose_config(&mut self, voters: &Configuration) -> bool {
+        self.drain();
+        let begun = !self.raft.propose_config(to_config(voters)).is_invalid();
+        self.drain();
+        begun
+    }
+
+    /// Returns whether the last configuration change is committed and joint consensus has ended.
+    pub(crate) fn is_config_stable(&self) -> bool {
+        let log = self.raft.log();
+        let committed = log.get_position_and_config(self.raft.commit_index());
+        !self.raft.config().is_joint_consensus()
+            && committed.is_some_and(|(_, config)| config == self.raft.config())
+    }
+
+    /// Returns the highest index that this replica knows to be committed.
+    pub(crate) fn committed(&self) -> u64 {
+        self.raft.commit_index().get().max(self.recovered_commit)
+    }
+
+    /// Returns the term, and the committed part of the log. They may not be durable yet.
+    pub(crate) fn progress(&self) -> Progress {
+        Progress { term: self.term(), index: self.committed().min(self.last().index).max(self.applied) }
+    }
+
+    /// Returns a follower's match index, or 0 if this replica is not the leader.
+    pub(super) fn matched(&self, disk: DiskId) -> u64 {
+        self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
+    }
+
+    // ---- output ----
+
+    /// Returns whether the timer has to be reset, and clears that flag.
+    pub(crate) fn take_timer_reset(&mut self) -> bool {
+        std::mem::take(&mut self.resets_timer)
+    }
+
+    /// Takes the pending output. The previous output must have been persisted, which is what lets `on_disk`
+    /// advance here.
+    pub(crate) fn take_output(&mut self) -> Output {
+        self.drain();
+        let records = &self.output.records;
+        if records.streamed_state().is_some() {
+            self.since_checkpoint = 0;
+        } else if let Some(DurableState { map, .. }) = &records.state {
+            self.since_checkpoint += map.bytes() + map.machine.state_len();
+        }
+        self.since_checkpoint += records.encoded.len();
+        self.on_disk = std::mem::replace(&mut self.being_written, from_core(self.raft.log().last_position()));
+        Output { progress: self.progress(), ..std::mem::take(&mut self.output) }
+    }
+
+    /// Returns whether there is anything to persist, send or apply.
+    pub(crate) fn has_output(&self) -> bool {
+        let Output { packets, snapshots, .. } = &self.output;
+        !self.raft.actions().is_empty()
+            || self.output.has_records()
+            || !packets.is_empty()
+            || !snapshots.is_empty()
+            || self.committed() > self.applied
+    }
+}
+
+mod apply;
+mod broadcasts;
+mod checkpoint;
+mod damage;
+mod heartbeat;
+mod messages;
+mod proposals;
+#[cfg(test)]
+mod tests;

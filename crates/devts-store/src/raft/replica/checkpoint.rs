@@ -1,0 +1,131 @@
+//! Log compaction: checkpoints for the disk, snapshots for followers, and trimming of the in-memory log.
+
+use super::Replica;
+use crate::raft::convert::{from_config, from_core};
+use crate::raft::message::{Body, Packet};
+use crate::storage::record::{DiskId, DurableState};
+use noraft::{LogIndex, LogPosition};
+
+/// The maximum number and size of the applied entries that a checkpoint keeps for lagging followers.
+const KEPT: (usize, usize) = if cfg!(test) { (8, 1000) } else { (4096, 4 << 20) };
+/// The maximum number of entries that are trimmed from memory in one call.
+const STEP: usize = 8192;
+
+impl Replica {
+    /// Builds a snapshot message for a follower that needs entries which have been trimmed.
+    pub(crate) fn snapshot(&self) -> Option<Packet> {
+        let (at, config) = self.raft.log().get_position_and_config(LogIndex::new(self.applied))?;
+        let body =
+            Body::InstallSnapshot { at: from_core(at), voters: from_config(config), map: self.map.clone() };
+        Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
+    }
+
+    /// Returns whether a follower's match index is before the start of this leader's log.
+    pub(crate) fn needs_snapshot(&self, follower: DiskId) -> bool {
+        self.matched(follower) < self.raft.log().snapshot_position().index.get()
+    }
+
+    /// Drops the first entry once it is applied, so that a follower with an empty log gets a snapshot.
+    /// Replaying the whole log would not tell it the initial state of a machine.
+    pub(crate) fn drop_first_entry(&mut self) {
+        let log = self.raft.log();
+        if log.snapshot_position().index == LogIndex::ZERO
+            && self.applied > 0
+            && let Some((at, config)) = log.get_position_and_config(LogIndex::new(1))
+        {
+            self.raft.handle_snapshot_installed(at, config.clone());
+        }
+    }
+
+    /// Returns the log size beyond which writing or sending the whole map is cheaper than the log.
+    fn max_log_bytes(&self) -> usize {
+        2 * self.map.bytes() + self.map.machine.state_len()
+    }
+
+    /// Returns whether the journal has grown enough to be replaced by a checkpoint.
+    pub(crate) fn needs_checkpoint(&self, limit: usize) -> bool {
+        self.since_checkpoint > limit.max(self.max_log_bytes())
+    }
+
+    /// Trims applied entries from the in-memory log, down to about `kept` bytes. A follower that needs
+    /// trimmed entries gets a snapshot.
+    ///
+    /// Entries that a connected follower still needs are kept for longer: up to `grace_bytes` bytes, or the
+    /// size that triggers a checkpoint. Otherwise a follower that is receiving a snapshot would miss the
+    /// entries written in the meantime, and would need another snapshot.
+    pub(crate) fn trim_log(
+        &mut self,
+        kept: usize,
+        grace_bytes: usize,
+        is_connected: impl Fn(DiskId) -> bool,
+    ) {
+        let followers = self.raft.peers().filter(|id| is_connected(id.get()));
+        let min_match = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
+        let most = self.max_log_bytes().max(kept).max(grace_bytes);
+        let mut remaining = self.proposals.bytes();
+        let can_trim = |(index, len): &(u64, usize)| {
+            remaining -= len;
+            let is_needed = min_match.is_some_and(|matched| matched.get() < *index);
+            *index <= self.applied && remaining >= if is_needed { most } else { kept }
+        };
+        let until = self.proposals.lens().take(STEP).take_while(can_trim).map(|(index, _)| index).max();
+        let log = self.raft.log();
+        if let Some((at, config)) = until.and_then(|until| log.get_position_and_config(LogIndex::new(until)))
+        {
+            self.raft.handle_snapshot_installed(at, config.clone());
+        }
+        self.proposals.forget(from_core(self.raft.log().snapshot_position()));
+    }
+
+    /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
+    /// record predates it.
+    pub(crate) fn checkpoint(&mut self) -> DurableState {
+        self.since_checkpoint = 0;
+        let followers = self.raft.peers().filter_map(|id| self.raft.follower_match_index(id));
+        let oldest = self.oldest_kept().max(self.raft.log().snapshot_position().index.get());
+        let needed = followers.map(|index| index.get()).filter(|index| *index >= oldest).min();
+        self.saved(needed.unwrap_or(self.applied).min(self.applied))
+    }
+
+    /// Returns the lowest index after which a checkpoint may start its log, given the limits in [`KEPT`].
+    fn oldest_kept(&self) -> u64 {
+        let most = KEPT.0;
+        let mut bytes = 0;
+        let applied = self.proposals.lens().rev().filter(|(index, _)| *index <= self.applied).take(most);
+        let fits = |(_, len): &(u64, usize)| {
+            bytes += len;
+            bytes <= KEPT.1
+        };
+        applied.take_while(fits).last().map_or(self.applied, |(index, _)| index - 1)
+    }
+
+    /// Returns the durable state with the log entries after index `after`.
+    pub(super) fn saved(&self, after: u64) -> DurableState {
+        let log = self.raft.log();
+        let (start, voters) =
+            log.get_position_and_config(LogIndex::new(after)).expect("the index is within the log");
+        DurableState {
+            founders: self.founders.clone(),
+            term: self.raft.current_term().get(),
+            vote: self.raft.voted_for().map(|id| id.get()),
+            start: from_core(start),
+            voters: from_config(voters),
+            entries: self
+                .entries(&log.entries().since(start).expect("the index is within the log"), usize::MAX),
+            applied: self.applied,
+            map: self.map.clone(),
+        }
+    }
+
+    /// Returns an append for each follower with the entries that it is missing. The leader sends these when
+    /// it shuts down.
+    pub(crate) fn final_appends(&self) -> Vec<(DiskId, Packet)> {
+        let missing_entries = |to: noraft::NodeId| {
+            let matched = self.raft.follower_match_index(to)?;
+            let term = self.raft.log().entries().get_term(matched)?;
+            let entries = self.raft.log().entries().since(LogPosition::new(term, matched))?;
+            Some((to.get(), self.append(entries)))
+        };
+        self.raft.peers().filter_map(missing_entries).collect()
+    }
+}

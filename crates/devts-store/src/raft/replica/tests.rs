@@ -1,0 +1,210 @@
+//! Unit tests that pass messages between replicas by hand.
+
+use super::{Output, Replica};
+use crate::raft::message::{Body, Packet};
+use crate::storage::map::{Map, Precondition, Write};
+use crate::storage::proposal::Proposal;
+use crate::storage::record::{Entry, Position};
+use bytes::Bytes;
+
+fn write(value: Option<Bytes>) -> Proposal {
+    Write { key: "a".into(), value, precondition: Precondition::Always }.into()
+}
+
+/// A snapshot can take so long on a slow link that the follower has moved on to a later term.
+#[test]
+fn follower_installs_a_snapshot_from_an_earlier_term() {
+    let mut leader = Replica::new_store(1, [1].into());
+    leader.on_timeout();
+    leader.propose(write(Some("1".into()))).expect("the replica is the leader");
+    let commit = leader.take_output().commit;
+    while leader.apply_next(commit).is_some() {}
+    let map = leader.snapshot().expect("the leader has applied the write");
+    let mut follower = Replica::new_store(2, [1].into());
+    let vote = Body::RequestVote { last: Position { term: 8, index: 9 } };
+    follower.receive(Packet { term: 9, body: vote, ..map }).unwrap();
+    assert_eq!((follower.term(), follower.receive(map).unwrap().is_some()), (9, true));
+    assert_eq!(follower.map().get("a").expect("the key was written").value, "1");
+}
+
+/// Under continuous writes no follower ever has all entries, so every response could trigger another append.
+#[test]
+fn messages_in_flight_stay_bounded_under_continuous_writes() {
+    let mut replicas = [1, 2, 3].map(|id| Replica::new_store(id, [1, 2, 3].into()));
+    replicas[0].on_timeout();
+    let mut packets = Vec::new();
+    let mut most = 0;
+    for _ in 0..100 {
+        replicas[0].propose(write(Some("1".into())));
+        for (to, packet) in std::mem::take(&mut packets) {
+            replicas[to as usize - 1].receive(packet).unwrap();
+        }
+        for replica in &mut replicas {
+            let output = replica.take_output();
+            while replica.apply_next(output.commit).is_some() {}
+            packets.extend(output.packets);
+        }
+        most = most.max(packets.len());
+    }
+    assert!(replicas[2].applied() > 80, "{} entries are applied", replicas[2].applied());
+    assert!(most <= 8, "{most} messages were in flight at once");
+}
+
+/// Returns a leader and a follower of two voters, with equal logs and no pending output.
+fn settled_pair() -> (Replica, Replica) {
+    let mut leader = Replica::new_store(1, [1, 2].into());
+    let mut follower = Replica::new_store(2, [1, 2].into());
+    leader.on_timeout();
+    while leader.committed() == 0 {
+        deliver(&mut leader, &mut follower);
+        deliver(&mut follower, &mut leader);
+    }
+    (leader, follower)
+}
+
+fn deliver(from: &mut Replica, to: &mut Replica) {
+    from.take_output().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
+}
+
+/// Appends a write, and returns its broadcast.
+fn broadcast_write(leader: &mut Replica) -> Packet {
+    leader.propose(write(Some("1".into())));
+    leader.take_output().packets.remove(0).1
+}
+
+#[test]
+fn entries_in_flight_are_not_retransmitted() {
+    let (mut leader, mut follower) = settled_pair();
+    for packet in [(); 3].map(|()| broadcast_write(&mut leader)) {
+        follower.receive(packet).unwrap();
+        deliver(&mut follower, &mut leader);
+        assert!(leader.take_output().packets.is_empty());
+    }
+    assert_eq!(leader.committed(), leader.last().index);
+}
+
+/// The later message is another broadcast of entries, or a heartbeat if the last broadcast was lost.
+#[test]
+fn lost_entries_are_retransmitted_after_the_response_to_any_later_message() {
+    for lost in 0..3 {
+        let (mut leader, mut follower) = settled_pair();
+        let mut packets = Vec::from([(); 3].map(|()| broadcast_write(&mut leader)));
+        leader.on_timeout();
+        packets.push(leader.take_output().packets.remove(0).1);
+        packets.remove(lost);
+        for packet in packets.into_iter().take(lost + 1) {
+            follower.receive(packet).unwrap();
+            deliver(&mut follower, &mut leader);
+        }
+        deliver(&mut leader, &mut follower);
+        assert_eq!(follower.last(), leader.last(), "broadcast {lost} was lost");
+    }
+}
+
+/// While a follower's disk hangs, incoming entries must not fill its memory.
+#[test]
+fn follower_drops_appends_while_its_disk_is_behind() {
+    let mut leader = Replica::new_store(1, [1, 2, 3].into());
+    let mut follower = Replica::new_store(2, [1, 2, 3].into());
+    let mut exchange = |follower: &mut Replica, is_stored: bool| {
+        let value = Some(vec![0; 1 << 20].into());
+        leader.propose(write(value));
+        leader.on_timeout();
+        for (_, packet) in leader.take_output().packets.into_iter().filter(|(to, _)| *to == 2) {
+            follower.receive(packet).unwrap();
+        }
+        if is_stored {
+            for (_, packet) in follower.take_output().packets {
+                leader.receive(packet).unwrap();
+            }
+        }
+        leader.committed()
+    };
+    while exchange(&mut follower, true) == 0 {}
+    let before = exchange(&mut follower, true);
+    (0..50).for_each(|_| _ = exchange(&mut follower, false));
+    let waiting = follower.output.records.encoded.len();
+    assert!(waiting < 10 << 20, "{waiting} bytes wait for the disk");
+    assert!(waiting > 1 << 20);
+    while exchange(&mut follower, true) < before + 50 {}
+}
+
+/// The leader broadcasts new entries even to a follower that is waiting for a snapshot.
+#[test]
+fn entries_after_a_gap_are_not_buffered() {
+    let mut follower = Replica::new_store(2, [1, 2, 3].into());
+    let entries = vec![Entry::Proposal(write(Some("1".into())))];
+    let body =
+        Body::AppendEntries { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
+    follower.receive(Packet { store_id: follower.store_id(), from: 1, term: 1, body }).unwrap();
+    assert_eq!(follower.proposals.bytes(), 0);
+}
+
+/// An append can arrive after a snapshot that already covers its entries.
+#[test]
+fn entries_covered_by_a_snapshot_are_dropped() {
+    let mut follower = Replica::new_store(2, [1, 2, 3].into());
+    let packet = |body| Packet {
+        store_id: Replica::new_store(2, [1, 2, 3].into()).store_id(),
+        from: 1,
+        term: 1,
+        body,
+    };
+    let at = Position { term: 1, index: 10_000 };
+    let voters = follower.voters();
+    follower.receive(packet(Body::InstallSnapshot { at, voters, map: Map::default() })).unwrap();
+    let entries = vec![Entry::Proposal(write(None)); 9000];
+    let after = Position { term: 1, index: 1 };
+    follower.receive(packet(Body::AppendEntries { after, entries, commit: 1, round: 1 })).unwrap();
+    follower.trim_log(0, 0, |_| true);
+    assert_eq!(follower.proposals.bytes(), 0);
+}
+
+/// A node sends nothing while its disk hangs. Its pending output must not fill its memory.
+#[test]
+fn pending_output_is_bounded_while_the_disk_hangs() {
+    let mut leader = Replica::new_store(1, [1, 2, 3].into());
+    leader.on_timeout();
+    let vote = leader.take_output().packets.remove(0).1;
+    leader.receive(Packet { from: 2, body: Body::RequestVoteResponse { granted: true }, ..vote }).unwrap();
+    assert!(leader.is_leader());
+    let mut candidate = Replica::new_store(2, [1, 2, 3].into());
+    for _ in 0..20_000 {
+        leader.on_timeout();
+        leader.begin_round();
+        candidate.on_timeout();
+    }
+    for mut replica in [leader, candidate] {
+        let Output { packets, records, .. } = replica.take_output();
+        assert!(packets.len() < 5000, "{} packets wait for the disk", packets.len());
+        assert!(records.encoded.len() < 1 << 20, "{} bytes wait for the disk", records.encoded.len());
+    }
+}
+
+/// Heartbeat responses do not wait for the disk. They must report the whole durable log, or the leader would
+/// assume data loss.
+#[test]
+fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
+    let (mut leader, mut follower) = settled_pair();
+    leader.propose(write(Some("1".into()))).expect("the replica is the leader");
+    deliver(&mut leader, &mut follower);
+    let _being_stored = follower.take_output();
+    for (_, packet) in follower.heartbeat_during_write() {
+        leader.receive(packet).unwrap();
+    }
+    let (round, _) = leader.begin_round();
+    deliver(&mut leader, &mut follower);
+    let answers = follower.heartbeat_during_write();
+    assert_eq!(answers.len(), 1);
+    for (_, packet) in answers {
+        leader.receive(packet).unwrap();
+    }
+    assert!(leader.confirmed_round() >= round);
+    assert!(leader.take_output().lost_data.is_empty());
+
+    let mut older = Replica::new_store(2, [1, 2].into());
+    leader.begin_round();
+    deliver(&mut leader, &mut older);
+    deliver(&mut older, &mut leader);
+    assert_eq!(leader.take_output().lost_data, [2].into());
+}

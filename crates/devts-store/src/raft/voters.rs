@@ -1,0 +1,184 @@
+//! Membership changes: the leader decides which disks vote and which only replicate.
+
+use super::members::{Members, short};
+use super::replica::Replica;
+use crate::storage::record::{Configuration, DiskId};
+use devts::Cluster;
+use devts::toolkit::log_line;
+use log::Level;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::raft::voters";
+
+/// A voter that has been absent for this long is replaced by a spare. If it returns, so does its vote.
+const ABSENT: Duration = Duration::from_secs(1);
+/// A disk that has been absent for this long is removed, unless it is a voter that is still expected.
+const LOST: Duration = Duration::from_secs(10);
+
+/// The fewest voters that survive a failure. A store grows to this many if it has the nodes, whatever
+/// `expect` says, because a service that is scaled from one instance rarely gets new settings.
+pub(crate) const MIN_RESILIENT: usize = 3;
+/// How long a spare must have been present to get a vote beyond `expect`. Short-lived nodes, such as those of
+/// scripts, could otherwise take the quorum with them.
+const ESTABLISHED: Duration = Duration::from_secs(10);
+
+/// The leader's bookkeeping for configuration changes. Empty on other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Reconfiguration {
+    /// When each absent disk was first seen to be absent.
+    absent_since: BTreeMap<DiskId, Duration>,
+    /// When each present disk was first seen to be present.
+    present_since: BTreeMap<DiskId, Duration>,
+    /// The voters at the previous review.
+    voters: Option<BTreeSet<DiskId>>,
+    /// The commit index at the previous review. A spare that has reached it counts as caught up, because
+    /// under continuous writes it never has the latest entries.
+    committed: Option<u64>,
+    /// The heartbeat round that a spare must echo before it is promoted. It starts when a promotion is due.
+    ///
+    /// A spare that has just died still looks caught up. In a store with one or two voters, the joint
+    /// configuration could not be committed without it, and would stop the store for good.
+    probe: Option<u64>,
+}
+
+/// A vote that has to move because nodes are stopping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct VoteHandover {
+    /// The voter to demote next.
+    pub(crate) voter: DiskId,
+    /// Whether a spare stays that can take the vote. Otherwise the store shrinks towards `expect` voters.
+    pub(crate) has_spare: bool,
+    /// Whether the need has lasted long enough to act on it.
+    pub(crate) is_settled: bool,
+}
+
+/// One step of a configuration change.
+#[derive(Default)]
+struct Step {
+    demote: Option<DiskId>,
+    promote: Option<DiskId>,
+}
+
+impl Reconfiguration {
+    /// Proposes the next configuration change, if one is needed: adds new disks as learners, and moves one
+    /// vote at a time.
+    pub(crate) fn rebalance(
+        &mut self,
+        replica: &mut Replica,
+        members: &Members,
+        present: &BTreeSet<DiskId>,
+        handover: Option<VoteHandover>,
+        node: &Cluster,
+    ) {
+        let Configuration { voters, learners, .. } = replica.voters();
+        let committed = self.committed.replace(replica.committed());
+        self.track_presence(voters.union(&learners), present, node.now());
+        let before = self.voters.get_or_insert_with(|| voters.clone());
+        if !replica.is_ready() || !replica.is_config_stable() {
+            return;
+        }
+        let before = std::mem::replace(before, voters.clone());
+        for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
+            let text = format!("promoted node {} to voter", short(peer));
+            log_line(node, Level::Info, LOG_TARGET, text);
+        }
+        let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
+        let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
+        let mut spares: Vec<DiskId> =
+            learners.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
+        let mut step = self.next_step(replica, members, spares.clone(), handover, node);
+        if step.promote.is_none() {
+            self.probe = None;
+        } else {
+            spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
+            step = self.next_step(replica, members, spares, handover, node);
+            if self.probe.is_none() || step.promote.is_some() {
+                self.probe = Some(replica.begin_round().0);
+            }
+        }
+
+        let mut change =
+            Configuration { voters: voters.clone(), new_voters: BTreeSet::new(), learners: learners.clone() };
+        change.learners.retain(|disk| !self.is_absent_for(*disk, LOST, node.now()));
+        change.learners.extend(present.difference(&voters));
+        if step.demote.or(step.promote).is_some() {
+            let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
+            change.new_voters = kept.chain(step.promote).collect();
+            change.learners.retain(|disk| Some(*disk) != step.promote);
+        }
+        if change.learners != learners || !change.new_voters.is_empty() {
+            replica.propose_config(&change);
+        }
+    }
+
+    fn track_presence<'a>(
+        &mut self,
+        configured: impl Iterator<Item = &'a DiskId>,
+        present: &BTreeSet<DiskId>,
+        now: Duration,
+    ) {
+        let absent = configured.filter(|disk| !present.contains(disk));
+        let since = |times: &BTreeMap<_, _>, disk: &DiskId| (*disk, times.get(disk).copied().unwrap_or(now));
+        self.absent_since = absent.map(|disk| since(&self.absent_since, disk)).collect();
+        self.present_since = present.iter().map(|disk| since(&self.present_since, disk)).collect();
+    }
+
+    fn is_absent_for(&self, disk: DiskId, time: Duration, now: Duration) -> bool {
+        self.absent_since.get(&disk).is_some_and(|since| now >= *since + time)
+    }
+
+    fn is_established(&self, disk: DiskId, now: Duration) -> bool {
+        self.present_since.get(&disk).is_some_and(|since| now >= *since + ESTABLISHED)
+    }
+
+    /// Chooses the voter to demote, and the one of the caught-up `spares` to promote.
+    fn next_step(
+        &self,
+        replica: &Replica,
+        members: &Members,
+        mut spares: Vec<DiskId>,
+        handover: Option<VoteHandover>,
+        node: &Cluster,
+    ) -> Step {
+        let Configuration { voters, learners, .. } = replica.voters();
+        // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
+        // added last are removed first.
+        let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
+        spares.sort_by_key(rank);
+        let spare = spares.first().copied();
+        let last = voters.iter().copied().filter(|disk| *disk != replica.me()).max_by_key(rank);
+        let absent_for =
+            |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
+
+        if let Some(handover) = handover.filter(|handover| spare.is_some() || !handover.has_spare) {
+            return Step { demote: Some(handover.voter), promote: spare };
+        }
+        // With more voters than expected, one that is gone needs no replacement.
+        let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(absent_for(LOST));
+        if gone.is_some() && voters.len() > node.expected() {
+            return Step { demote: gone, promote: None };
+        }
+        // Two voters are both needed. Without a third node, the single one that is expected is more
+        // available.
+        if voters.len() == 2 && node.expected() == 1 && learners.is_empty() {
+            return Step { demote: last, promote: None };
+        }
+        let Some(spare) = spare else { return Step::default() };
+        if let Some(gone) = absent_for(ABSENT) {
+            return Step { demote: Some(gone), promote: Some(spare) };
+        }
+        // An even number of voters tolerates no more failures than one voter fewer.
+        let is_even = voters.len().is_multiple_of(2);
+        let established = spares.iter().filter(|spare| self.is_established(**spare, node.now())).count();
+        let can_become_resilient =
+            voters.len() < MIN_RESILIENT && voters.len() + established >= MIN_RESILIENT;
+        if voters.len() < node.expected() || is_even || can_become_resilient {
+            return Step { demote: None, promote: Some(spare) };
+        }
+        match last.filter(|last| rank(&spare) < rank(last)) {
+            Some(last) => Step { demote: Some(last), promote: Some(spare) },
+            None => Step::default(),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Commands and queries that nodes of other kinds send to a state machine.
+
+use super::RemoteStore;
+use super::refusals::{UNKNOWN_QUERY, admit_write};
+use super::route::Effect;
+use crate::client::Client;
+use crate::compat::error_code;
+use crate::error::StoreError;
+use crate::machine::erased::MachineType;
+use crate::server::context::Cx;
+use bytes::Bytes;
+use devts::Event;
+use devts::errors::RequestError;
+use devts::handlers::Reply;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A command or a query for the state machine. The response is in the machine's own encoding.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.machine", codec = "cbor", reply = Bytes, background)]
+pub(crate) struct MachineRequest {
+    /// The name of the machine. Another machine might decode the payload by accident.
+    name: String,
+    is_command: bool,
+    payload: Bytes,
+    /// The timeout in milliseconds.
+    #[serde(rename = "time")]
+    timeout_millis: u64,
+}
+
+impl MachineRequest {
+    pub(crate) fn respond(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
+        let guard = match self.is_command.then(|| admit_write(cx)).transpose() {
+            Ok(guard) => guard,
+            Err(error) => return reply.fail(error_code::encode(&error)),
+        };
+        cx.spawn(async move {
+            let _guard = guard;
+            match self.execute(machine_type, &store).await {
+                Ok(response) => reply.send(response.into()),
+                Err(error) => reply.fail(error_code::encode(&error)),
+            }
+        });
+    }
+
+    async fn execute(self, machine_type: MachineType, store: &Client) -> Result<Vec<u8>, StoreError> {
+        if machine_type.is_none() || self.name != machine_type.name {
+            return Err(StoreError::Invalid { text: "the store does not run this state machine" });
+        }
+        if !self.is_command {
+            let time = store.time().await?;
+            let response = store.read(move |state| state.query(&self.payload, time)).await?;
+            return response.ok_or(UNKNOWN_QUERY);
+        }
+        let makes_room = (machine_type.makes_room)(&self.payload);
+        let makes_room = makes_room.ok_or(StoreError::NotYet { node: store.node().id() })?;
+        let reply = store.apply(machine_type.name, Ok(self.payload), makes_room).await?;
+        Ok((machine_type.encode_reply)(reply))
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
+impl RemoteStore {
+    /// Returns the node from which this client sends its requests.
+    pub fn cluster(&self) -> &devts::Cluster {
+        &self.cluster
+    }
+
+    /// Applies a command to the state machine with this [name](crate::Machine::NAME), and returns the
+    /// result of [`Machine::encode_reply`](crate::Machine::encode_reply).
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::RemoteStore) -> devts::Result {
+    /// let command = devts::toolkit::to_cbor(&5_u64)?;
+    /// store.apply("counter", command.into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
+        self.request_machine(machine, true, command).await
+    }
+
+    /// Returns the response of [`Machine::query`](crate::Machine::query) of the state machine with
+    /// this [name](crate::Machine::NAME). The read is linearizable.
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::RemoteStore) -> devts::Result {
+    /// let total = store.query("counter", "total".into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
+        self.request_machine(machine, false, query).await
+    }
+
+    async fn request_machine(
+        &self,
+        name: &str,
+        is_command: bool,
+        payload: Bytes,
+    ) -> Result<Bytes, RequestError> {
+        let request = |timeout_millis| MachineRequest {
+            name: name.into(),
+            is_command,
+            payload: payload.clone(),
+            timeout_millis,
+        };
+        self.request(if is_command { Effect::Write } else { Effect::Read }, request).await
+    }
+}

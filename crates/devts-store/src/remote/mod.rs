@@ -1,0 +1,266 @@
+//! `RemoteStore`: a client for nodes of other kinds. It can use any node of the store, which forwards
+//! requests to the leader.
+
+pub(crate) mod backup;
+mod connect;
+pub(crate) mod handlers;
+pub(crate) mod machine;
+mod refusals;
+mod route;
+
+use crate::compat::error_code;
+use crate::error::StoreError;
+use crate::id::store_id;
+use crate::server::restore::survey::SurveyRequest;
+use crate::status::StatusRequest;
+use crate::storage::backup::Piece;
+use crate::storage::map::Versioned;
+use crate::support::remote::{self, RETRY_DELAY, RemoteChanges};
+use backup::{BackupRequest, StaleBackupRequest};
+use bytes::Bytes;
+use devts::errors::{ChannelError, RequestError};
+use devts::{Cluster, NodeId};
+use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
+use route::{Effect, Replicas, Route};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The default timeout that the store's node applies to a request.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The extra time that the client allows for the round trip. If it timed out before the node did, it would
+/// not learn whether a write was applied.
+const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
+
+/// A client of a [`Store`](crate::Store), for use by nodes of other kinds, such as guests.
+///
+/// # Examples
+///
+/// ```
+/// use devts_store::{RemoteStore, Store};
+///
+/// # struct Quiet;
+/// # #[devts::node("quiet")] impl devts::Node for Quiet {}
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// # let directory = std::env::temp_dir().join(format!("devts-remote-{}", std::process::id()));
+/// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+/// let guest = devts::join(node.address(), Quiet).guest().await?;
+/// let store = RemoteStore::new(&guest, node.id());
+/// let version = store.write("limit", Some("100".into()), Some(0)).await?; // only if the key is absent
+/// assert_eq!(store.get("limit").await?.map(|found| found.version), version);
+/// assert_eq!(store.write("limit", None, Some(0)).await?, None);
+/// # guest.stop().await?; node.stop().await?;
+/// # std::fs::remove_dir_all(directory)?;
+/// # Ok(()) }) }
+/// ```
+///
+/// # Errors
+///
+/// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
+/// [`StoreError`], followed by an error code. Use
+/// [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
+///
+/// # Cancel safety
+///
+/// If the future of a write is dropped, the write is applied at most once, possibly later. Reads have no side
+/// effects.
+#[derive(Clone, Debug)]
+pub struct RemoteStore {
+    cluster: Cluster,
+    route: Route,
+    timeout: Duration,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
+impl RemoteStore {
+    /// Creates a client that sends its requests to `node`, which can be any node of the store.
+    pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
+        RemoteStore { cluster: cluster.clone(), route: Route::Node(node), timeout: DEFAULT_TIMEOUT }
+    }
+
+    /// Creates a client that uses whichever node of the store works, and so outlasts restarts and
+    /// deployments. `kind` is the [kind](devts::Member::kind) of the store's nodes.
+    ///
+    /// The client prefers the leader, and stays with a node until a request to it fails. It then retries on
+    /// the other nodes, and starts no further attempt after the [timeout](RemoteStore::within). A write is
+    /// retried only if it was definitely not applied, so a write that is in flight when its node crashes
+    /// still fails, and [may have happened](RemoteStore::may_have_happened).
+    ///
+    /// ```no_run
+    /// use devts_store::{RemoteStore, Store};
+    ///
+    /// # async fn example(guest: devts::Cluster) -> devts::Result {
+    /// let store = RemoteStore::of_kind(&guest, <Store as devts::Node>::kind());
+    /// println!("{:?}", store.get("limit").await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn of_kind(cluster: &Cluster, kind: impl Into<String>) -> RemoteStore {
+        let route = Route::Kind(Arc::new(Replicas::new(kind.into(), None)));
+        RemoteStore { cluster: cluster.clone(), route, timeout: DEFAULT_TIMEOUT }
+    }
+
+    /// Sets the timeout of a request. Default: 10 s.
+    #[must_use]
+    pub fn within(mut self, timeout: Duration) -> RemoteStore {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Returns the id of the store, like [`StoreHandle::id`](super::StoreHandle::id).
+    pub async fn id(&self) -> Result<u64, RequestError> {
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        loop {
+            if let Some(id) = store_id(&self.request(Effect::Read, |_| SurveyRequest {}).await?.founders) {
+                return Ok(id);
+            }
+            if self.cluster.now() >= deadline {
+                let text = error_code::encode(&StoreError::NoMajority).to_string();
+                return Err(RequestError::Remote { to: self.node().await?, text });
+            }
+            self.cluster.sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns the value and the version of a key. The read is linearizable.
+    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, RequestError> {
+        Ok(self.read(key, false, None).await?.entries.pop().map(|(_, value)| value))
+    }
+
+    /// Returns all entries whose key starts with `prefix`, sorted by key.
+    ///
+    /// The entries are fetched in pages, so the result is not a consistent snapshot.
+    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, RequestError> {
+        let mut entries: Vec<(String, Versioned)> = Vec::new();
+        loop {
+            let page = self.read(prefix, true, entries.last().map(|(key, _)| key.clone())).await?;
+            entries.extend(page.entries);
+            if !page.more {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Sets a key, or deletes it if `value` is `None`. Returns the new version.
+    ///
+    /// With `if_version`, the write is a compare-and-swap, and returns `None` if the key has a different
+    /// version. Version 0 means that the key must not exist.
+    pub async fn write(
+        &self,
+        key: impl Into<String>,
+        value: Option<Bytes>,
+        if_version: Option<u64>,
+    ) -> Result<Option<u64>, RequestError> {
+        let key = key.into();
+        let write = |timeout_millis| WriteRequest {
+            key: key.clone(),
+            value: value.clone(),
+            if_version,
+            timeout_millis,
+        };
+        self.request(Effect::Write, write).await
+    }
+
+    /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
+    /// not, it is safe to retry.
+    ///
+    /// ```
+    /// # use devts::errors::RequestError;
+    /// # use devts::NodeId;
+    /// # use devts_store::{RemoteStore, StoreError};
+    /// # let to = NodeId::new(7).expect("not zero");
+    /// let failed = |error: StoreError| RequestError::Remote { to, text: error.to_string() };
+    /// assert!(!RemoteStore::may_have_happened(&failed(StoreError::NoMajority)));
+    /// assert!(RemoteStore::may_have_happened(&failed(StoreError::Unknown)));
+    /// ```
+    pub fn may_have_happened(error: &RequestError) -> bool {
+        match error {
+            RequestError::Remote { text, .. } => error_code::may_have_been_applied(text),
+            error => error.may_have_run(),
+        }
+    }
+
+    /// Deletes the stored state of a lease, like [`LeaseBuilder::forget`](super::LeaseBuilder::forget).
+    ///
+    /// If the last holder has failed, the [timeout](RemoteStore::within) must be at least 1.25 times the
+    /// lease duration.
+    pub async fn forget_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
+        self.forget(name.into(), false).await
+    }
+
+    /// Resets the `once` number of a lease, like [`LeaseBuilder::renumber`](super::LeaseBuilder::renumber).
+    ///
+    /// Returns `true` on success, even if the lease is held.
+    pub async fn renumber_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
+        self.forget(name.into(), true).await
+    }
+
+    async fn forget(&self, name: String, only_renumber: bool) -> Result<bool, RequestError> {
+        let forget =
+            |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
+        self.request(Effect::Write, forget).await
+    }
+
+    /// Returns a backup of the map, the leases and the state machine.
+    ///
+    /// `devts_nodes::backup::Backups` covers all nodes of a cluster, and can restore these bytes too. So
+    /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
+    /// [timeout](RemoteStore::within) applies to each piece of 4 MiB.
+    pub async fn backup(&self) -> Result<Bytes, RequestError> {
+        let store = self.pinned().await?;
+        store.download(store.piece(None).await?).await
+    }
+
+    /// Returns a client that stays with one node, because only that node has the further pieces of a backup.
+    async fn pinned(&self) -> Result<RemoteStore, RequestError> {
+        Ok(RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout))
+    }
+
+    async fn download(&self, mut piece: Piece) -> Result<Bytes, RequestError> {
+        let mut file = Vec::new();
+        loop {
+            file.extend_from_slice(&piece.bytes);
+            if piece.next.is_none() {
+                return Ok(file.into());
+            }
+            piece = self.piece(piece.next).await?;
+        }
+    }
+
+    async fn piece(&self, from: Option<(u64, usize)>) -> Result<Piece, RequestError> {
+        self.request(Effect::Read, |timeout_millis| BackupRequest { timeout_millis, from }).await
+    }
+
+    /// Streams all later changes of keys that start with `prefix`, like
+    /// [`StoreHandle::watch`](crate::StoreHandle::watch).
+    ///
+    /// Returns once the node has registered the watcher, so no later change is missed. If the stream returns
+    /// `PeerGone`, the node has stopped or failed: watch another node.
+    pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
+        use RequestError::{Busy, Full, Timeout, Unreachable};
+        let node = self.node().await.map_err(|error| match error {
+            RequestError::NoMemberOfKind { kind } => ChannelError::NoMemberOfKind { kind },
+            _ => ChannelError::Stopped,
+        })?;
+        let changes =
+            remote::receive_changes(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
+        // A node handles calls in order, so any response to this request proves that the watcher is
+        // registered.
+        while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
+            self.cluster.request(node, StatusRequest {}).await
+        {
+            self.cluster.sleep(RETRY_DELAY).await;
+        }
+        Ok(changes)
+    }
+
+    async fn read(&self, key: &str, is_prefix: bool, after: Option<String>) -> Result<Page, RequestError> {
+        let read =
+            |timeout_millis| ReadRequest { key: key.into(), is_prefix, after: after.clone(), timeout_millis };
+        self.request(Effect::Read, read).await
+    }
+}
+
+/// Returns a backup of the node's own replica, with all entries of its Raft log. This needs no quorum.
+pub async fn stale_backup(store: &RemoteStore) -> Result<Bytes, RequestError> {
+    let store = store.pinned().await?;
+    store.download(store.request(Effect::Read, |_| StaleBackupRequest {}).await?).await
+}

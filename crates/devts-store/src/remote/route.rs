@@ -1,0 +1,190 @@
+//! Chooses the node of the store to which a [`RemoteStore`] sends a request, and fails over to another.
+
+use super::refusals::{STOPPING, UNKNOWN_QUERY};
+use super::{ROUND_TRIP_MARGIN, RemoteStore};
+use crate::error::StoreError;
+use crate::status::StatusRequest;
+use crate::support::sync::lock;
+use devts::errors::RequestError;
+use devts::{Cluster, Event, NodeId};
+use futures_channel::oneshot;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How long a node may take to report its status before it is passed over.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay before the next attempt, once no untried node is left.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Where the requests of a client go.
+#[derive(Clone, Debug)]
+pub(super) enum Route {
+    Node(NodeId),
+    /// Shared by the clones of a client, so that they find a node only once.
+    Kind(Arc<Replicas>),
+}
+
+/// Whether a request may be sent again after its response was lost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Read,
+    Write,
+}
+
+/// The nodes of one store.
+#[derive(Debug)]
+pub(super) struct Replicas {
+    kind: String,
+    /// The node that is used until a request to it fails.
+    current: Mutex<Option<NodeId>>,
+    /// Dropping this stops the guest that was joined for this client.
+    _guest: Option<oneshot::Sender<()>>,
+}
+
+impl Replicas {
+    pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
+        Replicas { kind, current: Mutex::default(), _guest: guest }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<NodeId>> {
+        lock(&self.current)
+    }
+
+    /// Returns the current node, or else finds one that is not among the `failed` ones.
+    async fn choose(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let view = cluster.view();
+        let ready = view.iter().filter(|member| member.kind == self.kind && member.ready);
+        let candidates: Vec<NodeId> =
+            ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect();
+        let current = *self.current();
+        if let Some(node) = current.filter(|node| candidates.contains(node)) {
+            return Some(node);
+        }
+        let node = most_suitable(cluster, &candidates).await?;
+        *self.current() = Some(node);
+        Some(node)
+    }
+}
+
+/// Prefers the leader, which is known to have a quorum, and then a node that has a replica.
+async fn most_suitable(cluster: &Cluster, candidates: &[NodeId]) -> Option<NodeId> {
+    let mut probes = FuturesUnordered::new();
+    for &node in candidates {
+        probes.push(
+            async move { (node, cluster.request(node, StatusRequest {}).timeout(PROBE_TIMEOUT).await) },
+        );
+    }
+    let mut followers = Vec::new();
+    while let Some((node, status)) = probes.next().await {
+        match status {
+            Ok(status) if status.leads => return Some(node),
+            Ok(status) => followers.push((status.voters > 0, status.applied, node)),
+            Err(_) => {}
+        }
+    }
+    followers.into_iter().max().map(|(_, _, node)| node)
+}
+
+/// Returns whether the error concerns the node rather than the request, so that another node may succeed.
+fn is_fault_of_node(error: &RequestError) -> bool {
+    use RequestError::{Busy, NotMember, PeerDown, PeerRestarted, Remote, Timeout, Unreachable};
+    use StoreError::{NoMajority, Stopped, StorageFull, Unknown};
+    match error {
+        Busy { .. } | NotMember { .. } | PeerDown { .. } | PeerRestarted { .. } => true,
+        Timeout { .. } | Unreachable { .. } => true,
+        Remote { text, .. } => [STOPPING, NoMajority, Stopped, StorageFull, Unknown]
+            .iter()
+            .any(|fault| text.starts_with(&fault.to_string())),
+        _ => false,
+    }
+}
+
+/// Returns whether the node does not know the query. During a rolling upgrade, another node may.
+fn is_outdated(error: &RequestError) -> bool {
+    matches!(error, RequestError::Remote { text, .. } if text.starts_with(&UNKNOWN_QUERY.to_string()))
+}
+
+impl RemoteStore {
+    /// Sends the request that `event` makes from a timeout in milliseconds.
+    pub(super) async fn request<E: Event>(
+        &self,
+        effect: Effect,
+        event: impl Fn(u64) -> E,
+    ) -> Result<E::Reply, RequestError> {
+        let replicas = match &self.route {
+            Route::Node(node) => return self.attempt(*node, self.timeout, &event).await,
+            Route::Kind(replicas) => replicas,
+        };
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        let mut failed = BTreeSet::new();
+        let mut last_error = None;
+        loop {
+            if let Some(node) = replicas.choose(&self.cluster, &failed).await {
+                let timeout = self.time_for_attempt(effect, deadline);
+                let error = match self.attempt(node, timeout, &event).await {
+                    Err(error) if is_fault_of_node(&error) || is_outdated(&error) => error,
+                    result => return result,
+                };
+                replicas.current().take_if(|current| *current == node);
+                if effect == Effect::Write && RemoteStore::may_have_happened(&error) {
+                    return Err(error);
+                }
+                failed.insert(node);
+                last_error = Some(error);
+            } else if self.cluster.is_stopping() {
+                return Err(RequestError::Stopped);
+            } else if let Some(error) = last_error.take_if(|error| is_outdated(error)) {
+                return Err(error); // no node knows the query, and waiting will not change that
+            } else {
+                failed.clear();
+                self.cluster.sleep(RETRY_DELAY).await;
+            }
+            if self.cluster.now() >= deadline {
+                return Err(
+                    last_error.unwrap_or(RequestError::NoMemberOfKind { kind: replicas.kind.clone() })
+                );
+            }
+        }
+    }
+
+    /// A node without a quorum holds a read until its timeout, so a read leaves time for another node. A
+    /// write is refused earlier, and must not get so little time that it expires in flight, with an unknown
+    /// outcome.
+    fn time_for_attempt(&self, effect: Effect, deadline: Duration) -> Duration {
+        let remaining = deadline.saturating_sub(self.cluster.now()).max(self.timeout / 4);
+        match effect {
+            Effect::Read => remaining.min(self.timeout / 2),
+            Effect::Write => remaining,
+        }
+    }
+
+    async fn attempt<E: Event>(
+        &self,
+        node: NodeId,
+        timeout: Duration,
+        event: &impl Fn(u64) -> E,
+    ) -> Result<E::Reply, RequestError> {
+        let event = event(timeout.as_millis() as u64);
+        self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+    }
+
+    /// Returns the node for an exchange of several messages, which must all go to the same node.
+    pub(super) async fn node(&self) -> Result<NodeId, RequestError> {
+        let replicas = match &self.route {
+            Route::Node(node) => return Ok(*node),
+            Route::Kind(replicas) => replicas,
+        };
+        let deadline = self.cluster.now().saturating_add(self.timeout);
+        loop {
+            match replicas.choose(&self.cluster, &BTreeSet::new()).await {
+                Some(node) => return Ok(node),
+                None if self.cluster.is_stopping() => return Err(RequestError::Stopped),
+                None if self.cluster.now() < deadline => self.cluster.sleep(RETRY_DELAY).await,
+                None => return Err(RequestError::NoMemberOfKind { kind: replicas.kind.clone() }),
+            }
+        }
+    }
+}

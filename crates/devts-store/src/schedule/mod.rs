@@ -1,0 +1,40 @@
+//! Runs a job at the times of a cron expression, on the node that holds a lease.
+//!
+//! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job
+//! starts, so any node can tell that it never ended.
+
+pub(crate) mod abandoned_runs;
+mod conflict;
+mod ledger;
+mod recorded_attempt;
+mod scheduler;
+mod watch;
+
+use crate::cron::schedule::CronSchedule;
+use crate::lease::{LeaseClient, RETRY_DELAY};
+use crate::lease_state::jobs::{JobOptions, JobWork, ScheduledJob};
+use crate::support::attempt::first;
+use devts::operations::Task;
+
+/// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
+pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions, work: JobWork) -> Task {
+    let (job, alive) = ScheduledJob::new(cron, options, work);
+    let node = lease.store.node().clone();
+    let task = async move {
+        let _alive = alive;
+        let node = lease.store.node();
+        let name = lease.name().to_owned();
+        let registered = job.clone();
+        let Ok(group) = node.with(move |server, _| server.jobs().register(name, &registered)).await else {
+            return;
+        };
+        let compete = lease.compete(Box::new(move |held| Box::pin(scheduler::run(held, group.clone()))));
+        first(compete, conflict::watch_owner(&lease, &job)).await;
+        // The task of another schedule may be running this job, which returning would cancel.
+        while node.with(|server, _| server.jobs().is_running()).await.unwrap_or(false) {
+            node.sleep(RETRY_DELAY).await;
+        }
+    };
+    // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
+    devts::traces::untraced(|| node.spawn(task))
+}

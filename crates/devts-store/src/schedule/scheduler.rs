@@ -1,0 +1,285 @@
+//! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
+
+use super::recorded_attempt::RecordedAttempt;
+use super::watch;
+use crate::compat::unrecorded_run::UnrecordedRun;
+use crate::error::StoreError;
+use crate::lease::renew::HeldLease;
+use crate::lease_state::grant::Plan;
+use crate::lease_state::jobs::{JobGroup, ScheduledJob};
+use crate::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
+use crate::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
+use crate::support::attempt::watch::History;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest sleep before the wall clock is read again, since it can be set at any time.
+const POLL: Duration = Duration::from_secs(1);
+/// Clocks that differ by more than this many seconds are wrong rather than skewed.
+const SKEW: u64 = 60;
+/// The retry delay doubles at most this often.
+const DOUBLINGS: u32 = 6;
+/// Skipped times are counted one by one, and a wrong clock can skip billions of them.
+const MAX_COUNT: u64 = 100_000;
+/// Counting yields after this many times, so that the task can renew the lease.
+const COUNT_BATCH: u64 = 200;
+
+const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
+const OVERLAP: &str = "another schedule of the same lease was due in the same second";
+
+/// Runs the group's jobs until the node stops, or until an attempt does not complete.
+pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
+    let now = lease.node().wall().as_secs();
+    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
+    match scheduler.run().await {
+        // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
+        // closure that the attempt has left behind, and no other run starts before such a closure has
+        // returned.
+        Ok(()) | Err(StoreError::LeaseLost) => scheduler.lease.give_up(),
+        Err(StoreError::Stopped) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// The state of the schedule loop. All times are in seconds since the Unix epoch.
+struct Scheduler {
+    lease: HeldLease,
+    group: Arc<JobGroup>,
+    ledger: Ledger,
+    /// The times up to this one have been considered. It follows the wall clock when that is set back.
+    cursor: u64,
+    /// When this node took the lease, or finished its last run.
+    idle_since: u64,
+}
+
+impl Scheduler {
+    /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
+    async fn run(&mut self) -> Result<(), StoreError> {
+        let client = self.lease.client().clone();
+        client.unless_draining(self.take_over()).await.ok_or(StoreError::Stopped)??;
+        let mut history = History::default();
+        loop {
+            let next = async {
+                match self.next_retry().await? {
+                    Some(retry) => Ok(retry),
+                    None => self.next_due().await,
+                }
+            };
+            let (job, due, attempt) = client.unless_draining(next).await.ok_or(StoreError::Stopped)??;
+            let run = CurrentRun {
+                due: stamp(due),
+                attempt,
+                retries: job.options.retries,
+                node: Some(self.lease.node().id()),
+                awaits_retry: None,
+            };
+            let ledger = self.ledger.clone();
+            let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
+            let started = self.lease.node().now();
+            let (outcome, ledger) = attempt.run(&job, watch::expected(&job, due, &history)).await?;
+            if outcome != RunOutcome::Completed {
+                return Ok(());
+            }
+            history.record(self.lease.node().now().saturating_sub(started));
+            self.ledger = ledger;
+            self.idle_since = self.now();
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.lease.node().wall().as_secs()
+    }
+
+    async fn save(&mut self) -> Result<(), StoreError> {
+        self.ledger.save(self.lease.client()).await
+    }
+
+    /// Ends the current attempt on behalf of a previous holder.
+    async fn end_attempt(&mut self, outcome: RunOutcome, cause: &str) -> Result<(), StoreError> {
+        let Some(run) = self.ledger.runs.current.clone() else { return Ok(()) };
+        self.ledger.runs.end_attempt(outcome, cause);
+        self.save().await?;
+        log_attempt(self.lease.node(), self.lease.client().name(), &run, outcome, cause);
+        Ok(())
+    }
+
+    /// Makes the outcome of a run final although it has retries left.
+    async fn abandon_retries(&mut self) -> Result<(), StoreError> {
+        let Some(run) = &mut self.ledger.runs.current else { return Ok(()) };
+        let Some((outcome, cause)) = run.awaits_retry.take() else { return Ok(()) };
+        run.retries = 0;
+        self.end_attempt(outcome, &cause).await
+    }
+
+    /// Fences out the previous holder, and records the outcome of any run that it left unfinished.
+    async fn take_over(&mut self) -> Result<(), StoreError> {
+        let plan = self.lease.plan();
+        self.ledger = Ledger::load(self.lease.client()).await?;
+        self.ledger.fence = self.lease.fence();
+        self.ledger.schedules = descriptions(&self.group.jobs());
+        match self.ledger.runs.running().map(|run| secs(run.due)) {
+            // Stored data can have a run that a release without a ledger completed after the holder crashed.
+            Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
+            Some(due) => {
+                self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
+                self.lease.once(due).await?;
+            }
+            None => self.save().await?,
+        }
+        // A new schedule starts now. Otherwise we resume at the time that the previous holder was waiting
+        // for, not at its last run: if the expression has changed, the times in between were never due.
+        if plan.next > 0 {
+            if let Some(run) = UnrecordedRun::find(self.lease.last_number(), plan, self.ledger.settled) {
+                self.adopt(run).await?;
+            }
+            self.cursor = self.ledger.settled.max(plan.next - 1);
+        }
+        Ok(())
+    }
+
+    /// Adds a run to the ledger, if it belongs to one of the schedules.
+    async fn adopt(&mut self, run: UnrecordedRun) -> Result<(), StoreError> {
+        let UnrecordedRun { due, outcome, cause, may_retry } = run;
+        let Some(job) = self.group.jobs().into_iter().find(|job| job.cron.contains(due)) else {
+            return Ok(());
+        };
+        self.abandon_retries().await?;
+        let retries = if may_retry { job.options.retries } else { 0 };
+        self.ledger.settled = due;
+        self.ledger.runs.current =
+            Some(CurrentRun { due: stamp(due), attempt: 1, retries, node: None, awaits_retry: None });
+        self.end_attempt(outcome, cause).await
+    }
+
+    /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's
+    /// number.
+    async fn next_retry(&mut self) -> Result<Option<(Arc<ScheduledJob>, u64, u32)>, StoreError> {
+        let Some(run) = &self.ledger.runs.current else { return Ok(None) };
+        let due = secs(run.due);
+        let attempts = run.attempt;
+        let jobs = self.group.jobs();
+        // A deployment may have changed the schedules since the last attempt. A job that is not due at this
+        // time may be a different job, and must not take over the retry.
+        let job = jobs.iter().find(|job| job.cron.contains(due));
+        let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
+            self.abandon_retries().await?;
+            return Ok(None);
+        };
+        self.publish(due);
+        self.lease.node().sleep(job.options.retry_delay * (1 << (attempts - 1).min(DOUBLINGS))).await;
+        Ok(Some((job.clone(), due, attempts.saturating_add(1))))
+    }
+
+    /// Waits for the next due time that is to run, and records those that are skipped before it.
+    async fn next_due(&mut self) -> Result<(Arc<ScheduledJob>, u64, u32), StoreError> {
+        loop {
+            let jobs = self.group.jobs();
+            if self.ledger.schedules != descriptions(&jobs) {
+                self.ledger.schedules = descriptions(&jobs);
+                self.save().await?;
+            }
+            let now = self.now();
+            self.cursor = self.cursor.min(now);
+            self.idle_since = self.idle_since.min(now);
+            let runs =
+                jobs.iter().filter_map(|job| Some((job.next_run(self.cursor, self.idle_since, now)?, job)));
+            // If there is no job, this task was cancelled or the schedule has no further due times.
+            let (due, job) = runs.min_by_key(|(due, _)| *due).ok_or(StoreError::Stopped)?;
+            self.skip_until(&jobs, now.min(due - 1)).await?;
+            self.publish(due);
+            if due > now {
+                let left = Duration::from_secs(due).saturating_sub(self.lease.node().wall());
+                self.lease.node().sleep(left.min(POLL)).await;
+                continue;
+            }
+            self.cursor = due;
+            if self.is_unused(due).await? {
+                self.skip_overlap(&jobs, due);
+                return Ok((job.clone(), due, 1));
+            }
+        }
+    }
+
+    /// Publishes the plan in the lease, for the next holder and for operators.
+    fn publish(&self, next: u64) {
+        let plan = self.lease.plan();
+        let last = self.ledger.runs.last_completed().unwrap_or(plan.last);
+        if plan != (Plan { next, last }) {
+            self.lease.set_plan(Plan { next, last });
+        }
+    }
+
+    /// Returns whether a due time may run. The same time comes up again if our clock is behind that of a
+    /// previous holder.
+    async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
+        if self.lease.last_number().is_none_or(|last| last < due) {
+            // A time that was settled recently already has its outcome. If `settled` is more than `SKEW`
+            // ahead, a wrong clock has skipped this time, and running it is better than losing it.
+            return Ok(!(due..=due + SKEW).contains(&self.ledger.settled));
+        }
+        self.lease.once(due).await?; // logs the advice to renumber if this persists
+        if due > self.ledger.settled {
+            let cause = "`Lease::once` has seen a greater number: see `devts leases --renumber`";
+            self.record_skipped(RunRecord::skipped(due, due, 1, cause)).await?;
+        }
+        Ok(false)
+    }
+
+    /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
+    async fn skip_until(&mut self, jobs: &[Arc<ScheduledJob>], end: u64) -> Result<(), StoreError> {
+        let after = |secs| {
+            let next = jobs.iter().filter_map(|job| job.cron.after(secs)).map(|due| due.secs()).min();
+            next.filter(|next| *next <= end)
+        };
+        let start = self.cursor.max(self.ledger.settled);
+        self.cursor = end;
+        let Some(first) = after(start) else { return Ok(()) };
+        let mut count = 1;
+        let mut counted = first;
+        while let Some(next) = after(counted).filter(|_| count < MAX_COUNT) {
+            counted = next;
+            count += 1;
+            if count % COUNT_BATCH == 0 {
+                self.lease.node().sleep(Duration::from_millis(1)).await;
+            }
+        }
+        let last =
+            jobs.iter().filter_map(|job| job.cron.until(end)).fold(counted, |last, due| last.max(due.secs()));
+        self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
+    }
+
+    async fn record_skipped(&mut self, record: RunRecord) -> Result<(), StoreError> {
+        self.ledger.settled = secs(record.last_due);
+        self.ledger.runs.add(record.clone());
+        self.save().await?;
+        let RunRecord { due, last_due, count, cause, .. } = record;
+        let name = self.lease.client().name();
+        let text = match count {
+            1 => format!("the run of {name:?} due at {due} was skipped: {cause}"),
+            _ => format!("{count} runs of {name:?} due from {due} to {last_due} were skipped: {cause}"),
+        };
+        // Rate-limited, because a job that is slower than its interval skips a time after each run.
+        self.lease.client().warn("missed", text);
+        Ok(())
+    }
+
+    /// Records all but one of the jobs with this due time as skipped. The record is saved with the attempt.
+    fn skip_overlap(&mut self, jobs: &[Arc<ScheduledJob>], due: u64) {
+        let count = jobs.iter().filter(|job| job.cron.contains(due)).count() as u64;
+        if count > 1 {
+            self.ledger.runs.add(RunRecord::skipped(due, due, count - 1, OVERLAP));
+            let name = self.lease.client().name();
+            let text = format!(
+                "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
+                 different jobs, give each its own lease",
+                stamp(due)
+            );
+            self.lease.client().warn("overlap", text);
+        }
+    }
+}
+
+fn descriptions(jobs: &[Arc<ScheduledJob>]) -> Vec<String> {
+    jobs.iter().map(|job| job.cron.description.clone()).collect()
+}

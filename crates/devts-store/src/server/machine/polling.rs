@@ -1,0 +1,209 @@
+//! Each node polls the others for their command schema, their clock and a sample of their state.
+
+use crate::machine::clock::{self, Reading};
+use crate::machine::digest::{Digest, Sample};
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::record::DiskId;
+use bytes::Bytes;
+use devts::membership::Life;
+use devts::toolkit::warn_throttled;
+use devts::{Event, Member};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
+
+/// How long a node waits for the responses.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
+/// releases.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.program", codec = "cbor", reply = MachineInfo, background)]
+pub(crate) struct MachineInfoRequest {
+    /// The command index for which a sample is requested.
+    index: u64,
+    /// The commands of the timers that the sender is about to fire.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    due_commands: Vec<Bytes>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MachineInfo {
+    /// The fingerprint of the command schema.
+    #[serde(rename = "commands")]
+    command_schema: u64,
+    /// The fingerprint of the state's schema. Digests are comparable only if this is equal.
+    #[serde(rename = "form")]
+    state_schema: u64,
+    /// The digest of the requested state, if the node has sampled it.
+    digest: Option<Digest>,
+    /// See [`Sample::is_served`].
+    is_served: bool,
+    /// The node's wall clock.
+    wall: Duration,
+    /// Whether the node supports timers, and can decode all due commands of the request.
+    pub(super) can_fire: bool,
+}
+
+impl MachineInfo {
+    fn sample(&self) -> Option<Sample> {
+        Some(Sample { digest: self.digest?, is_served: self.is_served })
+    }
+}
+
+/// The response of one node to [`MachineInfoRequest`].
+struct Response {
+    disk: DiskId,
+    life: Life,
+    info: MachineInfo,
+    requested: Duration,
+    received: Duration,
+}
+
+/// Queries whether a node can decode this CBOR-encoded command.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.knows", codec = "cbor", reply = bool, background)]
+pub(crate) struct CanDecodeQuery {
+    pub(crate) command: Bytes,
+}
+
+impl CanDecodeQuery {
+    pub(crate) fn respond(&self, server: &Server) -> bool {
+        server.machine_type.can_decode(&self.command)
+    }
+}
+
+impl MachineInfoRequest {
+    fn for_sample(index: u64) -> MachineInfoRequest {
+        MachineInfoRequest { index, due_commands: Vec::new() }
+    }
+
+    pub(super) fn for_timers(due_commands: Vec<Bytes>) -> MachineInfoRequest {
+        MachineInfoRequest { index: 0, due_commands }
+    }
+
+    pub(crate) fn respond(&self, server: &Server, wall: Duration) -> MachineInfo {
+        let [command_schema, state_schema] = server.machine.fingerprints();
+        let sample = server.machine.compaction().sample(self.index);
+        MachineInfo {
+            command_schema,
+            state_schema,
+            digest: sample.map(|sample| sample.digest),
+            is_served: sample.is_some_and(|sample| sample.is_served),
+            wall,
+            can_fire: self.due_commands.iter().all(|command| server.machine_type.can_decode(command)),
+        }
+    }
+}
+
+impl Server {
+    /// Polls the other nodes of the store.
+    pub(crate) fn poll_peers(&mut self, cx: &mut Cx) {
+        let Some(replica) = self.replica.as_ref().filter(|_| !self.machine_type.is_none()) else { return };
+        let node = cx.handle();
+        let index = self.machine.compaction().last_sampled().unwrap_or_default();
+        let disks = self.members.of_store(replica.founders());
+        let voters = replica.voters();
+        self.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
+        self.ticker.retain(|disk| disks.contains(&disk));
+        let others = self.peers(cx);
+        let responses = async move {
+            let query = async |(disk, life): (DiskId, Life)| {
+                let requested = node.now();
+                let info = node
+                    .request(life.node, MachineInfoRequest::for_sample(index))
+                    .timeout(TIMEOUT)
+                    .await
+                    .ok()?;
+                Some(Response { disk, life, info, requested, received: node.now() })
+            };
+            join_all(others.into_iter().map(query)).await
+        };
+        cx.then(responses, move |server, cx, responses| {
+            server.on_responses(index, responses.into_iter().flatten(), cx);
+        });
+    }
+
+    /// Returns the disk and the process of each other running node of the store.
+    pub(super) fn peers(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
+        let disks = self.replica.iter().flat_map(|replica| self.members.of_store(replica.founders()));
+        let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
+        disks.filter_map(|disk| Some((disk, life(disk)?))).collect()
+    }
+
+    fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
+        let local = MachineInfoRequest::for_sample(index).respond(self, cx.wall());
+        let mut samples = Vec::new();
+        for Response { disk, life, info, requested, received } in responses {
+            // The node may have restarted with another binary since it responded.
+            let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
+            if is_running && info.command_schema == local.command_schema {
+                self.members.mark_verified(life.node);
+                if info.can_fire {
+                    self.ticker.mark_verified(disk, life);
+                }
+            }
+            self.clocks.record(disk, Reading { wall: info.wall, requested, received });
+            if info.state_schema == local.state_schema {
+                samples.extend(info.sample().map(|sample| (disk, sample)));
+            }
+        }
+        self.check_clock(cx);
+        if let Some(sample) = local.sample() {
+            samples.push((self.me, sample));
+            self.compare_states(index, sample, &samples, cx);
+        }
+    }
+
+    /// Returns the time that a command would get if this node issued it now.
+    pub(crate) fn time(&self, cx: &Cx) -> Duration {
+        let agreed = self.machine.time();
+        self.clocks.median(cx.wall(), cx.now(), agreed).max(agreed)
+    }
+
+    fn check_clock(&self, cx: &Cx) {
+        let wall = cx.wall();
+        let median = self.clocks.median(wall, cx.now(), self.machine.time());
+        let offset = wall.abs_diff(median);
+        if offset > clock::TOLERANCE {
+            let direction = if wall > median { "ahead of" } else { "behind" };
+            let text = format!(
+                "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
+                 Commands get the median as their time; check the time synchronisation of these machines"
+            );
+            warn_throttled(cx, LOG_TARGET, "clock offset", text);
+        }
+        // This can only happen in a single-node store, or with a majority of wrong clocks.
+        let ahead = self.machine.time().saturating_sub(median.max(wall));
+        if ahead > clock::TOLERANCE {
+            let effect = match self.machine.timers().is_empty() {
+                true => "stands still until then",
+                false => "stays ahead while timers are pending",
+            };
+            let text = format!(
+                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` {effect}. \
+                 Check the time synchronisation of the store's machines",
+                self.machine_type.name
+            );
+            warn_throttled(cx, LOG_TARGET, "frozen time", text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MachineInfo, MachineInfoRequest};
+    use devts::codecs::Codec;
+    use devts::toolkit::to_cbor;
+
+    #[test]
+    fn release_without_timers_gets_the_same_poll_and_cannot_fire() {
+        assert_eq!(to_cbor(&MachineInfoRequest::for_sample(7)).unwrap(), b"\xa1\x65index\x07");
+        let info: MachineInfo = Codec::Cbor.decode(b"\xa1\x68commands\x07").unwrap();
+        assert_eq!((info.command_schema, info.can_fire), (7, false));
+    }
+}

@@ -1,0 +1,176 @@
+//! Fires the timers of the state machine: the leader appends a tick to the Raft log for each one that is due.
+//!
+//! A tick does not name its timer. It fires whichever timer is due first when the tick is applied, and
+//! removes that timer in the same step. So a tick that is lost, duplicated by the next leader or overtaken by
+//! a cancellation does no harm, and nothing in this file has to survive a restart.
+
+use super::polling::MachineInfoRequest;
+use crate::machine::clock::Stall;
+use crate::machine::format::{CommandEnvelope, encode};
+use crate::raft::members::short;
+use crate::raft::replica::Replica;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::proposal::{Command, Proposal};
+use crate::storage::record::{DiskId, Position};
+use bytes::Bytes;
+use devts::membership::Life;
+use devts::toolkit::warn_throttled;
+use devts::{Cluster, NodeId};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
+
+/// The maximum number of ticks in a batch. Only one batch is in the log unapplied, so this is the most timers
+/// that another command waits for.
+const BATCH_TICKS: usize = 256;
+/// The target size of the commands that a batch fires. The last command may exceed it.
+const BATCH_BYTES: usize = 256 << 10;
+/// How far the time of a [`Stall`] may run ahead before a tick records it, although no timer is due.
+const STALL_STEP: Duration = Duration::from_secs(1);
+/// The timeout of the query whether a peer can apply a batch, and the delay after timers were held back.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a node needs to fire timers while it is the leader.
+#[derive(Debug, Default)]
+pub(crate) struct Ticker {
+    /// The process of each peer that supports timers and has the same command schema as this node.
+    verified: BTreeMap<DiskId, Life>,
+    /// The position of the last tick that this node has appended.
+    last_tick: Position,
+    is_querying: bool,
+    retry_at: Duration,
+    stall: Stall,
+}
+
+impl Ticker {
+    pub(super) fn mark_verified(&mut self, disk: DiskId, life: Life) {
+        self.verified.insert(disk, life);
+    }
+
+    pub(super) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
+        self.verified.retain(|disk, _| is_member(*disk));
+    }
+}
+
+impl Server {
+    /// Appends the next batch of ticks, if this node is the leader and a batch is needed.
+    pub(crate) fn fire_timers(&mut self, cx: &mut Cx) {
+        let Some(time) = self.time_for_ticks(cx) else { return };
+        let Some(replica) = &self.replica else { return };
+        let Ticker { last_tick, is_querying, retry_at, .. } = self.ticker;
+        let is_in_flight = last_tick.term == replica.term() && last_tick.index > replica.applied();
+        if is_in_flight || is_querying || cx.now() < retry_at {
+            return;
+        }
+        let commands = self.due_commands(time);
+        let must_record_time = self.ticker.stall.is_active() && time >= self.machine.time() + STALL_STEP;
+        let count = commands.len().max(must_record_time.into());
+        if count == 0 {
+            return;
+        }
+        if let Some(why) =
+            self.map_at(0).and_then(|map| self.machine.compaction().why_timers_wait(&map.machine))
+        {
+            return self.hold_timers(why, cx);
+        }
+        let is_unverified = |(disk, life): &(DiskId, Life)| self.ticker.verified.get(disk) != Some(life);
+        let unverified: Vec<NodeId> =
+            self.peers(cx).into_iter().filter(is_unverified).map(|(_, life)| life.node).collect();
+        if unverified.is_empty() {
+            return self.append_ticks(count, time, cx);
+        }
+        self.ticker.is_querying = true;
+        cx.then(check_peers(Cluster::clone(cx), unverified, commands), move |server, cx, checked| {
+            server.ticker.is_querying = false;
+            match checked {
+                Ok(()) => server.append_ticks(count, time, cx),
+                Err(why) => server.hold_timers(&why, cx),
+            }
+        });
+    }
+
+    fn hold_timers(&mut self, why: &str, cx: &Cx) {
+        self.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
+        let text = format!("the timers of `{}` are held back: {why}", self.machine_type.name);
+        warn_throttled(cx, LOG_TARGET, "held timers", text);
+    }
+
+    /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
+    fn time_for_ticks(&mut self, cx: &Cx) -> Option<Duration> {
+        if self.machine.timers().is_empty() || self.refusal(None).is_some() || !self.has_quorum_of_clocks() {
+            self.ticker.stall = Stall::default();
+            return None;
+        }
+        let agreed = self.machine.time();
+        let median = self.clocks.median(cx.wall(), cx.now(), agreed);
+        Some(self.ticker.stall.time(median, agreed, cx.now()))
+    }
+
+    /// Returns the commands of the first batch of timers that are due at `time`.
+    fn due_commands(&self, time: Duration) -> Vec<Bytes> {
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        for (_, timer) in self.machine.timers().iter().take(BATCH_TICKS) {
+            if timer.due > time || bytes >= BATCH_BYTES {
+                break;
+            }
+            bytes += timer.command.len();
+            commands.push(timer.command.clone());
+        }
+        commands
+    }
+
+    fn append_ticks(&mut self, count: usize, time: Duration, cx: &mut Cx) {
+        let Some(term) = self.replica.as_ref().map(Replica::term) else { return };
+        for _ in 0..count {
+            let payload =
+                encode(&CommandEnvelope::Tick { id: cx.random(), time }).expect("numbers always encode");
+            let tick = Proposal::Command(Command { term, payload });
+            if self.refusal(Some(&tick)).is_some() {
+                break;
+            }
+            self.ticker.last_tick = self.append(tick, None);
+        }
+        self.advance(cx);
+    }
+
+    pub(crate) fn publish_timer_gauges(&self, cx: &Cx) {
+        let timers = self.machine.timers();
+        cx.set_gauge(
+            "devts_store_timers_pending",
+            "pending timers of the state machine",
+            timers.len() as u64,
+        );
+        let overdue = timers.iter().next().map(|(_, first)| self.time(cx).saturating_sub(first.due));
+        cx.set_gauge(
+            "devts_store_timers_overdue_seconds",
+            "how long the first pending timer has been due",
+            overdue.unwrap_or_default().as_secs(),
+        );
+        cx.set_gauge(
+            "devts_store_timers_refused",
+            "timers that could not be set, since this node started",
+            self.machine.refused_timers(),
+        );
+    }
+}
+
+/// Checks that these peers can apply ticks that fire these commands. A peer that cannot would have to stop.
+async fn check_peers(node: Cluster, peers: Vec<NodeId>, commands: Vec<Bytes>) -> Result<(), String> {
+    let query = |peer: &NodeId| {
+        node.request(*peer, MachineInfoRequest::for_timers(commands.clone())).timeout(QUERY_TIMEOUT)
+    };
+    let responses = join_all(peers.iter().map(query)).await;
+    peers.into_iter().zip(responses).try_for_each(|(peer, response)| match response {
+        Ok(info) if info.can_fire => Ok(()),
+        Ok(_) => Err(format!(
+            "the binary of node {} has no support for timers, or cannot decode the command of a due one. \
+             Upgrade or stop that node",
+            short(peer)
+        )),
+        Err(error) => Err(format!("node {} has not confirmed that it can apply them: {error}", short(peer))),
+    })
+}

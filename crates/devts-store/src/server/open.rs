@@ -1,0 +1,102 @@
+//! Opens a store's directory, and decodes what it holds. All of this blocks the thread.
+
+use crate::machine::erased::MachineType;
+use crate::machine::replay::DecodedMachine;
+use crate::raft::replica::Replica;
+use crate::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
+use crate::storage::progress::{self, PeerProgress};
+use crate::storage::record::{DurableState, RecoveredState, read};
+use bytes::Bytes;
+use devts::data::{DataError, Identity, Journal, Owner};
+use devts::rt::{Disk, is_full};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) struct Opened {
+    pub(super) journal: Journal,
+    /// The contents of the disk, or the reason why this binary cannot use them.
+    pub(super) contents: Result<Contents, String>,
+    pub(super) peers: PeerProgress,
+    /// The index of the backup that the disk is waiting to restore, or that was uploaded to it.
+    pub(super) backup_index: Option<u64>,
+    pub(super) has_received: bool,
+}
+
+/// The contents of a disk, with the decoded state machine.
+pub(super) enum Contents {
+    Nothing,
+    /// The disk belongs to no store yet, and has a backup to bootstrap one from.
+    Backup {
+        saved: Box<DurableState>,
+        loaded: DecodedMachine,
+        /// The other node kinds that the file names.
+        other_kinds: Vec<String>,
+    },
+    Replica(Box<Replica>, DecodedMachine),
+}
+
+/// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only to
+/// the node kind.
+pub(super) fn open(
+    machine_type: MachineType,
+    disk: Arc<dyn Disk>,
+    new: Identity,
+    now: Duration,
+) -> Result<Opened, DataError> {
+    let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
+    let mut file = backup::find(&*disk);
+    let name = file.as_ref().map(|file| file.name);
+    let new = if file.is_some() { Identity { disk: new.disk & MAX_DISK_ID, ..new } } else { new };
+    let (mut journal, (stored, logged, archive)) = Journal::open_with(disk.clone(), &owner, new, |found| {
+        let stored = read(&found)?;
+        let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
+        Ok((stored, found.commits.iter().map(Bytes::len).sum(), archive))
+    })?;
+    if archive.is_some() && journal.identity().disk > MAX_DISK_ID {
+        // The backup has arrived after an earlier start. With its present id the disk would not be the
+        // founder.
+        journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
+        drop((journal, archive));
+        return open(machine_type, disk, new, now);
+    }
+    let has_received = name == Some(RECEIVED);
+    let received = file.filter(|_| has_received).and_then(|file| file.read(machine_type.kind));
+    let mut backup_index = received.map(|data| data.index);
+    let contents = match (stored, archive.zip(name)) {
+        (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
+            Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
+        }),
+        (None, Some((archive, name))) => {
+            let data = backup::select(&archive, machine_type.kind).map_err(|why| format!("`{name}` {why}"));
+            data.and_then(|mut data| {
+                backup_index = Some(data.index);
+                let loaded = DecodedMachine::of(machine_type, &mut data.map.machine)?;
+                let other_kinds = std::mem::take(&mut data.other_kinds);
+                Ok(Contents::Backup { saved: data.restore(now).into(), loaded, other_kinds })
+            })
+        }
+        (None, None) => Ok(Contents::Nothing),
+    };
+    Ok(Opened { journal, contents, peers: progress::load(&*disk), backup_index, has_received })
+}
+
+/// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that
+/// they cannot change later.
+fn load(
+    machine_type: MachineType,
+    journal: &mut Journal,
+    stored: &mut RecoveredState,
+) -> Result<DecodedMachine, String> {
+    let head = stored.saved.map.machine.base().head.clone();
+    let loaded = DecodedMachine::of(machine_type, &mut stored.saved.map.machine)?;
+    if stored.saved.map.machine.base().head != head {
+        journal.push(&stored.to_records());
+        // On a full disk the records stay buffered, and the next commit retries them.
+        if let Err(error) = journal.commit()
+            && !is_full(&error)
+        {
+            return Err(format!("cannot store the state of `{}`: {error}", machine_type.name));
+        }
+    }
+    Ok(loaded)
+}

@@ -1,0 +1,90 @@
+//! Reports to the process whether the store works, and whether the instance should get requests anyway.
+//!
+//! A problem that all instances share, such as a lost quorum, only degrades the node. Otherwise they would
+//! all leave the load balancer, although most requests need no store. A problem of this node alone makes the
+//! instance unable to serve, so that requests go to the others.
+
+use super::Server;
+use super::context::Cx;
+use crate::raft::replica::Replica;
+use std::time::Duration;
+
+/// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
+/// exchange of `Hello` messages and an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    /// Whether this node has applied a leader's commits since it started or last had no quorum.
+    has_caught_up: bool,
+    /// Whether the node has caught up once, or has stopped waiting for that. A rolling deployment continues
+    /// when the new instance can serve, so until then it waits for the store. This is never reset: when a
+    /// quorum returns, all nodes catch up at the same time.
+    is_startup_over: bool,
+    /// When the starting node last knew of a leader, or else when it started.
+    waits_since: Option<Duration>,
+}
+
+impl Server {
+    /// An election does not affect readiness, because calls wait for it.
+    pub(crate) fn publish_readiness(&mut self, cx: &Cx) {
+        self.track_readiness(cx);
+        if self.journal.is_full() {
+            return cx.mark_not_ready("the store's disk is full");
+        }
+        if self.journal.get().is_none() && !self.replacement.is_in_progress {
+            return cx.mark_not_ready("the store's disk has failed");
+        }
+        if self.members.is_behind() {
+            return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
+        }
+        match self.unavailability(cx) {
+            None => cx.mark_ready(),
+            Some(reason) if self.readiness.is_startup_over => cx.mark_degraded(reason),
+            Some(reason) => cx.mark_not_ready(reason),
+        }
+    }
+
+    /// Returns whether the voters that are present, and whose votes are not suspended, form a quorum.
+    fn has_quorum(&self, cx: &Cx) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.has_joined_store) else { return false };
+        let may_vote = |disk| disk == self.me || self.members.may_vote(disk, replica.founders());
+        replica.is_quorum(|disk| may_vote(disk) && !self.abstains(disk, cx.now()))
+    }
+
+    fn track_readiness(&mut self, cx: &Cx) {
+        let has_quorum = self.has_quorum(cx);
+        let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
+        // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
+        // data could destroy the last replica.
+        let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;
+        let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
+        // An old copy of a disk can look current, because it has an entry of the leader's term.
+        let may_be_current = has_quorum && !self.is_abstaining();
+        let readiness = &mut self.readiness;
+        readiness.has_caught_up = may_be_current && (readiness.has_caught_up || is_current);
+        let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
+        readiness.waits_since = Some(since);
+        readiness.is_startup_over |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;
+    }
+
+    /// Returns why calls to the store cannot succeed at the moment.
+    fn unavailability(&self, cx: &Cx) -> Option<String> {
+        Some(if self.readiness.has_caught_up {
+            return None;
+        } else if self.replacement.is_in_progress {
+            "the store is being restored".into()
+        } else if self.is_abstaining() {
+            "the store's disk is an old copy, and has not caught up with a leader".into()
+        } else if self.has_quorum(cx) {
+            let stuck = self
+                .awaited_founder()
+                .filter(|_| self.readiness.is_startup_over && self.leader(cx.id()).is_none());
+            stuck.unwrap_or_else(|| "the store is electing a leader or catching up with it".into())
+        } else if self.replica.is_some() {
+            "the store has no quorum".into()
+        } else {
+            self.missing_store_reason(cx)
+        })
+    }
+}

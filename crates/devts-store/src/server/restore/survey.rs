@@ -1,0 +1,81 @@
+//! What a node's disk holds, and a backup of it that needs no quorum.
+
+#![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
+
+use crate::raft::timer::ELECTION;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::backup;
+use crate::storage::record::{DiskId, Position};
+use devts::Event;
+use devts::toolkit::unblock_disk;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Queries what a node's disk holds.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.survey", codec = "cbor", reply = Survey, background)]
+pub struct SurveyRequest {}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Survey {
+    /// `None` while the disk is closed.
+    pub disk: Option<DiskId>,
+    /// The number of voters that the node is configured to expect.
+    pub expected: usize,
+    /// Identifies the store. Empty if the disk belongs to none.
+    pub founders: BTreeSet<DiskId>,
+    pub voters: BTreeSet<DiskId>,
+    pub applied: u64,
+    pub last: Position,
+    /// The index of a backup that the node holds, and that no store has been started from yet.
+    pub backup: Option<u64>,
+    /// Whether the store has keys or commands. Leases do not count, since every start writes them.
+    pub has_data: bool,
+    pub sees_quorum: bool,
+    pub is_abstaining: bool,
+    /// Whether the node is the leader and a quorum follows it.
+    pub leads: bool,
+}
+
+impl Server {
+    pub(crate) fn survey(&self, cx: &Cx) -> Survey {
+        let survey = Survey {
+            disk: self.journal.get().map(|_| self.me),
+            expected: cx.expected(),
+            backup: self.backup_index.filter(|_| !self.has_entries()),
+            ..Survey::default()
+        };
+        let Some(replica) = &self.replica else { return survey };
+        Survey {
+            founders: replica.founders().clone(),
+            voters: replica.voters().voters,
+            applied: replica.applied(),
+            last: replica.last(),
+            has_data: replica.has_user_data(),
+            sees_quorum: self.sees_quorum(),
+            is_abstaining: self.is_abstaining(),
+            leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
+            ..survey
+        }
+    }
+
+    /// Returns whether the replica has received anything. One that has just joined a store has not.
+    fn has_entries(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.last().index > 0)
+    }
+
+    /// Encodes a backup of the local replica, or else reads the backup that this node is waiting to restore.
+    pub(crate) fn stale_backup(&self, cx: &Cx) -> impl Future<Output = Option<Vec<u8>>> + Send + use<> {
+        let replica = self.replica.as_ref().filter(|_| self.has_entries());
+        let state = replica.map(|replica| (replica.last().index, replica.map_with_whole_log()));
+        let disk = self.disk.clone();
+        let kind = self.machine_type.kind;
+        unblock_disk(cx, move || {
+            let from_file = || backup::find(&*disk)?.read(kind).map(|data| (data.index, data.map));
+            let (index, map) = state.or_else(from_file)?;
+            Some(backup::write(index, &map))
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! The server's status report and its gauges.
+
+use super::Server;
+use super::context::Cx;
+use crate::lease_state::grant::Grant;
+use crate::lease_state::ledger;
+use crate::lease_state::runs::Runs;
+use crate::raft::replica::Replica;
+use crate::raft::timer::ELECTION;
+use crate::status::{LeaseInfo, Status};
+use crate::storage::map::LEASES;
+use crate::support::stamp::Stamp;
+use devts::NodeId;
+use devts::toolkit::warn_throttled;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::status";
+
+/// The name of a gauge, its help text, and a function that computes its value.
+type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+/// Sums over the replicated outcomes, so every node reports the runs of a node that has died.
+const RUN_GAUGES: [Gauge<Runs>; 4] = [
+    ("devts_store_runs_completed", "due times of all schedules that completed", |runs| runs.completed),
+    ("devts_store_runs_failed", "due times of all schedules that failed", |runs| runs.failed),
+    ("devts_store_runs_interrupted", "due times of all schedules that were interrupted", |runs| {
+        runs.interrupted
+    }),
+    ("devts_store_runs_skipped", "due times of all schedules that were skipped", |runs| runs.skipped),
+];
+
+const GAUGES: [Gauge<Status>; 6] = [
+    ("devts_store_leads", "1 if this node is the leader and has a quorum", |status| status.leads.into()),
+    ("devts_store_voters", "number of voters, as known to this node", |status| status.voters),
+    ("devts_store_term", "current Raft term", |status| status.term),
+    ("devts_store_applied", "index of the last Raft log entry applied on this node", |status| status.applied),
+    ("devts_store_writes_waiting", "writes at this node that wait for a quorum", |status| status.waiting),
+    ("devts_store_leases", "leases that this node holds", |status| status.holds),
+];
+
+impl Server {
+    pub(crate) fn status(&self, cx: &Cx) -> Status {
+        let found = self.map_at(0).into_iter().flat_map(|map| map.scan(LEASES));
+        let stamp = |millis| Stamp::at(Duration::from_millis(millis));
+        let run = |secs| (secs > 0).then(|| Stamp::at(Duration::from_secs(secs)));
+        let leases = found.filter_map(|(key, value)| {
+            let grant = Grant::read(value).ok()?;
+            Some(LeaseInfo {
+                name: key.strip_prefix(LEASES)?.to_owned(),
+                node: NodeId::new(grant.node).filter(|_| !grant.is_free()),
+                fence: grant.fencing_token(value.version),
+                last: grant.once.map(|(last, _)| last),
+                since: stamp(grant.since),
+                until: stamp(grant.renewed + grant.duration),
+                duration: Duration::from_millis(grant.duration),
+                next_run: run(grant.plan.next),
+                last_run: run(grant.plan.last),
+                runs: None,
+            })
+        });
+        let availability = self.availability(cx);
+        Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
+    }
+
+    fn status_without_leases(&self, now: Duration) -> Status {
+        let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default();
+        let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.is_serving();
+        Status {
+            // No follower starts an election within the minimum election timeout.
+            leads: is_ready && self.leads_quorum(now, ELECTION),
+            votes: voters.voters.contains(&self.me) && !self.is_abstaining(),
+            voters: voters.voters.len() as u64,
+            term: self.replica.as_ref().map_or(0, Replica::term),
+            applied: self.applied(),
+            waiting: self.writers.len() as u64,
+            holds: self.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
+            leases: Vec::new(),
+            availability: None,
+        }
+    }
+
+    /// Returns the outcomes of all schedules in the local replica, by lease name.
+    pub(crate) fn runs(&self) -> BTreeMap<String, Runs> {
+        let ledgers = self.map_at(0).into_iter().flat_map(ledger::all);
+        ledgers.map(|(name, ledger)| (name.to_owned(), ledger.runs)).collect()
+    }
+
+    pub(crate) fn publish_gauges(&mut self, cx: &mut Cx) {
+        let status = self.status_without_leases(cx.now());
+        GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
+        self.publish_availability(cx);
+        self.report_usage(cx);
+        let runs = self.runs();
+        for (name, text, value) in RUN_GAUGES {
+            cx.set_gauge(name, text, runs.values().map(value).sum());
+        }
+        // Without a replica the machine has its default state, whose gauges would mislead.
+        if self.map_at(1).is_some()
+            && let Err(error) = self.machine.read(|state| state.publish_gauges(cx, self.time(cx)))
+        {
+            let text = format!("cannot publish the gauges of `{}`: {error}", self.machine_type.name);
+            warn_throttled(cx, LOG_TARGET, "gauges", text);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! A store's section of a backup file, and how a new store is restored from it.
+//!
+//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
+//! twice.
+
+use super::archive::{Archive, Section, encode_store};
+use super::map::Map;
+use super::record::{DiskId, DurableState, Position};
+use bytes::Bytes;
+use devts::Cluster;
+use devts::data::DataError;
+use devts::rt::Disk;
+use devts::toolkit::log_line;
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::storage::backup";
+
+/// The name of the file in a node's directory from which a new store is restored.
+pub(crate) const FILE: &str = "backup";
+/// The name under which a node keeps an uploaded backup, until it has joined the restored store.
+pub(crate) const RECEIVED: &str = "backup.received";
+/// The highest id of a disk that starts with a backup. The disk with the lowest id founds the store, and the
+/// ids of all other disks are above this one.
+pub(crate) const MAX_DISK_ID: DiskId = u32::MAX as DiskId;
+/// The reason why a backup cannot be decoded.
+pub(crate) const DAMAGED: &str = "is not a complete backup of a store: copy it again";
+/// A wall clock before this time (2020-01-01) has not been set.
+const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
+/// Without a usable clock, a restored store skips at least this many versions.
+const SKIPPED_VERSIONS: u64 = 1 << 32;
+/// The size of the pieces in which a backup is transferred.
+const PIECE: usize = 4 << 20;
+/// How long a node keeps a partly transferred backup after the last request.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A piece of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) bytes: Bytes,
+    /// The `from` of the next piece, unless this is the last.
+    pub(crate) next: Option<(u64, usize)>,
+}
+
+/// A backup that another node is downloading. A node keeps only one, because it can be large.
+#[derive(Debug)]
+pub(crate) struct OpenBackup {
+    id: u64,
+    file: Bytes,
+    expires_at: Duration,
+}
+
+impl OpenBackup {
+    pub(crate) fn new(id: u64, file: Bytes) -> OpenBackup {
+        OpenBackup { id, file, expires_at: Duration::ZERO }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(crate) fn has_expired(&self, now: Duration) -> bool {
+        now >= self.expires_at
+    }
+
+    pub(crate) fn piece(&mut self, offset: usize, now: Duration) -> Piece {
+        let end = self.file.len().min(offset.saturating_add(PIECE));
+        let next = (end < self.file.len()).then_some((self.id, end));
+        self.expires_at = if next.is_some() { now + IDLE_TIMEOUT } else { now };
+        Piece { bytes: self.file.slice(offset.min(end)..end), next }
+    }
+}
+
+/// Encodes a backup file with one store. `index` is that of the last entry that `map` includes.
+pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
+    encode_store(&(index, map))
+}
+
+/// A store's data, decoded from a backup file.
+pub(crate) struct StoreData {
+    pub(crate) index: u64,
+    pub(crate) map: Map,
+    /// The kinds that the file names, other than that of this store.
+    pub(crate) other_kinds: Vec<String>,
+}
+
+impl StoreData {
+    /// Returns the initial state of a store that is restored at wall-clock time `now`.
+    pub(crate) fn restore(self, now: Duration) -> DurableState {
+        let index = first_index(self.index, now);
+        DurableState {
+            start: Position { term: 0, index },
+            applied: index,
+            map: self.map,
+            ..DurableState::default()
+        }
+    }
+}
+
+/// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
+///
+/// If the file has no store of this kind, its first one is used. That is how a store gains a state machine.
+/// The data of another state machine is refused when it is decoded. Stores that differ only in their names
+/// would accept each other's data, so there is no such guess among several stores if one of them has a name.
+pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
+    let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
+    let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));
+    let has_name = |section: &&Section| section.kind.as_ref().is_some_and(|kind| kind.contains('#'));
+    let is_ambiguous = stores.len() > 1 && (kind.contains('#') || stores.iter().any(has_name));
+    let section = exact.or(stores.first().filter(|_| !is_ambiguous));
+    let section = section.ok_or_else(|| format!("has no store of the kind `{kind}`"))?;
+    let (index, map) = postcard::from_bytes(&section.data).map_err(|_| DAMAGED)?;
+    let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
+    Ok(StoreData { index, map, other_kinds: kinds.filter(|other| other != kind).collect() })
+}
+
+/// A backup file in a store's directory.
+pub(crate) struct BackupFile {
+    pub(crate) name: &'static str,
+    /// A read error is deferred, because the file matters only if the directory holds no store yet.
+    content: io::Result<Vec<u8>>,
+}
+
+/// Looks for a backup to restore. An uploaded one takes precedence over one that was copied there.
+pub(crate) fn find(disk: &dyn Disk) -> Option<BackupFile> {
+    // A dangling symbolic link is listed but not found. The user meant to restore from it.
+    let is_listed = |name| disk.list().is_ok_and(|names| names.iter().any(|listed| listed == name));
+    let read = |name| match disk.read(name) {
+        Err(error) if error.kind() == ErrorKind::IsADirectory => None,
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_listed(name) => None,
+        content => Some(BackupFile { name, content }),
+    };
+    is_listed(RECEIVED).then_some(RECEIVED).and_then(read).or_else(|| read(FILE))
+}
+
+impl BackupFile {
+    pub(crate) fn decode(self) -> Result<Archive, DataError> {
+        let content = self.content.map_err(|source| DataError::Io { file: self.name.into(), source })?;
+        Archive::decode(&content.into()).ok_or_else(|| DataError::Damaged { file: self.name.into(), at: 0 })
+    }
+
+    /// Decodes the data for a store of this kind, where the reason for a failure does not matter.
+    pub(crate) fn read(self, kind: &str) -> Option<StoreData> {
+        select(&self.decode().ok()?, kind).ok()
+    }
+}
+
+/// Writes an uploaded backup to the directory, atomically and durably.
+pub(crate) fn store_received(disk: &dyn Disk, content: &[u8]) -> io::Result<()> {
+    let temporary = format!("{RECEIVED}.new");
+    let file = disk.open(&temporary)?;
+    let written = file.set_len(0).and_then(|()| file.write_at(0, content)).and_then(|()| file.sync());
+    written.and_then(|()| disk.rename(&temporary, RECEIVED)).inspect_err(|_| _ = disk.remove(&temporary))?;
+    disk.sync()
+}
+
+/// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
+///
+/// The index must exceed all that were used after the backup was taken, by the original store and by every
+/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no
+/// store sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53,
+/// which JSON clients represent exactly.
+fn first_index(last_in_backup: u64, now: Duration) -> u64 {
+    match now >= EARLIEST_VALID_TIME && micros(now) > last_in_backup {
+        true => micros(now),
+        false => last_in_backup + SKIPPED_VERSIONS + micros(now),
+    }
+}
+
+/// Warns if the first index of a restored store could not be taken from the clock.
+pub(crate) fn check_clock(restored: &DurableState, cx: &Cluster) {
+    if restored.applied > micros(cx.wall()) {
+        let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
+                    restore: fencing tokens may be lower than those of another restore of the same data";
+        log_line(cx, Level::Warn, LOG_TARGET, text);
+    }
+}
+
+/// Warns about the data in a backup file that a store cannot restore from its directory.
+pub(crate) fn warn_of_other_kinds(kinds: &[String], cx: &Cluster) {
+    if !kinds.is_empty() {
+        let text = format!(
+            "the file `{FILE}` also has data of `{}`, and this node restores only its own store. To restore \
+             another kind, run `devts restore ADDRESS FILE --via KIND`",
+            kinds.join("`, `")
+        );
+        log_line(cx, Level::Warn, LOG_TARGET, text);
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(0)
+}

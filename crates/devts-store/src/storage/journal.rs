@@ -1,0 +1,105 @@
+//! The write-ahead log of a store: its state, and the blocking write to it.
+
+use super::record::{DurableState, Record, encode};
+use crate::support::sync::lock;
+use devts::data::{Checkpoint, Journal};
+use devts::rt::is_full;
+use std::io;
+use std::sync::{Arc, Mutex};
+
+/// A full state of at least this size is written as a checkpoint, which is streamed to the disk. As a record
+/// it would be held in memory twice more: encoded, and in the journal's buffer.
+const STREAMED_LEN: usize = 4 << 20;
+
+/// The state of a store's journal.
+#[derive(Debug)]
+pub(crate) enum JournalState {
+    /// The node has not started yet, or its disk has failed.
+    Closed,
+    Idle(SharedJournal),
+    /// A write is in progress. Further records wait for it.
+    Writing(SharedJournal),
+    /// A write is waiting for free disk space.
+    Full(SharedJournal),
+}
+
+pub(crate) type SharedJournal = Arc<Mutex<Journal>>;
+
+impl JournalState {
+    /// Returns the journal, if it is open.
+    pub(crate) fn get(&self) -> Option<&SharedJournal> {
+        match self {
+            JournalState::Closed => None,
+            JournalState::Idle(journal) | JournalState::Writing(journal) | JournalState::Full(journal) => {
+                Some(journal)
+            }
+        }
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        matches!(self, JournalState::Writing(_))
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, JournalState::Full(_))
+    }
+}
+
+/// The contents of one write to the journal.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    /// A full state that replaces the contents of the journal. It can be large, so it is encoded on the disk
+    /// thread.
+    pub(crate) state: Option<DurableState>,
+    /// The encoded records that follow `state`.
+    pub(crate) encoded: Vec<u8>,
+}
+
+impl Records {
+    /// Returns `state`, if it is large enough to be written as a checkpoint.
+    pub(crate) fn streamed_state(&self) -> Option<&DurableState> {
+        let len = |DurableState { map, .. }: &DurableState| {
+            map.bytes() + map.machine.state_len() + map.machine.commands_len()
+        };
+        self.state.as_ref().filter(|state| len(state) >= STREAMED_LEN)
+    }
+
+    /// Encodes everything as one commit.
+    pub(crate) fn into_commit(self) -> Vec<u8> {
+        let Some(state) = self.state else { return self.encoded };
+        let mut commit = encode(&Record::State(state));
+        commit.extend_from_slice(&self.encoded);
+        commit
+    }
+}
+
+/// A checkpoint that has been started, and the state to write into it. Appends can continue meanwhile.
+pub(crate) type StartedCheckpoint = (Checkpoint, DurableState);
+
+/// Appends and fsyncs the records. A large full state among them is written as a checkpoint first.
+///
+/// If `next_checkpoint` is given, also starts a checkpoint of that state, which must include the records.
+pub(crate) fn write(
+    journal: &Mutex<Journal>,
+    mut records: Records,
+    next_checkpoint: Option<DurableState>,
+) -> io::Result<Option<StartedCheckpoint>> {
+    let mut journal = lock(journal);
+    // A crash can separate a streamed state from the records after it. That is safe, because the state is
+    // consistent by itself, and the replica sends no message until this function has returned.
+    if let Some(streamed) = records.streamed_state() {
+        match journal.checkpoint().and_then(|checkpoint| checkpoint.store_encoded(streamed)) {
+            Ok(()) => records.state = None,
+            Err(error) if is_full(&error) => {} // as a record, it stays buffered until there is free space
+            Err(error) => return Err(error),
+        }
+    }
+    journal.push(&records.into_commit());
+    journal.commit()?;
+    let Some(state) = next_checkpoint else { return Ok(None) };
+    match journal.checkpoint() {
+        Ok(checkpoint) => Ok(Some((checkpoint, state))),
+        Err(error) if is_full(&error) => Ok(None), // the records are durable; checkpoint later
+        Err(error) => Err(error),
+    }
+}

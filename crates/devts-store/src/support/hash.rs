@@ -1,0 +1,52 @@
+//! A 64-bit hash that is stable across nodes, builds and releases. It is not cryptographic, because members
+//! are trusted.
+
+/// Odd constants with well-spread bits: the golden ratio and the fraction of √2.
+const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
+const STEP: u64 = 0x6a09_e667_f3bc_c909;
+
+/// Hashes bytes and their length.
+pub fn hash_bytes(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let mut tail = [0; 8];
+    tail[..rest.len()].copy_from_slice(rest);
+    let body = words.iter().fold(SEED, |hash, word| mix(hash, u64::from_le_bytes(*word)));
+    mix(mix(body, u64::from_le_bytes(tail)), bytes.len() as u64)
+}
+
+/// Hashes a sequence of words. The result depends on their order.
+pub fn hash_words(words: &[u64]) -> u64 {
+    words.iter().fold(SEED, |hash, word| mix(hash, *word))
+}
+
+/// Multiplies and folds the 128-bit product, so that every input bit affects every output bit.
+fn mix(hash: u64, word: u64) -> u64 {
+    let product = u128::from(hash ^ word ^ STEP) * u128::from(SEED ^ hash.rotate_left(32));
+    (product as u64) ^ ((product >> 64) as u64) ^ hash.rotate_left(17)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn hash_matches_golden_values() {
+        // Nodes of different builds compare digests, so this hash is part of the protocol.
+        assert_eq!(hash_bytes(b""), GOLDEN_EMPTY);
+        assert_eq!(hash_bytes(b"devts"), GOLDEN_DEVTS);
+    }
+
+    #[test]
+    fn similar_inputs_do_not_collide() {
+        let mut seen = BTreeSet::new();
+        for number in 0..100_000_u32 {
+            assert!(seen.insert(hash_bytes(&number.to_le_bytes())), "{number} collides");
+        }
+        assert_ne!(hash_bytes(&[0; 7]), hash_bytes(&[0; 8]));
+        assert_ne!(hash_words(&[1, 2]), hash_words(&[2, 1]));
+    }
+
+    const GOLDEN_EMPTY: u64 = 0xbca9_b60d_ec11_5454;
+    const GOLDEN_DEVTS: u64 = 0x1782_6abc_a7dc_45f9;
+}

@@ -1,0 +1,13 @@
+//! Helpers that know nothing of Raft. The nodes of `devts-nodes` use them too, through `crate::internal`.
+
+#![allow(missing_docs, reason = "most items are public only for `devts-nodes`")]
+
+pub mod attempt;
+pub mod feed;
+pub mod hash;
+pub mod limits;
+pub mod network;
+pub(crate) mod panic;
+pub mod remote;
+pub mod stamp;
+pub mod sync;

@@ -1,0 +1,78 @@
+//! The reads that wait for the Raft log.
+//!
+//! A linearizable read has two steps (ReadIndex). The leader confirms with a round of heartbeats that it
+//! still leads, and returns its commit index. The caller's node then waits until it has applied that index.
+
+use crate::raft::message::{ClientResponse, Refusal};
+use crate::raft::replica::Replica;
+use devts::handlers::Reply;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    /// The requests for a read index, in the order of their heartbeat rounds.
+    unconfirmed: VecDeque<Reader>,
+    /// The last heartbeat round that a quorum has confirmed, and when it did.
+    confirmed_round: u64,
+    confirmed_at: Duration,
+    /// Local callers, each with the index that must be applied before it can read.
+    unapplied: Vec<(u64, Reply<()>)>,
+}
+
+#[derive(Debug)]
+struct Reader {
+    term: u64,
+    round: u64,
+    index: u64,
+    reply: Reply<ClientResponse>,
+}
+
+impl Readers {
+    /// Returns when a quorum last confirmed that this node is the leader.
+    pub(crate) fn confirmed_at(&self) -> Duration {
+        self.confirmed_at
+    }
+
+    /// Starts a heartbeat round for a read. The replica must be a ready leader.
+    pub(crate) fn add(&mut self, replica: &mut Replica, reply: Reply<ClientResponse>) {
+        self.unconfirmed.retain(|reader| reader.reply.is_awaited());
+        let (round, index) = replica.begin_round();
+        self.unconfirmed.push_back(Reader { term: replica.term(), round, index, reply });
+    }
+
+    /// Responds to the reads whose round is confirmed, and refuses those from a term in which this node no
+    /// longer leads.
+    pub(crate) fn respond(&mut self, replica: Option<&Replica>, now: Duration) {
+        let Some(replica) = replica else { return self.unconfirmed.clear() };
+        let confirmed = replica.confirmed_round();
+        if self.confirmed_round != confirmed {
+            self.confirmed_round = confirmed;
+            self.confirmed_at = now;
+        }
+        while let Some(reader) = self.unconfirmed.front() {
+            let is_void = !replica.is_leader() || reader.term != replica.term();
+            if !is_void && reader.round > confirmed {
+                break;
+            }
+            let Some(Reader { index, reply, .. }) = self.unconfirmed.pop_front() else { break };
+            reply.send(if is_void {
+                ClientResponse::Refused(Refusal::NotLeader)
+            } else {
+                ClientResponse::Read(index)
+            });
+        }
+    }
+
+    pub(crate) fn wait_for(&mut self, index: u64, reply: Reply<()>) {
+        self.unapplied.retain(|(_, reply)| reply.is_awaited());
+        self.unapplied.push((index, reply));
+    }
+
+    /// Wakes the callers that wait for an index up to `applied`.
+    pub(crate) fn applied(&mut self, applied: u64) {
+        for (_, reply) in self.unapplied.extract_if(.., |(index, _)| *index <= applied) {
+            reply.send(());
+        }
+    }
+}

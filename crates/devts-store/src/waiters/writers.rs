@@ -1,0 +1,219 @@
+//! The writes that are waiting to be committed, and their callers.
+
+use crate::raft::message::{ClientResponse, Refusal};
+use crate::raft::replica::{Applied, Effect};
+use crate::storage::map::{Map, Namespace};
+use crate::storage::proposal::Proposal;
+use crate::storage::record::Position;
+use devts::Feed;
+use devts::handlers::Reply;
+use devts::toolkit::FeedSender;
+use std::collections::BTreeMap;
+
+/// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
+/// limited only by size, because they hold no request open.
+const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
+/// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
+/// fit into one snapshot message of 16 MiB.
+///
+/// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
+/// whether a command frees up space.
+pub(crate) const MAX_BYTES: [usize; Namespace::COUNT] = [8 << 20, 7 << 20];
+
+/// Matches applied log entries to the callers that are waiting for them.
+#[derive(Debug, Default)]
+pub(crate) struct Writers {
+    /// The writes that this node has appended as the leader.
+    waiting: BTreeMap<Position, Writer>,
+    /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
+    sent: BTreeMap<u64, FeedSender<ClientResponse>>,
+    /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
+    /// applies the entry.
+    placed: BTreeMap<Position, FeedSender<ClientResponse>>,
+    /// The uncommitted writes in each [`Namespace`] of the map.
+    write_loads: [Load; Namespace::COUNT],
+    command_load: Load,
+}
+
+/// The number and total size of uncommitted writes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    writes: usize,
+    bytes: usize,
+}
+
+/// An uncommitted proposal of this leader, and its caller.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    /// The namespace of a write, or `None` for a command.
+    namespace: Option<Namespace>,
+    len: usize,
+    reply: Option<Reply<ClientResponse>>,
+}
+
+impl Writer {
+    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<ClientResponse>>) -> Writer {
+        let namespace = match proposal {
+            Proposal::Write(write) => Some(Namespace::of(&write.key)),
+            Proposal::Command(_) => None,
+        };
+        Writer { namespace, len: proposal.len(), reply }
+    }
+}
+
+#[derive(Debug)]
+enum Caller {
+    /// A request that this node received as the leader. Commands have no reply handle.
+    Request(Option<Reply<ClientResponse>>),
+    /// A local task, which is also waiting for the leader's response.
+    Task(FeedSender<ClientResponse>),
+}
+
+impl Caller {
+    fn respond(self, response: ClientResponse) {
+        match self {
+            Caller::Request(Some(reply)) => reply.send(response),
+            Caller::Request(None) => {}
+            Caller::Task(task) => _ = task.send(response),
+        }
+    }
+}
+
+impl Writers {
+    /// Returns the number of uncommitted writes. Forwarded writes are counted on the leader, not here.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns the reason to refuse a proposal, if too many are in flight or the map would be too large.
+    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refusal> {
+        let Proposal::Write(write) = proposal else {
+            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refusal::Busy);
+        };
+        let namespace = Namespace::of(&write.key);
+        let load = self.write_loads[namespace as usize];
+        let limit = MAX_BYTES[namespace as usize];
+        if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
+            return Some(Refusal::Busy);
+        }
+        let new = write.value.as_ref().map_or(0, |_| write.len());
+        let growth = new.saturating_sub(map.len_of(&write.key));
+        let would_be = map.bytes_of(namespace) + growth;
+        match would_be + load.bytes {
+            most if growth == 0 || most <= limit => None,
+            _ if would_be > limit => Some(Refusal::Full),
+            _ => Some(Refusal::Busy), // it may fit after all, if the pending writes replace existing entries
+        }
+    }
+
+    /// Registers a proposal that was appended at this position.
+    pub(crate) fn add(&mut self, at: Position, writer: Writer) {
+        let load = self.load_mut(writer.namespace);
+        load.writes += 1;
+        load.bytes += writer.len;
+        self.waiting.insert(at, writer);
+    }
+
+    fn load_mut(&mut self, namespace: Option<Namespace>) -> &mut Load {
+        match namespace {
+            Some(namespace) => &mut self.write_loads[namespace as usize],
+            None => &mut self.command_load,
+        }
+    }
+
+    /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
+    /// local log, even if the leader fails.
+    ///
+    /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
+    /// is full and nothing is applied.
+    pub(crate) fn sent(&mut self, id: u64) -> Feed<ClientResponse> {
+        self.sent.retain(|_, task| task.subscribers() > 0);
+        self.placed.retain(|_, task| task.subscribers() > 0);
+        let task = FeedSender::new(1);
+        let outcome = task.subscribe_unattached();
+        self.sent.insert(id, task);
+        outcome
+    }
+
+    /// Gives up on a forwarded write whose request failed before its position was known. Its outcome cannot
+    /// be determined.
+    pub(crate) fn lost(&mut self, id: u64) {
+        self.sent.remove(&id);
+    }
+
+    /// Records the position of a forwarded write. If that index has already been applied, its outcome is no
+    /// longer available here.
+    pub(crate) fn placed(&mut self, id: u64, at: Position, applied: u64) {
+        if let Some(task) = self.sent.remove(&id).filter(|_| at.index > applied) {
+            self.placed.insert(at, task);
+        }
+    }
+
+    /// Removes the next caller whose position is at or before `until`.
+    fn take(&mut self, until: Position) -> Option<(Position, Caller)> {
+        if let Some((at, task)) = take_first(&mut self.placed, until) {
+            return Some((at, Caller::Task(task)));
+        }
+        let (at, Writer { namespace, len, reply }) = take_first(&mut self.waiting, until)?;
+        let load = self.load_mut(namespace);
+        load.writes -= 1;
+        load.bytes -= len;
+        Some((at, Caller::Request(reply)))
+    }
+
+    /// Responds to the caller of an applied entry.
+    ///
+    /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
+    /// earlier term and were overwritten, so they can never be committed.
+    pub(crate) fn respond(&mut self, applied: &Applied) {
+        while let Some((at, caller)) = self.take(applied.position) {
+            caller.respond(match &applied.effect {
+                Effect::Write(_, outcome) if at == applied.position => ClientResponse::Write(outcome.clone()),
+                _ => ClientResponse::Refused(Refusal::NotLeader),
+            });
+        }
+    }
+
+    /// Releases the callers up to `until`, after a snapshot was installed at that position.
+    ///
+    /// A write at an index that the snapshot covers has an unknown outcome, which its caller sees as a
+    /// dropped reply. A write from an earlier term at a later index can never be committed, so it is refused.
+    pub(crate) fn forget(&mut self, until: Position) {
+        while let Some((at, caller)) = self.take(until) {
+            if at.index > until.index {
+                caller.respond(ClientResponse::Refused(Refusal::NotLeader));
+            }
+        }
+    }
+}
+
+fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Position, T)> {
+    Some(map.first_entry().filter(|first| *first.key() <= until)?.remove_entry())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClientResponse, Position, Refusal, Writers};
+    use devts::FeedItem;
+    use futures_util::FutureExt;
+
+    /// This node applies nothing because its disk hangs, but forwarded writes still complete through the
+    /// leader's responses.
+    #[test]
+    fn completed_forwarded_writes_are_pruned() {
+        let mut writers = Writers::default();
+        let mut waits = writers.sent(0);
+        writers.placed(0, Position { term: 1, index: 1 }, 0);
+        for id in 1..2000 {
+            let task = writers.sent(id);
+            writers.placed(id, Position { term: 1, index: id + 1 }, 0);
+            drop(task);
+        }
+        assert_eq!((writers.placed.len(), writers.sent.len(), writers.len()), (2, 0, 0));
+        writers.forget(Position { term: 2, index: 0 });
+        assert_eq!(
+            waits.next().now_or_never(),
+            Some(Some(FeedItem::Item(ClientResponse::Refused(Refusal::NotLeader))))
+        );
+    }
+}

@@ -1,0 +1,40 @@
+//! Tests how a `RemoteStore` determines whether a failed write may have been applied.
+
+use devts::NodeId;
+use devts::errors::RequestError;
+use devts::rt::Runtime;
+use devts::sim::World;
+use devts_store::{RemoteStore, Store};
+use std::path::Path;
+
+fn may_have_happened(text: &str) -> bool {
+    let to = NodeId::new(1).unwrap();
+    RemoteStore::may_have_happened(&RequestError::Remote { to, text: text.into() })
+}
+
+#[test]
+fn error_code_takes_precedence_over_the_wording() {
+    assert!(!may_have_happened("any wording [code: not-applied]"));
+    assert!(may_have_happened("maybe nothing has happened [code: indeterminate]"));
+}
+
+#[test]
+fn errors_without_a_code_are_recognized_by_their_phrase() {
+    assert!(!may_have_happened("a key has at most 1 KiB; nothing has happened"));
+    assert!(may_have_happened("the node of the store has stopped"));
+}
+
+#[test]
+fn refused_write_carries_the_code_and_the_phrase() {
+    let world = World::new(1);
+    let machine = world.machine("n1");
+    let error = world.block_on(async {
+        let store = Store::on(Runtime::disk(&machine, Path::new("store")).unwrap());
+        let node = devts::join((), store).expect(1).runtime(machine).await.unwrap();
+        RemoteStore::new(&node, node.id()).write("k".repeat(2000), None, None).await.unwrap_err()
+    });
+    let error = error.unwrap();
+    assert!(!RemoteStore::may_have_happened(&error));
+    let RequestError::Remote { text, .. } = error else { panic!("{error}") };
+    assert!(text.contains("nothing has happened") && text.ends_with(" [code: not-applied]"), "{text}");
+}

@@ -1,0 +1,36 @@
+//! The integration tests of `devts-store`, compiled as a single binary.
+
+#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+
+mod bootstrap;
+mod data_loss;
+mod disks;
+mod error_codes;
+mod events;
+mod faults;
+mod files;
+#[path = "../../src/from_seeds.rs"]
+mod from_seeds;
+mod hosts;
+mod large_states;
+mod layers;
+mod leases;
+mod logs;
+mod machine;
+mod mistakes;
+mod mixed_versions;
+mod names;
+mod observers;
+mod raft_core;
+mod runs;
+mod scaling;
+mod schedule;
+mod skipped_fields;
+mod sources;
+mod startup;
+mod status;
+mod store;
+mod timers;
+mod traffic;
+mod upgrades;
+mod workload;
