@@ -1,4 +1,4 @@
-//! Tests that need private messages or records: lost responses, and data written by a previous release.
+//! Tests that need private messages or records: lost responses, and data written by an earlier release.
 
 use super::handle::StoreHandle;
 use super::node::Store;

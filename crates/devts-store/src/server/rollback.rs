@@ -14,7 +14,6 @@ use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
 use crate::storage::progress::{self, PeerProgress, Progress};
 use crate::storage::record::{DiskId, Position};
-use devts::errors::RequestError;
 use devts::toolkit::{log_line, unblock_disk, warn_throttled};
 use devts::{Event, NodeId};
 use log::Level;
@@ -66,8 +65,6 @@ struct Exchange {
     next_report: Duration,
     /// Until when the peer counts as abstaining. It repeats its report for as long as it does.
     abstains_until: Duration,
-    /// The node with this disk, if it runs the previous release, which has no handler for reports.
-    node_without_handler: Option<NodeId>,
 }
 
 /// The state of a node that knows that its disk was rolled back.
@@ -222,7 +219,7 @@ impl Server {
         let progress = if is_check { rollback.first_report } else { rollback.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
         let is_needed = is_check || has_news || rollback.abstention.is_some();
-        if !is_needed || cx.now() < exchange.next_report || exchange.node_without_handler == Some(node) {
+        if !is_needed || cx.now() < exchange.next_report {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
@@ -237,16 +234,12 @@ impl Server {
                 return;
             };
             exchange.was_asked = true;
-            match response {
-                Ok(Some(ProgressResponse { progress: remembered, last })) => {
-                    exchange.confirmed = Some(progress);
-                    exchange.last = Some(last);
-                    if opened_with.is_some_and(|held| held.merged(remembered) != held) {
-                        server.abstain(remembered.term, cx);
-                    }
+            if let Ok(Some(ProgressResponse { progress: remembered, last })) = response {
+                exchange.confirmed = Some(progress);
+                exchange.last = Some(last);
+                if opened_with.is_some_and(|held| held.merged(remembered) != held) {
+                    server.abstain(remembered.term, cx);
                 }
-                Err(RequestError::NoHandler { .. }) => exchange.node_without_handler = Some(node),
-                Ok(None) | Err(_) => {}
             }
             if let Some(vote) = server.rollback.held_vote.take() {
                 server.receive(vote, &mut None, cx);

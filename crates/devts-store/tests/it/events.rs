@@ -103,7 +103,7 @@ mod later {
 /// as in `later`.
 ///
 /// A node that does not know the variant rejects messages that contain it, and stops following the leader. So
-/// a release may only write the variant if the previous release can read it.
+/// a release may only write the variant if its predecessor can read it.
 #[test]
 fn hidden_new_variant_keeps_the_schema_fingerprint() {
     let lock = std::env::temp_dir().join(format!("devts-variant-{}.lock", std::process::id()));

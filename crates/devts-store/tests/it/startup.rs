@@ -49,7 +49,7 @@ fn store_refuses_a_directory_that_has_lost_its_log() -> Result {
     let directory = Directory::new("lost-log");
     devts::block_on(async {
         visit(&directory.0).await?;
-        // Without the manifest, the directory looks like one written by the previous release.
+        // Without the manifest, the directory looks like one from before manifests existed.
         for lost in ["log-0", "devts.manifest"] {
             fs::remove_file(directory.0.join(lost))?;
             let error = refusal(&directory.0).await;

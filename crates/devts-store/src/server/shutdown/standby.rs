@@ -24,8 +24,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const DEFAULT_WAIT: Duration = DEFAULT_GRACE.saturating_add(COMMIT_TIMEOUT);
 /// How long after its own stop request a node waits for a working peer that may be about to get its signal.
 const NOTICE: Duration = Duration::from_secs(2);
-/// The same for a peer of the previous release, which reports a stop only after its last requests.
-const LATE_NOTICE: Duration = Duration::from_secs(6);
 
 /// Queries what a node is working on, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -38,7 +36,8 @@ pub(crate) struct Activity {
     is_running: bool,
     #[serde(rename = "is_stopping")]
     is_draining: bool,
-    /// Whether the node's process has finished its requests and its work. `None` from the previous release.
+    /// Whether the node's process has finished its requests and its work. Every node sets it, but the
+    /// schema of 0.1.1 makes it optional.
     #[serde(default)]
     has_finished: Option<bool>,
     /// How long after its signal the node may need for its work, if it has any.
@@ -64,8 +63,7 @@ impl Activity {
                 signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_WAIT))
             }
             // A peer that is not draining keeps taking new jobs, so waiting for their end is futile.
-            Some(false) => self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE),
-            None => requested_at + LATE_NOTICE,
+            _ => self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE),
         }
     }
 }
