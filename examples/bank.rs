@@ -15,7 +15,7 @@ mod machine;
 
 use devts::Result;
 use devts_examples::{argument, keyed, run, say};
-use devts_nodes::store::{Store, StoreHandle};
+use devts_store::{Store, StoreHandle};
 use machine::{Bank, Order};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -13,7 +13,7 @@
 
 use devts::Result;
 use devts_examples::{argument, keyed, run, say};
-use devts_nodes::store::{Store, StoreHandle};
+use devts_store::{Store, StoreHandle};
 use std::process::ExitCode;
 use std::time::Duration;
 

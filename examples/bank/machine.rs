@@ -1,6 +1,6 @@
 //! The state machine of the `bank` example: account balances, changed by payment commands.
 
-use devts_nodes::store::{At, Machine};
+use devts_store::{At, Machine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -35,7 +35,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Joins a [`Store`] for the streams, with the default [`Retention`].
+    /// Joins a [`Store`](crate::store::Store) for the streams, with the default [`Retention`].
     ///
     /// Call it once on every instance, after [`Services::start`](crate::Services::start) if you use that. The
     /// data is kept in the subdirectory `streams` of the [data directory](Process::path). The call waits up
