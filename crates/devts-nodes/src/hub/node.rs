@@ -1,7 +1,7 @@
 //! The `Hub` node. None of its handlers awaits, and it handles only the encoding of the user's values, so
 //! user code never runs in its turns.
 
-use super::rate_limit::events::{Apply, Batch, Check, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
+use super::rate_limit::events::{Apply, Batch, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
 use super::rate_limit::shortcut::Shortcut;
 use super::rate_limit::state::{Host, RateLimits, lock};
 use devts::handlers::{Deferred, Gap};
@@ -72,13 +72,6 @@ impl Node for Hub {
     fn apply(&mut self, apply: Apply, cx: &mut Context<Self>) -> Deferred<Outcome> {
         let (reply, deferred) = cx.defer();
         self.rate_limits().serve(apply, reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn check(&mut self, check: Check, cx: &mut Context<Self>) -> Deferred<Verdict> {
-        let (reply, deferred) = cx.defer();
-        self.rate_limits().serve_check(check, reply, cx);
         deferred
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Bucket {
     /// earlier owner may have a copy from before the refund.
     pub(super) expires_at: Nanos,
     /// Orders two versions of the bucket. Between refunds, `full_at` only grows.
-    pub(super) refunds: u64,
+    refunds: u64,
     pub(super) limiter: LimiterId,
 }
 
@@ -72,7 +72,8 @@ impl Bucket {
         if full_at > empty_at {
             return Verdict::Denied { retry_after: Duration::from_nanos(full_at - empty_at) };
         }
-        self.set_full_at(full_at);
+        self.full_at = full_at;
+        self.expires_at = self.expires_at.max(full_at);
         Verdict::Allowed { remaining: self.remaining(rate, now) }
     }
 
@@ -80,28 +81,6 @@ impl Bucket {
         self.full_at = self.full_at.saturating_sub(rate.time_for(permits)).max(now);
         self.refunds = self.refunds.saturating_add((permits > 0).into());
         Verdict::Allowed { remaining: self.remaining(rate, now) }
-    }
-
-    /// Lowers the bucket to the level that another hub's verdict on one permit reveals.
-    pub(super) fn adopt(&mut self, verdict: Verdict, rate: Rate, now: Nanos) {
-        let full_in = match verdict {
-            Verdict::Allowed { remaining } if remaining < self.remaining(rate, now) => {
-                rate.time_for(rate.limit - remaining)
-            }
-            Verdict::Denied { retry_after } => {
-                rate.time_for(rate.limit.saturating_sub(1)).saturating_add(nanos(retry_after))
-            }
-            Verdict::Allowed { .. } | Verdict::TooManyKeys => return,
-        };
-        self.set_full_at(now.saturating_add(full_in));
-    }
-
-    /// Lowers a new bucket to the level that another hub had before its verdict on one permit.
-    pub(super) fn adopt_level_before(&mut self, verdict: Verdict, rate: Rate, now: Nanos) {
-        self.adopt(verdict, rate, now);
-        if let Verdict::Allowed { .. } = verdict {
-            self.full_at = self.full_at.saturating_sub(rate.interval).max(now);
-        }
     }
 
     /// Combines two versions of a bucket. If one descends from the other, the result is the descendant.
@@ -120,11 +99,6 @@ impl Bucket {
     fn remaining(&self, rate: Rate, now: Nanos) -> u32 {
         let used = self.full_at.saturating_sub(now).div_ceil(rate.interval);
         rate.limit.saturating_sub(used.try_into().unwrap_or(u32::MAX))
-    }
-
-    fn set_full_at(&mut self, full_at: Nanos) {
-        self.full_at = full_at;
-        self.expires_at = self.expires_at.max(full_at);
     }
 }
 

@@ -64,7 +64,7 @@ impl Buckets {
         self.counts.is_empty()
     }
 
-    pub(super) fn get(&self, id: BucketId, now: Duration) -> Option<Bucket> {
+    fn get(&self, id: BucketId, now: Duration) -> Option<Bucket> {
         self.buckets.get(&id).map(|(bucket, _)| *bucket).filter(|bucket| bucket.expires_at > nanos(now))
     }
 
@@ -76,27 +76,27 @@ impl Buckets {
         now: Duration,
     ) -> Verdict {
         self.expire(nanos(now), EXPIRED_PER_CHECK);
-        let verdict = self.update(check, id, now, |bucket, rate, now| match operation {
-            Operation::Take(permits) => bucket.take(permits, rate, now),
-            Operation::Refund(permits) => bucket.refund(permits, rate, now),
-        });
+        let verdict = self.update(check, id, operation, now);
         self.overflows += u64::from(verdict.is_none());
         self.denied += u64::from(matches!(verdict, Some(Verdict::Denied { .. })));
         verdict.unwrap_or(Verdict::TooManyKeys)
     }
 
     /// Changes a bucket. Returns `None` if the result needs to be stored, and there is no capacity for it.
-    pub(super) fn update<T>(
+    fn update(
         &mut self,
         check: &Check,
         id: BucketId,
+        operation: Operation,
         now: Duration,
-        change: impl FnOnce(&mut Bucket, Rate, Nanos) -> T,
-    ) -> Option<T> {
+    ) -> Option<Verdict> {
         let mut bucket = self.get(id, now).unwrap_or_else(|| Bucket::full(check.limiter_id(), nanos(now)));
-        let result = change(&mut bucket, Rate::of(check), nanos(now));
+        let verdict = match operation {
+            Operation::Take(permits) => bucket.take(permits, Rate::of(check), nanos(now)),
+            Operation::Refund(permits) => bucket.refund(permits, Rate::of(check), nanos(now)),
+        };
         if bucket.expires_at <= nanos(now) {
-            return Some(result);
+            return Some(verdict);
         }
         let role = match self.buckets.get(&id) {
             None => (self.free_for(bucket.limiter) > 0).then_some(Role::Created),
@@ -110,7 +110,7 @@ impl Buckets {
         {
             self.largest = (bucket.limiter, check.limiter.clone());
         }
-        role.map(|_| result)
+        role.map(|_| verdict)
     }
 
     pub(super) fn export(&self, id: BucketId, now: Duration) -> Option<Record> {

@@ -1,4 +1,7 @@
 //! The requests that hubs exchange about rate limits.
+//!
+//! A hub of 0.1.1 leaves a peer out of its roster, or sends it no operations, unless the peer handles
+//! [`Apply`], [`Fetch`] and [`HandOver`].
 
 use devts::toolkit::key_hash;
 use devts::{Bytes, Event, NodeId};
@@ -7,12 +10,11 @@ use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 use std::time::Duration;
 
-/// Names a bucket. As a request, it takes one permit, and is the only one that the last release knows.
+/// Names a bucket.
 ///
-/// The request carries the rate, so an owner needs no configuration, and can decide for a limiter that only
-/// a newer version of the application has.
-#[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("hub.rate_limit.check", codec = "cbor", reply = Verdict)]
+/// It includes the rate, so an owner needs no configuration, and can decide for a limiter that only a newer
+/// version of the application has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Check {
     pub(crate) limiter: String,
     pub(crate) limit: u32,

@@ -183,7 +183,7 @@ impl RateLimits {
 
 async fn send(cluster: Cluster, to: Life, hand_over: HandOver) -> Result<Progress, RequestError> {
     let report = cluster.request(to.node, hand_over).await;
-    if report.as_ref().is_err_and(|error| !matches!(error, RequestError::NoHandler { .. })) {
+    if report.is_err() {
         cluster.sleep(RETRY_DELAY).await;
     }
     report

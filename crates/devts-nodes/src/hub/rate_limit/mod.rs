@@ -21,7 +21,6 @@ mod bucket;
 mod buckets;
 pub(crate) mod events;
 mod hand_over;
-mod last_release;
 mod requests;
 mod roster;
 pub(crate) mod route;

@@ -26,7 +26,7 @@ impl RateLimits {
         let deadline = cx.now().saturating_add(max_wait);
         let id = bucket.bucket_id();
         self.advance(cx);
-        self.dispatch(Pending { id, bucket, operation, deadline, is_probed: false, reply }, cx);
+        self.dispatch(Pending { id, bucket, operation, deadline, reply }, cx);
         self.serve_waiting(cx);
     }
 
@@ -39,7 +39,7 @@ impl RateLimits {
         Fetched { progress: self.roster.progress, records }
     }
 
-    pub(super) fn dispatch(&mut self, pending: Pending, cx: &Context<impl Host>) {
+    fn dispatch(&mut self, pending: Pending, cx: &Context<impl Host>) {
         let owner = self.roster.owner(pending.id.placement).node;
         if owner == cx.id() && self.roster.unswept().next().is_none() {
             self.decide(pending, cx);
@@ -64,14 +64,7 @@ impl RateLimits {
         self.decide(pending, cx);
     }
 
-    fn decide(&mut self, pending: Pending, cx: &Context<impl Host>) {
-        match self.roster.last_release_owner(pending.id.placement) {
-            Some(hub) => self.decide_with(hub, pending, cx),
-            None => self.decide_alone(pending, cx),
-        }
-    }
-
-    pub(super) fn decide_alone(&mut self, pending: Pending, cluster: &Cluster) {
+    fn decide(&mut self, pending: Pending, cluster: &Cluster) {
         let verdict = self.buckets.apply(&pending.bucket, pending.id, pending.operation, cluster.now());
         pending.reply.send(Outcome::Decided(verdict));
     }

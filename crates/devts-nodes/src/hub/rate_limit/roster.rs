@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     progress: Option<Progress>,
-    /// Whether the peer runs the last release, which takes no part in hand-overs.
-    is_last_release: bool,
     /// The version of this hub's progress that the peer has received.
     pub(super) acknowledged: u64,
     pub(super) is_being_notified: bool,
@@ -68,28 +66,24 @@ impl Roster {
         self.set_progress(Progress { has_swept: true, ..self.progress });
     }
 
-    /// Records what a peer has reported, or why it has not. Returns whether it has reported this hub's
-    /// roster.
+    /// Records what a peer has reported, if anything. Returns whether it has reported this hub's roster.
     pub(super) fn learn(
         &mut self,
         from: Life,
         report: Result<Progress, RequestError>,
         cluster: &Cluster,
     ) -> bool {
-        if let Some(peer) = self.peers.get_mut(&from) {
-            let before = (peer.is_last_release, peer.is_leaving());
-            match report {
-                Ok(progress) if peer.progress.is_none_or(|known| known.version < progress.version) => {
-                    peer.progress = Some(progress);
-                }
-                Err(RequestError::NoHandler { .. }) => peer.is_last_release = true,
-                _ => {}
-            }
-            if before != (peer.is_last_release, peer.is_leaving()) {
+        let Ok(progress) = report else { return false };
+        if let Some(peer) = self.peers.get_mut(&from)
+            && peer.progress.is_none_or(|known| known.version < progress.version)
+        {
+            let was_leaving = peer.is_leaving();
+            peer.progress = Some(progress);
+            if was_leaving != progress.is_leaving {
                 self.select_owners(cluster);
             }
         }
-        report.is_ok_and(|progress| progress.roster == self.progress.roster)
+        progress.roster == self.progress.roster
     }
 
     pub(super) fn owner(&self, placement: u64) -> Life {
@@ -99,12 +93,6 @@ impl Roster {
 
     pub(super) fn contains(&self, hub: NodeId) -> bool {
         self.owners.iter().any(|owner| owner.node == hub)
-    }
-
-    /// Returns the hub of the last release that ranks highest for a key.
-    pub(super) fn last_release_owner(&self, placement: u64) -> Option<NodeId> {
-        let hubs = self.peers.iter().filter(|(_, peer)| peer.is_last_release).map(|(life, _)| life.node);
-        hubs.max_by_key(|hub| owner_rank(placement, *hub))
     }
 
     /// Returns whether all other hubs of the roster have last reported the same roster.
@@ -118,27 +106,26 @@ impl Roster {
     /// Returns the peers that may still have buckets of this hub's keys.
     pub(super) fn unswept(&self) -> impl Iterator<Item = Life> {
         let has_swept = |progress: Progress| progress.has_swept && progress.roster == self.progress.roster;
-        let peers = self.peers.iter().filter(|(_, peer)| !peer.is_last_release);
-        peers.filter(move |(_, peer)| !peer.progress.is_some_and(has_swept)).map(|(life, _)| *life)
+        self.peers
+            .iter()
+            .filter(move |(_, peer)| !peer.progress.is_some_and(has_swept))
+            .map(|(life, _)| *life)
     }
 
     /// Returns whether the roster reflects the current view, and each owner in it decides alone.
     pub(super) fn is_settled(&self, cluster: &Cluster) -> bool {
-        self.view == Some(cluster.view().version())
-            && self.unswept().next().is_none()
-            && !self.peers.values().any(|peer| peer.is_last_release)
+        self.view == Some(cluster.view().version()) && self.unswept().next().is_none()
     }
 
     /// Returns the peers that have yet to receive this hub's progress.
     pub(super) fn uninformed(&mut self) -> impl Iterator<Item = (&Life, &mut Peer)> {
         let version = self.progress.version;
-        self.peers.iter_mut().filter(move |(_, peer)| !peer.is_last_release && peer.acknowledged < version)
+        self.peers.iter_mut().filter(move |(_, peer)| peer.acknowledged < version)
     }
 
     fn select_owners(&mut self, cluster: &Cluster) {
         let boot = cluster.view().member(cluster.id()).map_or(0, |member| member.boot);
-        let peers = self.peers.iter().filter(|(_, peer)| !peer.is_last_release);
-        let mut hubs: Vec<_> = peers.map(|(life, peer)| (*life, peer.is_leaving())).collect();
+        let mut hubs: Vec<_> = self.peers.iter().map(|(life, peer)| (*life, peer.is_leaving())).collect();
         hubs.push((Life { node: cluster.id(), boot }, self.progress.is_leaving));
         // If all hubs are leaving, they keep their keys for the checks of their last work.
         if hubs.iter().any(|(_, is_leaving)| !is_leaving) {

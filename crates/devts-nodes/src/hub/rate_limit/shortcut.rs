@@ -69,7 +69,7 @@ impl Shortcut {
             Some(Step::SendTo(owner)) => {
                 match shortcut.batches.send(cluster, owner, (bucket.clone(), operation), timeout).await {
                     Ok(Some(verdict)) => return Ok(verdict),
-                    Ok(None) | Err(RequestError::NoHandler { .. }) => {}
+                    Ok(None) => {}
                     Err(error) if is_transient(&error) => {}
                     Err(error) => return Err(error),
                 }

@@ -16,8 +16,6 @@ pub(super) struct Pending {
     pub(super) operation: Operation,
     /// When the operation stops waiting for other hubs.
     pub(super) deadline: Duration,
-    /// Whether a hub of the last release has already been queried for the level of the bucket.
-    pub(super) is_probed: bool,
     pub(super) reply: Reply<Outcome>,
 }
 

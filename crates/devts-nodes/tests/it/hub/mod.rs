@@ -3,7 +3,6 @@
 mod fleet;
 mod hand_over;
 mod isolation;
-mod last_release;
 mod layer;
 mod load;
 mod node;
