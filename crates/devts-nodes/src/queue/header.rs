@@ -1,9 +1,7 @@
 //! The header of a stored job: what the queue knows about a job beyond its content.
 //!
 //! The header is a run of CBOR tags in front of the encoded job, each with eight bytes. Our CBOR decoder
-//! skips tags, so a release that does not know the header still stores and runs the job. That is why the
-//! header is part of the payload: a new field of the push command would have to wait for the end of a rolling
-//! upgrade, and would then prevent a rollback.
+//! skips tags, so a payload decodes with or without a header. The jobs that 0.1.0 has stored have none.
 //!
 //! | word | content |
 //! |---|---|

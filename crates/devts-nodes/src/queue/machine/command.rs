@@ -4,8 +4,10 @@
 //! a new variant. To keep that rare, limits and retry policies are decided by the caller and travel in the
 //! command. Times and delays are in milliseconds.
 //!
-//! A release cannot be rolled back once a command that it added has been applied. So callers use the oldest
-//! command that does what they need.
+//! A release cannot be rolled back once a command that it added has been applied.
+//!
+//! `Push` and `Exchange` are only applied, never sent: nodes of 0.1.1 send them, and the Raft logs of 0.1.0
+//! and 0.1.1 contain them.
 
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::report::{JobId, Selection};
@@ -89,7 +91,7 @@ pub(crate) enum OnConflict {
 
 impl OnConflict {
     /// Returns whether the new job is discarded in favour of a running or a waiting one.
-    pub(crate) fn discards(self, is_running: bool) -> bool {
+    pub(super) fn discards(self, is_running: bool) -> bool {
         match self {
             OnConflict::Discard => true,
             OnConflict::DiscardIfWaiting => !is_running,

@@ -44,13 +44,6 @@ impl Queues {
         }
     }
 
-    /// Returns the number of jobs that workers other than `worker` hold.
-    pub(crate) fn running_elsewhere(&self, queue: &str, worker: u64) -> u64 {
-        let elsewhere =
-            |queue: &QueueState| queue.jobs.count_running() - queue.jobs.held_by(worker).count() as u64;
-        self.queues.get(queue).map_or(0, elsewhere)
-    }
-
     pub(crate) fn usage(&self, name: &str) -> Usage {
         self.queues.usage(name)
     }

@@ -9,13 +9,9 @@ use crate::queue::announce::{self, Content, Fill};
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::error::QueueError;
 use crate::queue::limits::{QUEUES, SHARED_BYTES};
-use crate::queue::machine::command::{
-    Batch, BatchJob, Bounds, NewJob, Operation, PushReply, PushResult, Refusal,
-};
+use crate::queue::machine::command::{Batch, BatchJob, Bounds, Operation, PushReply, PushResult, Refusal};
 use crate::queue::machine::job::{MAX_CHILDREN, weight};
 use crate::queue::parent::Parent;
-use crate::queue::report::JobId;
-use crate::store::StoreError;
 use devts::toolkit::Backoff;
 use std::time::Duration;
 
@@ -25,16 +21,12 @@ const CLAIM_TIME: Duration = Duration::from_secs(1);
 /// How often a push is repeated after its deadline, while it is refused although the queue seems to have
 /// space.
 const LATE_RETRIES: u32 = 3;
-/// Longer than the steps of a replacement take, so that its copy does not run as well.
-const COPY_DELAY_MILLIS: u64 = 60_000;
 
-/// How a sender groups its jobs into commands.
+/// The kind of push. A bulk push leaves part of the capacity to single pushes.
 #[derive(PartialEq, Eq)]
 pub(super) enum Mode {
     Single,
     Bulk,
-    /// A bulk push in a cluster in which some instance knows only single pushes.
-    BulkAsSingles,
 }
 
 pub(super) struct Sender<'a> {
@@ -53,7 +45,8 @@ impl<'a> Sender<'a> {
         mode: Mode,
         parent: Option<&'a Parent>,
     ) -> Result<Sender<'a>, QueueError> {
-        // A remote push asks first in any case, because an older node would apply it without a reply.
+        // A remote push always queries first. If the store is unreachable, the caller then knows that the job
+        // was not queued, which a failed command would leave open.
         let usage = match (&target.access, &mode) {
             (Access::Local(_), Mode::Single) => None,
             _ => Some(target.usage().await?),
@@ -117,13 +110,13 @@ impl<'a> Sender<'a> {
     /// nothing, so a bulk push may then use the whole capacity.
     fn capacity(&self, usage: Usage) -> Capacity {
         let capacity = usage.available(self.target.capacity);
-        let is_draining = !self.has_waited || usage.running > u64::from(self.parent_in_queue().is_some());
-        if self.mode != Mode::Single && is_draining { capacity.for_bulk() } else { capacity }
+        let is_draining = !self.has_waited || usage.running > u64::from(self.is_parent_in_queue());
+        if self.mode == Mode::Bulk && is_draining { capacity.for_bulk() } else { capacity }
     }
 
-    /// Returns the id of the parent, if it is a job of the queue that it pushes to.
-    fn parent_in_queue(&self) -> Option<JobId> {
-        self.parent.filter(|parent| parent.queue == self.target.queue).map(|parent| parent.id)
+    /// Returns whether the parent is a job of the queue that it pushes to.
+    fn is_parent_in_queue(&self) -> bool {
+        self.parent.is_some_and(|parent| parent.queue == self.target.queue)
     }
 
     fn bounds(&self) -> Bounds {
@@ -153,75 +146,10 @@ impl<'a> Sender<'a> {
         }
     }
 
-    async fn commit(&mut self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
-        if self.mode == Mode::Bulk {
-            match self.push_all(jobs).await {
-                // A parent gets the error instead. Without marks, its retry would push every job again.
-                Err(QueueError::Store(StoreError::NotYet { .. })) if self.parent.is_none() => {
-                    self.mode = Mode::BulkAsSingles;
-                }
-                reply => return reply,
-            }
-        }
-        self.commit_one(&jobs[0]).await
-    }
-
-    /// Uses the command that every release knows, and a newer one only to resolve a conflict of keys.
-    async fn commit_one(&self, job: &BatchJob) -> Result<PushReply, QueueError> {
-        let reply = self.push(job.job.clone()).await?;
-        let Some(PushResult::Duplicate { id, is_running, .. }) = reply.results.first().copied() else {
-            return Ok(reply);
-        };
-        let is_running = is_running || self.parent_in_queue() == Some(id);
-        if job.on_conflict.discards(is_running) {
-            return Ok(reply);
-        }
-        match self.push_all(std::slice::from_ref(job)).await {
-            Err(QueueError::Store(StoreError::NotYet { .. })) if is_running => {
-                self.push_without_key(&job.job).await
-            }
-            Err(QueueError::Store(StoreError::NotYet { .. })) => self.replace_in_steps(&job.job, id).await,
-            reply => reply,
-        }
-    }
-
-    /// Replaces a waiting job with the commands that every release knows. A delayed copy of the new job is
-    /// queued meanwhile, so that a failure between the steps cannot lose both jobs.
-    async fn replace_in_steps(&self, job: &NewJob, waiting: JobId) -> Result<PushReply, QueueError> {
-        let delete =
-            |id: JobId| Operation::DeleteWaiting { queue: self.target.queue.clone(), jobs: id.into() };
-        let copy = NewJob { key: String::new(), delay: job.delay + COPY_DELAY_MILLIS, ..job.clone() };
-        let copied = self.push(copy).await?;
-        let Some(copy) = copied.results.first().map(|result| result.id()) else { return Ok(copied) };
-        let steps = async {
-            self.target.apply(delete(waiting)).await?;
-            let reply = self.push(job.clone()).await?;
-            match reply.results.first() {
-                Some(PushResult::Queued(_)) => self.target.apply(delete(copy)).await.map(|()| Some(reply)),
-                _ => Ok(None),
-            }
-        };
-        // Whatever has gone wrong, the copy does the work.
-        Ok(steps.await.ok().flatten().unwrap_or(copied))
-    }
-
-    async fn push_without_key(&self, job: &NewJob) -> Result<PushReply, QueueError> {
-        let text = "some instance runs an older release, so the successor of a running job is queued without its \
-                    key, and the two can overlap. This ends with the upgrade";
-        self.target.warn("upgrade", text);
-        self.push(NewJob { key: String::new(), ..job.clone() }).await
-    }
-
-    async fn push(&self, job: NewJob) -> Result<PushReply, QueueError> {
-        self.target
-            .push(Operation::Push { queue: self.target.queue.clone(), job, bounds: self.bounds() })
-            .await
-    }
-
-    async fn push_all(&self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
+    async fn commit(&self, jobs: &[BatchJob]) -> Result<PushReply, QueueError> {
         let parent = self.parent.map(|parent| (parent.queue.clone(), parent.id));
         let batch = Batch { jobs: jobs.to_vec(), bounds: self.bounds(), parent };
-        self.target.push(Operation::PushAll { queue: self.target.queue.clone(), batch }).await
+        self.target.push(batch).await
     }
 
     /// Stores a raised capacity shortly before the queue outgrows the one that other callers assume.

@@ -4,7 +4,7 @@ use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::error::QueueError;
 use crate::queue::logging;
 use crate::queue::machine::Queues;
-use crate::queue::machine::command::{Command, Operation, PushReply, Response};
+use crate::queue::machine::command::{Batch, Command, Operation, PushReply, Response};
 use crate::queue::machine::inspect::Query;
 use crate::store::{Machine, RemoteStore, StoreError, StoreHandle};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 
-/// A failed request carries only text. These phrases show that a node of the store runs an older release.
+/// A failed request carries only text. These phrases show that a node of the store cannot decode it.
 const UNKNOWN_COMMAND: &str = "does not know this command";
 const UNKNOWN_QUERY: &str = "does not know this query";
 
@@ -53,8 +53,8 @@ impl Target {
         }
     }
 
-    /// Applies `Operation::Push` or `Operation::PushAll`.
-    pub(super) async fn push(&self, operation: Operation) -> Result<PushReply, QueueError> {
+    pub(super) async fn push(&self, batch: Batch) -> Result<PushReply, QueueError> {
+        let operation = Operation::PushAll { queue: self.queue.clone(), batch };
         match &self.access {
             Access::Local(store) => match store.apply(Command(operation)).await?.0 {
                 Response::Pushed(reply) => Ok(reply),

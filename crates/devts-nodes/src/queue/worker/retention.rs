@@ -19,8 +19,8 @@ pub(super) async fn run(context: &Context) {
     loop {
         let has_dead_letters = wait_for_dead_letters(context).await.is_ok();
         context.node().sleep(INTERVAL).await;
-        // The next round retries after an error. Dead letters block no push meanwhile, not even during an
-        // upgrade, and the claim loop logs the trouble with the store.
+        // The next round retries after an error. Dead letters block no push meanwhile, and the claim loop
+        // logs the trouble with the store.
         if has_dead_letters {
             _ = remove_excess(context).await;
         }
