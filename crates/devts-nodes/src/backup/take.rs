@@ -69,9 +69,7 @@ impl Backups {
                 }
                 _ if !self.includes(&kind) => Err("another kind was selected"),
                 KindState::Left if has_store || is_map && has_map => Err("all its nodes have stopped"),
-                _ if is_map => {
-                    self.read_kv(&kind).await?.ok_or("its nodes run a release without backups of the map")
-                }
+                _ if is_map => Ok(self.read_kv(&kind).await?),
                 _ => Ok(self.read_store(&kind, is_stale).await?),
             };
             match data {
@@ -82,7 +80,7 @@ impl Backups {
         if archive.sections.is_empty() {
             return Err(BackupError::NoNodes);
         }
-        // A store that finds no section of its kind restores the first one, and so does the previous release.
+        // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
         // That should be the store of the instance that was addressed.
         archive.sections.sort_by_key(|section| {
             let first = self.members(section.kind.as_deref().unwrap_or_default()).into_iter().next();
@@ -124,21 +122,12 @@ impl Backups {
         archive.and_then(|mut archive| Some(archive.sections.pop()?.data)).ok_or(BackupError::Damaged)
     }
 
-    /// Returns `None` if all `Kv` nodes run the previous release, which cannot export its map.
-    async fn read_kv(&self, kind: &str) -> Result<Option<Bytes>, BackupError> {
+    async fn read_kv(&self, kind: &str) -> Result<Bytes, BackupError> {
         let members = self.ready_members(kind).await;
-        if members.is_empty() {
-            return Err(BackupError::Down { kind: kind.into() });
-        }
-        for member in members {
-            let entries = match self.export(member.id).await {
-                Err(RequestError::NoHandler { .. }) => continue,
-                entries => entries.map_err(BackupError::request(kind))?,
-            };
-            let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
-            return Ok(Some(unblock_disk(&self.cluster, encode).await.into()));
-        }
-        Ok(None)
+        let member = members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?;
+        let entries = self.export(member.id).await.map_err(BackupError::request(kind))?;
+        let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
+        Ok(unblock_disk(&self.cluster, encode).await.into())
     }
 
     async fn export(&self, node: NodeId) -> Result<Vec<SavedEntry>, RequestError> {
