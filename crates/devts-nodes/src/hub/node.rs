@@ -3,7 +3,8 @@
 
 use super::rate_limit::events::{Apply, Batch, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
 use super::rate_limit::shortcut::Shortcut;
-use super::rate_limit::state::{Host, RateLimits, lock};
+use super::rate_limit::state::{Host, RateLimits};
+use crate::sync::lock;
 use devts::handlers::{Deferred, Gap};
 use devts::parts::{Combined, Encoded, Subscription, Subscriptions};
 use devts::toolkit::extension;

@@ -7,6 +7,7 @@
 
 use super::{HttpError, Page, unavailable};
 use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
+use crate::sync::lock;
 use crate::{Kv, KvHandle, Stamp, redact_key};
 use axum::body::Bytes;
 use axum::extract::State;
@@ -26,7 +27,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// The maximum number of entries to show, and of characters to show per value.
@@ -49,8 +49,7 @@ pub(super) async fn live(
 ) -> Result<impl IntoResponse, HttpError> {
     let mut seen = seen(&headers);
     let [changes, nodes, entries, store_state] = &mut seen;
-    let mut events =
-        page.changes.lock().unwrap_or_else(PoisonError::into_inner).since(changes, &page.cluster);
+    let mut events = lock(&page.changes).since(changes, &page.cluster);
     events.push(tick(&page.cluster, nodes).await?);
     events.extend(
         StoreJson::now(&page.cluster, store_state).await.map(|store_state| event("store", &store_state)),

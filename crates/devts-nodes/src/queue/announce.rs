@@ -5,10 +5,11 @@
 
 use super::capacity::{Amount, Capacity, Usage};
 use super::limits::QUEUES;
+use crate::sync::lock;
 use devts::Cluster;
 use devts::toolkit::{extension, format_size, report_usage};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 /// The two things that a queue holds, each within a capacity of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,13 +25,13 @@ struct Capacities(Mutex<BTreeMap<(Content, String), Option<Capacity>>>);
 /// Records the setting for a queue that exists, for the next calls of [`all`].
 pub(super) fn remember(node: &Cluster, queue: &str, content: Content, capacity: Option<Capacity>) {
     let capacities = extension::<Capacities>(node);
-    capacities.0.lock().unwrap_or_else(PoisonError::into_inner).insert((content, queue.into()), capacity);
+    lock(&capacities.0).insert((content, queue.into()), capacity);
 }
 
 /// Reports the fullest queue for each kind of content, and the number of queues.
 pub(super) fn all(node: &Cluster, usages: &BTreeMap<&str, Usage>) {
     let capacities = extension::<Capacities>(node);
-    let mut capacities = capacities.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut capacities = lock(&capacities.0);
     capacities.retain(|(_, queue), _| usages.contains_key(queue.as_str()));
     for content in [Content::Unfinished, Content::Dead] {
         let fills = capacities.iter().filter(|((held, _), _)| *held == content);

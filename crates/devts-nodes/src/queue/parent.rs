@@ -5,6 +5,7 @@
 
 use super::report::JobId;
 use crate::hash::hash_words;
+use crate::sync::lock;
 use devts::Cluster;
 use devts::toolkit::extension;
 use std::cell::RefCell;
@@ -13,7 +14,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Parent>>> = const { RefCell::new(None) };
@@ -60,7 +61,7 @@ impl Parent {
     }
 
     fn occurrences(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.occurrences.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.occurrences)
     }
 
     /// Counts a push that a retry would repeat, and returns their number.

@@ -6,10 +6,11 @@
 use super::cursor::Cursor;
 use super::log::{Changes, Log};
 use super::wake_queue::WakeQueue;
+use crate::sync::lock;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 #[derive(Debug, Default)]
@@ -65,7 +66,7 @@ pub(super) struct Reader {
 
 impl Mirror {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns how far the copy has got.

@@ -5,7 +5,7 @@
 //! response of that owner, as in Nagle's algorithm, or after [`MAX_DELAY`].
 
 use super::events::{Batch, Check, Operation, Verdict};
-use super::state::lock;
+use crate::sync::lock;
 use devts::errors::RequestError;
 use devts::{Cluster, NodeId};
 use futures_channel::{mpsc, oneshot};

@@ -1,7 +1,7 @@
 //! Takes an operation to the owner of its bucket, also during a hand-over. This runs in the caller's task.
 
 use super::events::{Apply, Check, Operation, Outcome, Verdict};
-use super::state::lock;
+use crate::sync::lock;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::toolkit::{Backoff, extension};

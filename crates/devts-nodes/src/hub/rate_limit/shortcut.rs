@@ -8,7 +8,8 @@
 use super::batches::Batches;
 use super::events::{BucketId, Check, Operation, Verdict};
 use super::route::{Route, is_transient};
-use super::state::{RateLimits, lock};
+use super::state::RateLimits;
+use crate::sync::lock;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::toolkit::extension;

@@ -5,16 +5,12 @@ use super::hand_over::Sweep;
 use super::roster::Roster;
 use super::waiting::Waiting;
 use devts::{Context, Node};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 /// The node that contains the [`RateLimits`].
 pub(crate) trait Host: Node {
     /// Locks the state, which the node shares with the callers that take the [`shortcut`](super::shortcut).
     fn rate_limits(&self) -> MutexGuard<'_, RateLimits>;
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]

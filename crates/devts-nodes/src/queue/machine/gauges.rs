@@ -3,9 +3,10 @@
 //! The two have different names, because a query that sums a gauge would otherwise count each job twice.
 
 use crate::queue::report::QueueStats;
+use crate::sync::lock;
 use devts::Cluster;
 use devts::toolkit::extension;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 struct Gauge {
     /// The names of the total and of the series for each queue.
@@ -87,7 +88,7 @@ struct Published(Mutex<Option<Vec<QueueStats>>>);
 /// cheaper.
 pub(super) fn publish(node: &Cluster, queues: Vec<QueueStats>) {
     let published = extension::<Published>(node);
-    let mut published = published.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut published = lock(&published.0);
     for Gauge { names: [total, per_queue], text, value, combine } in GAUGES {
         if published.as_ref().is_none_or(|before| series(before, value).ne(series(&queues, value))) {
             node.set_gauge(total, text, queues.iter().map(value).fold(0, combine));

@@ -1,6 +1,7 @@
 //! `Timeline`: waiting jobs in the order of their due times, and how many of them are due.
 
 use crate::queue::report::JobId;
+use crate::sync::lock;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
 use std::sync::{Mutex, PoisonError};
@@ -51,7 +52,7 @@ impl Timeline {
             let end_of = |time| (time, JobId(u64::MAX));
             self.places.range((Excluded(end_of(after)), Included(end_of(until)))).count() as u64
         };
-        let mut count = self.last_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = lock(&self.last_count);
         let due = match now >= count.time {
             true => count.due + between(count.time, now),
             false => count.due - between(now, count.time),

@@ -6,11 +6,12 @@
 use crate::queue::machine::Queues;
 use crate::queue::machine::state::millis;
 use crate::store::StoreHandle;
+use crate::sync::lock;
 use devts::Cluster;
 use devts::toolkit::extension;
 use futures_channel::oneshot;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ struct Alarms(Mutex<Senders>);
 
 impl Alarms {
     fn senders(&self) -> MutexGuard<'_, Senders> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

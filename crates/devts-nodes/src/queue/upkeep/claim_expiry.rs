@@ -10,11 +10,12 @@ use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Expiry, Operation, Reply, Response};
 use crate::queue::machine::state::Holder;
 use crate::store::{StoreError, StoreHandle};
+use crate::sync::lock;
 use devts::toolkit::extension;
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ struct LocalWorkers(Mutex<BTreeSet<u64>>);
 
 impl LocalWorkers {
     fn ids(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -4,8 +4,9 @@
 //! therefore measures from the first postponement that it has seen itself.
 
 use crate::queue::report::JobId;
+use crate::sync::lock;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -26,7 +27,7 @@ struct Streak {
 
 impl Postponed {
     fn streaks(&self) -> MutexGuard<'_, BTreeMap<JobId, Streak>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Records a postponement, and returns for how long the job has been postponed if that is suspicious. The

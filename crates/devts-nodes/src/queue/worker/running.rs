@@ -3,9 +3,10 @@
 use super::context::Context;
 use crate::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
 use crate::queue::report::JobId;
+use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ impl Running {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

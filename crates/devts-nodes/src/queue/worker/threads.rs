@@ -7,7 +7,8 @@ use crate::queue::machine::Queues;
 use crate::queue::parent::Inherited;
 use crate::queue::report::JobId;
 use crate::store::StoreHandle;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::sync::lock;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the
 /// alerts and can become a dead letter.
@@ -32,7 +33,7 @@ struct Call {
 
 impl Threads {
     fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns the job of each abandoned call.
