@@ -3,35 +3,24 @@
 //! Only the callers know their capacities, so a node announces the queues that it has pushed to or runs
 //! workers for.
 
-use super::capacity::{Amount, Capacity, Usage};
+use super::capacity::{Amount, Capacity, Content, Usage};
 use super::limits::QUEUES;
+use super::shared::Shared;
 use crate::sync::lock;
 use devts::Cluster;
-use devts::toolkit::{extension, format_size, report_usage};
+use devts::toolkit::{format_size, report_usage};
 use std::collections::BTreeMap;
-use std::sync::Mutex;
-
-/// The two things that a queue holds, each within a capacity of its own.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Content {
-    Unfinished,
-    Dead,
-}
-
-/// The capacities that were last used on a node, by queue.
-#[derive(Default)]
-struct Capacities(Mutex<BTreeMap<(Content, String), Option<Capacity>>>);
 
 /// Records the setting for a queue that exists, for the next calls of [`all`].
 pub(super) fn remember(node: &Cluster, queue: &str, content: Content, capacity: Option<Capacity>) {
-    let capacities = extension::<Capacities>(node);
-    lock(&capacities.0).insert((content, queue.into()), capacity);
+    let shared = Shared::of(node);
+    lock(&shared.capacities).insert((content, queue.into()), capacity);
 }
 
 /// Reports the fullest queue for each kind of content, and the number of queues.
 pub(super) fn all(node: &Cluster, usages: &BTreeMap<&str, Usage>) {
-    let capacities = extension::<Capacities>(node);
-    let mut capacities = lock(&capacities.0);
+    let shared = Shared::of(node);
+    let mut capacities = lock(&shared.capacities);
     capacities.retain(|(_, queue), _| usages.contains_key(queue.as_str()));
     for content in [Content::Unfinished, Content::Dead] {
         let fills = capacities.iter().filter(|((held, _), _)| *held == content);

@@ -9,6 +9,13 @@ use super::limits::{
 };
 use serde::{Deserialize, Serialize};
 
+/// The two things that a queue holds, each within a capacity of its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Content {
+    Unfinished,
+    Dead,
+}
+
 /// What a queue holds of one kind: either unfinished jobs or dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Amount {

@@ -93,6 +93,7 @@ mod push;
 mod remote;
 mod report;
 mod settings;
+mod shared;
 mod trace;
 mod typed;
 mod typed_workers;

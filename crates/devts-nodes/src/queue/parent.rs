@@ -4,10 +4,10 @@
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
 use super::report::JobId;
+use super::shared::Shared;
 use crate::hash::hash_words;
 use crate::sync::lock;
 use devts::Cluster;
-use devts::toolkit::extension;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -20,13 +20,10 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Parent>>> = const { RefCell::new(None) };
 }
 
-/// Identifies a node by its address in memory, because node ids can repeat in different clusters.
-#[derive(Default)]
-struct NodeIdentity;
-
 /// One attempt of a job.
 pub(super) struct Parent {
-    node: Arc<NodeIdentity>,
+    /// Identifies the node by an address in memory, because node ids can repeat in different clusters.
+    node: Arc<Shared>,
     pub(super) queue: String,
     pub(super) id: JobId,
     /// How often the attempt has passed each job to a bulk push, by the hash of the job.
@@ -37,7 +34,7 @@ pub(super) struct Parent {
 
 impl Parent {
     pub(super) fn new(node: &Cluster, queue: &str, id: JobId) -> Parent {
-        let node = extension(node);
+        let node = Shared::of(node);
         Parent {
             node,
             queue: queue.into(),
@@ -50,7 +47,7 @@ impl Parent {
 
     /// Returns the attempt that this thread is polling, if its job is in the store of `node`.
     pub(super) fn current(node: &Cluster) -> Option<Arc<Parent>> {
-        CURRENT.with_borrow(Clone::clone).filter(|parent| Arc::ptr_eq(&parent.node, &extension(node)))
+        CURRENT.with_borrow(Clone::clone).filter(|parent| Arc::ptr_eq(&parent.node, &Shared::of(node)))
     }
 
     /// Runs the handler's future as this attempt.

@@ -3,10 +3,9 @@
 //! The two have different names, because a query that sums a gauge would otherwise count each job twice.
 
 use crate::queue::report::QueueStats;
+use crate::queue::shared::Shared;
 use crate::sync::lock;
 use devts::Cluster;
-use devts::toolkit::extension;
-use std::sync::Mutex;
 
 struct Gauge {
     /// The names of the total and of the series for each queue.
@@ -80,15 +79,11 @@ const GAUGES: [Gauge; 10] = [
     },
 ];
 
-/// The statistics that a node has last published.
-#[derive(Default)]
-struct Published(Mutex<Option<Vec<QueueStats>>>);
-
 /// Sets the gauges that have changed. Setting one copies the names of all queues, and comparing is far
 /// cheaper.
 pub(super) fn publish(node: &Cluster, queues: Vec<QueueStats>) {
-    let published = extension::<Published>(node);
-    let mut published = lock(&published.0);
+    let shared = Shared::of(node);
+    let mut published = lock(&shared.published);
     for Gauge { names: [total, per_queue], text, value, combine } in GAUGES {
         if published.as_ref().is_none_or(|before| series(before, value).ne(series(&queues, value))) {
             node.set_gauge(total, text, queues.iter().map(value).fold(0, combine));

@@ -5,8 +5,8 @@
 //! sends strict bounds, so a push takes a second command only if the queue is large.
 
 use super::target::{Access, Target};
-use crate::queue::announce::{self, Content, Fill};
-use crate::queue::capacity::{Capacity, Usage};
+use crate::queue::announce::{self, Fill};
+use crate::queue::capacity::{Capacity, Content, Usage};
 use crate::queue::error::QueueError;
 use crate::queue::limits::{QUEUES, SHARED_BYTES};
 use crate::queue::machine::command::{Batch, BatchJob, Bounds, Operation, PushReply, PushResult, Refusal};

@@ -9,13 +9,13 @@ use super::warn;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Expiry, Operation, Reply, Response};
 use crate::queue::machine::state::Holder;
+use crate::queue::shared::Shared;
 use crate::store::{StoreError, StoreHandle};
 use crate::sync::lock;
-use devts::toolkit::extension;
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -27,35 +27,25 @@ const SILENT_READS_IF_GONE: u32 = 3;
 const MAX_LOSSES: u32 = 5;
 const LOSS_BACKOFF_MILLIS: u64 = 10_000;
 
-/// The ids of the workers that run on this node.
-#[derive(Default)]
-struct LocalWorkers(Mutex<BTreeSet<u64>>);
-
-impl LocalWorkers {
-    fn ids(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        lock(&self.0)
-    }
-}
-
 /// Keeps this node from expiring the claims of one of its own workers, until it is dropped.
 ///
 /// The id of the node cannot do that, because the workers of its previous process had the same one.
 pub(crate) struct LocalWorker {
-    workers: Arc<LocalWorkers>,
+    shared: Arc<Shared>,
     id: u64,
 }
 
 impl LocalWorker {
     pub(crate) fn register(node: &Cluster, id: u64) -> LocalWorker {
-        let workers = extension::<LocalWorkers>(node);
-        workers.ids().insert(id);
-        LocalWorker { workers, id }
+        let shared = Shared::of(node);
+        lock(&shared.workers).insert(id);
+        LocalWorker { shared, id }
     }
 }
 
 impl Drop for LocalWorker {
     fn drop(&mut self) {
-        self.workers.ids().remove(&self.id);
+        lock(&self.shared.workers).remove(&self.id);
     }
 }
 
@@ -86,9 +76,9 @@ pub(super) async fn run(store: &StoreHandle<Queues>) {
 }
 
 async fn observe(store: &StoreHandle<Queues>, previous: &Silences) -> Result<Silences, StoreError> {
-    let local_workers = extension::<LocalWorkers>(store.node());
+    let shared = Shared::of(store.node());
     let compare = |mut holders: BTreeMap<(String, u64), Holder>| -> Silences {
-        holders.retain(|(_, worker), _| !local_workers.ids().contains(worker));
+        holders.retain(|(_, worker), _| !lock(&shared.workers).contains(worker));
         let count = |(key, holder): (_, Holder)| {
             let unchanged = previous.get(&key).filter(|silence| silence.holder.renewed == holder.renewed);
             (key, Silence { holder, reads: unchanged.map_or(0, |silence| silence.reads.saturating_add(1)) })

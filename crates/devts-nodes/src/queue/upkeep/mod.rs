@@ -13,20 +13,17 @@ pub(super) use claim_expiry::LocalWorker;
 
 use super::logging;
 use super::machine::Queues;
+use super::shared::Shared;
 use crate::attempt::first;
 use crate::store::StoreHandle;
 use devts::Cluster;
-use devts::toolkit::extension;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
-#[derive(Default)]
-struct IsStarted(AtomicBool);
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Starts the task, unless this node already runs it. The task is aborted when the node stops.
 pub(super) fn start(store: &StoreHandle<Queues>) {
     let node = store.node();
-    if extension::<IsStarted>(node).0.swap(true, Relaxed) {
+    if Shared::of(node).is_upkeep_started.swap(true, Relaxed) {
         return;
     }
     let store = store.clone();

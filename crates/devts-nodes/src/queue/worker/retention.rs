@@ -4,7 +4,8 @@
 //! the jobs that were running.
 
 use super::context::Context;
-use crate::queue::announce::{self, Content};
+use crate::queue::announce;
+use crate::queue::capacity::Content;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, Reply, Response, Retention};
 use crate::queue::machine::state::millis;
