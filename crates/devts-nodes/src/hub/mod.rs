@@ -6,3 +6,4 @@
 pub(crate) mod error;
 pub(crate) mod node;
 pub(crate) mod rate_limit;
+pub(crate) mod shared;

@@ -2,14 +2,13 @@
 //! user code never runs in its turns.
 
 use super::rate_limit::events::{Apply, Batch, Fetch, Fetched, HandOver, Outcome, Progress, Verdict};
-use super::rate_limit::shortcut::Shortcut;
 use super::rate_limit::state::{Host, RateLimits};
+use super::shared::Shared;
 use crate::sync::lock;
 use devts::handlers::{Deferred, Gap};
-use devts::parts::{Combined, Encoded, Subscription, Subscriptions};
-use devts::toolkit::extension;
+use devts::parts::{Combined, Encoded, Subscription};
 use devts::{Cluster, Context, Node, PeerEvent};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The interval of gauge updates.
@@ -40,10 +39,6 @@ pub struct Hub {
     pub(crate) topics: Combined<Encoded, Encoded>,
 }
 
-/// Shared by a hub and its handles, so that subscribing takes effect at once.
-#[derive(Default)]
-struct SharedSubscriptions(OnceLock<Subscriptions<Encoded>>);
-
 #[devts::node("hub", parts(topics = "hub"))]
 impl Node for Hub {
     const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
@@ -51,9 +46,10 @@ impl Node for Hub {
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
         self.rate_limits().joined(cx);
         let subscriptions = self.topics.broadcast.subscriptions()?;
-        extension::<SharedSubscriptions>(cx).0.get_or_init(|| subscriptions);
+        let shared = Shared::of(cx);
+        shared.subscriptions.get_or_init(|| subscriptions);
         self.tick(cx);
-        Shortcut::open(cx, &self.rate_limits);
+        shared.shortcut.open(cx, &self.rate_limits);
         cx.every(TICK, Hub::tick);
         Ok(())
     }
@@ -124,8 +120,8 @@ impl Hub {
     }
 
     pub(crate) fn subscribe(hub: &Cluster, topic: &str) -> Subscription<Encoded> {
-        let shared = extension::<SharedSubscriptions>(hub);
-        shared.0.get().expect("a hub has handles only once it has joined").subscribe(topic)
+        let shared = Shared::of(hub);
+        shared.subscriptions.get().expect("a hub has handles only once it has joined").subscribe(topic)
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {

@@ -3,8 +3,7 @@
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Operation, Verdict};
-use crate::hub::rate_limit::route::DEFAULT_TIMEOUT;
-use crate::hub::rate_limit::shortcut::Shortcut;
+use crate::hub::shared::Shared;
 use crate::network::scale_timeout;
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
@@ -15,6 +14,7 @@ use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PERIOD: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The outcome of [`RateLimiter::check`].
@@ -258,7 +258,12 @@ impl RateLimiter {
     ) -> impl Future<Output = Result<Verdict, RequestError>> + Sync {
         // A guest has no name, and owns no keys.
         let kind = Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind());
-        let apply = Shortcut::apply(&self.cluster, kind, (bucket, operation), self.timeout);
+        let apply = async move {
+            Shared::of(&self.cluster)
+                .shortcut
+                .apply(&self.cluster, kind, (bucket, operation), self.timeout)
+                .await
+        };
         // The mutex is never locked. It only makes the future `Sync`.
         let mut sending = Mutex::new(Box::pin(apply));
         poll_fn(move |cx| sending.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx))

@@ -23,7 +23,7 @@ pub(crate) mod events;
 mod hand_over;
 mod requests;
 mod roster;
-pub(crate) mod route;
+mod route;
 pub(crate) mod shortcut;
 pub(crate) mod state;
 mod waiting;

@@ -6,7 +6,7 @@ use super::waiting::Ticket;
 use crate::hash::hash_words;
 use devts::errors::RequestError;
 use devts::membership::Life;
-use devts::toolkit::{extension, owner_rank};
+use devts::toolkit::owner_rank;
 use devts::{Cluster, NodeId};
 use std::collections::BTreeMap;
 
@@ -32,6 +32,7 @@ pub(super) struct Roster {
     /// The other ready hubs of the view.
     pub(super) peers: BTreeMap<Life, Peer>,
     owners: Vec<Life>,
+    pub(super) bypassed: Bypassed,
     /// The version of the view that `peers` reflects.
     view: Option<u64>,
 }
@@ -140,7 +141,7 @@ impl Roster {
             self.epoch += 1;
         }
         let hubs = self.peers.keys().map(|life| life.node).chain([cluster.id()]);
-        extension::<Bypassed>(cluster).set(hubs.filter(|hub| !self.contains(*hub)).collect());
+        self.bypassed.set(hubs.filter(|hub| !self.contains(*hub)).collect());
     }
 
     fn set_progress(&mut self, progress: Progress) {

@@ -4,17 +4,16 @@ use super::events::{Apply, Check, Operation, Outcome, Verdict};
 use crate::sync::lock;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
-use devts::toolkit::{Backoff, extension};
+use devts::toolkit::Backoff;
 use devts::{Cluster, NodeId};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::ZERO, Duration::from_millis(50));
 
 /// The hubs that are in the view but not in the local hub's roster. Callers skip them to save a redirect.
-#[derive(Default)]
-pub(super) struct Bypassed(Mutex<Vec<NodeId>>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct Bypassed(Arc<Mutex<Vec<NodeId>>>);
 
 impl Bypassed {
     pub(super) fn set(&self, hubs: Vec<NodeId>) {
@@ -35,13 +34,14 @@ pub(super) fn is_transient(error: &RequestError) -> bool {
     )
 }
 
-pub(crate) struct Route {
-    pub(crate) cluster: Cluster,
+pub(super) struct Route {
+    pub(super) cluster: Cluster,
     /// The kind of the hubs that own the keys.
-    pub(crate) kind: String,
-    pub(crate) bucket: Check,
-    pub(crate) operation: Operation,
-    pub(crate) timeout: Duration,
+    pub(super) kind: String,
+    pub(super) bypassed: Bypassed,
+    pub(super) bucket: Check,
+    pub(super) operation: Operation,
+    pub(super) timeout: Duration,
 }
 
 impl Route {
@@ -49,7 +49,7 @@ impl Route {
     ///
     /// A retry after the owner's departure does not apply the operation twice. A stopping hub responds to all
     /// that it has applied before it leaves, and what a failed hub has applied is lost with it.
-    pub(crate) async fn send(self, started: Duration) -> Result<Verdict, RequestError> {
+    pub(super) async fn send(self, started: Duration) -> Result<Verdict, RequestError> {
         use RequestError::{Busy, NoMemberOfKind};
         let elapsed = || self.cluster.now().saturating_sub(started);
         let mut backoff = BACKOFF;
@@ -77,7 +77,7 @@ impl Route {
 
     /// Returns the likely owner. Only a guest can find none, because a hub is a candidate itself.
     fn owner(&self) -> Option<NodeId> {
-        let bypassed = extension::<Bypassed>(&self.cluster).get();
+        let bypassed = self.bypassed.get();
         let view = self.cluster.view();
         let mut hubs = view.owners(&self.kind, self.bucket.placement()).map(|hub| hub.id);
         let owner = hubs.find(|hub| !bypassed.contains(hub));

@@ -7,12 +7,11 @@
 
 use super::batches::Batches;
 use super::events::{BucketId, Check, Operation, Verdict};
-use super::route::{Route, is_transient};
+use super::route::{Bypassed, Route, is_transient};
 use super::state::RateLimits;
 use crate::sync::lock;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
-use devts::toolkit::extension;
 use devts::{Cluster, NodeId};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, Weak};
@@ -35,6 +34,7 @@ pub(crate) struct Shortcut {
 struct LocalHub {
     /// The reference is weak, because waiting requests keep the node alive.
     limits: Weak<Mutex<RateLimits>>,
+    bypassed: Bypassed,
     decisions: u32,
 }
 
@@ -45,22 +45,25 @@ enum Step {
 
 impl Shortcut {
     /// Opens the shortcut of a hub that has joined. A guest has none, because it owns no keys.
-    pub(crate) fn open(cluster: &Cluster, limits: &Arc<Mutex<RateLimits>>) {
+    pub(crate) fn open(&self, cluster: &Cluster, limits: &Arc<Mutex<RateLimits>>) {
+        let bypassed = lock(limits).roster.bypassed.clone();
+        let mut hub = lock(&self.hub);
+        hub.bypassed = bypassed;
         if cluster.kind() != GUEST {
-            lock(&extension::<Shortcut>(cluster).hub).limits = Arc::downgrade(limits);
+            hub.limits = Arc::downgrade(limits);
         }
     }
 
     /// Applies an operation at the owner of its bucket, among the hubs of `kind`.
     pub(crate) async fn apply(
+        &self,
         cluster: &Cluster,
         kind: &str,
         (bucket, operation): (Check, Operation),
         timeout: Duration,
     ) -> Result<Verdict, RequestError> {
-        let shortcut = extension::<Shortcut>(cluster);
         let started = cluster.now();
-        match shortcut.first_step(cluster, &bucket, operation) {
+        match self.first_step(cluster, &bucket, operation) {
             Some(Step::Decided { verdict, should_yield }) => {
                 if should_yield {
                     yield_now().await;
@@ -68,7 +71,7 @@ impl Shortcut {
                 return Ok(verdict);
             }
             Some(Step::SendTo(owner)) => {
-                match shortcut.batches.send(cluster, owner, (bucket.clone(), operation), timeout).await {
+                match self.batches.send(cluster, owner, (bucket.clone(), operation), timeout).await {
                     Ok(Some(verdict)) => return Ok(verdict),
                     Ok(None) => {}
                     Err(error) if is_transient(&error) => {}
@@ -77,7 +80,9 @@ impl Shortcut {
             }
             None => {}
         }
-        let route = Route { cluster: cluster.clone(), kind: kind.into(), bucket, operation, timeout };
+        let bypassed = lock(&self.hub).bypassed.clone();
+        let route =
+            Route { cluster: cluster.clone(), kind: kind.into(), bypassed, bucket, operation, timeout };
         Box::pin(route.send(started)).await
     }
 
