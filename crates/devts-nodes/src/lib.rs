@@ -130,6 +130,7 @@ mod services;
 pub mod sessions;
 pub mod store;
 pub mod streams;
+mod sync;
 pub mod topics;
 
 pub use clock::Stamp;

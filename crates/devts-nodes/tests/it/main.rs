@@ -37,7 +37,6 @@ mod queue_delays;
 mod queue_gauges;
 mod queue_keys;
 mod queue_smol;
-mod queue_upgrade;
 mod raft_core;
 mod reads;
 mod remote_puts;
