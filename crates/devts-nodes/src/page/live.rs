@@ -17,6 +17,7 @@ use devts::membership::{GUEST, Membership, MembershipEvent, PeerEvent};
 use devts::remote::{KnownNode, NodeState};
 use devts::stats::{PeerStats, Way};
 use devts::{Cluster, Member, NodeId};
+use devts_store::internal::sync::lock;
 use devts_store::internal::{status_rank, status_within};
 use devts_store::{LeaseInfo, RunOutcome, Runs, Status};
 use futures_util::FutureExt;
@@ -27,7 +28,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// The maximum number of entries to show, and of characters to show per value.
@@ -50,8 +50,7 @@ pub(super) async fn live(
 ) -> Result<impl IntoResponse, HttpError> {
     let mut seen = seen(&headers);
     let [changes, nodes, entries, store_state] = &mut seen;
-    let mut events =
-        page.changes.lock().unwrap_or_else(PoisonError::into_inner).since(changes, &page.cluster);
+    let mut events = lock(&page.changes).since(changes, &page.cluster);
     events.push(tick(&page.cluster, nodes).await?);
     events.extend(
         StoreJson::now(&page.cluster, store_state).await.map(|store_state| event("store", &store_state)),

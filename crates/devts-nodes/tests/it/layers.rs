@@ -38,6 +38,7 @@ const LAYERS: &[&str] = &[
     "queue::header",
     "queue::trace",
     "queue::capacity",
+    "queue::shared",
     "queue::announce",
     "queue::parent",
     "queue::machine",

@@ -46,7 +46,6 @@ mod queue_delays;
 mod queue_gauges;
 mod queue_keys;
 mod queue_smol;
-mod queue_upgrade;
 mod reads;
 mod remote_puts;
 mod restarts;

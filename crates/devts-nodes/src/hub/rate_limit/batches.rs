@@ -5,9 +5,9 @@
 //! response of that owner, as in Nagle's algorithm, or after [`MAX_DELAY`].
 
 use super::events::{Batch, Check, Operation, Verdict};
-use super::state::lock;
 use devts::errors::RequestError;
 use devts::{Cluster, NodeId};
+use devts_store::internal::sync::lock;
 use futures_channel::{mpsc, oneshot};
 use futures_util::StreamExt;
 use futures_util::future::select;

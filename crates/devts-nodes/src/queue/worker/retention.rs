@@ -4,7 +4,8 @@
 //! the jobs that were running.
 
 use super::context::Context;
-use crate::queue::announce::{self, Content};
+use crate::queue::announce;
+use crate::queue::capacity::Content;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Command, Operation, Reply, Response, Retention};
 use crate::queue::machine::state::millis;
@@ -19,8 +20,8 @@ pub(super) async fn run(context: &Context) {
     loop {
         let has_dead_letters = wait_for_dead_letters(context).await.is_ok();
         context.node().sleep(INTERVAL).await;
-        // The next round retries after an error. Dead letters block no push meanwhile, not even during an
-        // upgrade, and the claim loop logs the trouble with the store.
+        // The next round retries after an error. Dead letters block no push meanwhile, and the claim loop
+        // logs the trouble with the store.
         if has_dead_letters {
             _ = remove_excess(context).await;
         }
