@@ -4,7 +4,6 @@
 //! succeeded, but cannot tell what caused a failure.
 
 use super::Join;
-use crate::compat;
 use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, DialFailure, Output, Refusal, Stage, Target};
@@ -21,7 +20,7 @@ impl Join {
         let asks = if self.wants_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
-        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | compat::ALWAYS_ANNOUNCED
+        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted
     }
 
     /// Returns whether this node is still waiting for the dial-back result from its sponsor, the member that
