@@ -52,7 +52,7 @@ impl Event for Heartbeat {
 struct Hello {
     /// Requests one page of the entries, as in [`Fetch`].
     #[serde(default)]
-    after: Option<u64>,
+    after: u64,
 }
 
 impl Event for Hello {
@@ -202,7 +202,7 @@ async fn joined<P: Numbered>(part: &mut P, handle: &PartHandle<P>) {
     let is_guest = handle.kind() == GUEST;
     let hello = |peer: Life, after: u64| async move {
         let timeout = if is_guest { HELLO_TIMEOUT } else { deadline.saturating_sub(handle.now()) };
-        (peer, after, handle.request(peer.node, Hello { after: Some(after) }, timeout).await)
+        (peer, after, handle.request(peer.node, Hello { after }, timeout).await)
     };
     let view = handle.view();
     let peers = view.iter().filter(|member| member.ready && handle.has_peer(member));
@@ -289,7 +289,29 @@ fn next_heartbeat(part: &mut impl Numbered) -> Heartbeat {
     }
 }
 
-fn snapshot(part: &mut impl Numbered, life: Life, after: Option<u64>) -> Snapshot {
+fn snapshot(part: &mut impl Numbered, life: Life, after: u64) -> Snapshot {
     let empty = Snapshot { boot: life.boot, version: 0, records: Vec::new(), next: None };
     part.entries().map_or(empty, |entries| entries.snapshot(life, after))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Fetch, Hello};
+    use crate::message::event::schema_of;
+    use crate::toolkit::to_cbor;
+
+    #[test]
+    fn page_requests_have_the_bytes_and_fingerprints_of_0_1_1() {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        struct Request0_1_1 {
+            after: Option<u64>,
+        }
+        for after in [0, 1000] {
+            let expected = to_cbor(&Request0_1_1 { after: Some(after) }).unwrap();
+            assert_eq!(to_cbor(&Hello { after }).unwrap(), expected);
+            assert_eq!(to_cbor(&Fetch { after }).unwrap(), expected);
+        }
+        assert_eq!(schema_of::<Hello>().fingerprint.hash, 0xece6_0bd4_3e9a_2565);
+        assert_eq!(schema_of::<Fetch>().fingerprint.hash, 0xf82a_f464_0853_b7bd);
+    }
 }

@@ -53,10 +53,10 @@ impl Event for Delta {
 /// Requests the entries of a member, after a [`Delta`] was lost.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Fetch {
-    /// Requests one page, of the entries with higher numbers. The last release neither sets nor reads this,
-    /// and exchanges all entries at once.
+    /// Requests one page, of the entries with higher numbers. The default keeps the field out of the schema
+    /// fingerprint, as the lock files of applications expect.
     #[serde(default)]
-    pub(crate) after: Option<u64>,
+    pub(crate) after: u64,
 }
 
 impl Event for Fetch {
@@ -65,7 +65,7 @@ impl Event for Fetch {
     type Reply = Snapshot;
 }
 
-/// The entries of one process, or a page of them.
+/// A page of the entries of one process.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     /// Identifies the process, because a request can reach a successor with the same node id.

@@ -102,13 +102,13 @@ impl Entries {
         self.local.version
     }
 
-    /// Returns the page of this member's entries that follows the number `after`, or else all of them.
-    pub(in crate::parts) fn snapshot(&self, life: Life, after: Option<u64>) -> Snapshot {
+    /// Returns the page of this member's entries that follows the number `after`.
+    pub(in crate::parts) fn snapshot(&self, life: Life, after: u64) -> Snapshot {
         let mut snapshot =
             Snapshot { boot: life.boot, version: self.version(), records: Vec::new(), next: None };
         let mut bytes = 0;
-        for entry in self.index.entries_of(life, after.unwrap_or(0)) {
-            if after.is_some() && bytes >= PAGE_BYTES {
+        for entry in self.index.entries_of(life, after) {
+            if bytes >= PAGE_BYTES {
                 snapshot.next = snapshot.records.last().map(|record| record.number);
                 break;
             }

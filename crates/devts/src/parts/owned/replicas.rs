@@ -213,7 +213,7 @@ async fn repair(handle: PartHandle<Entries>, owner: Life, number: u64) {
 /// immediately.
 async fn fetch(handle: &PartHandle<Entries>, owner: Life, after: u64) -> Option<Snapshot> {
     use RequestError::{NotMember, PeerDown, PeerRestarted, Stopped};
-    match handle.request(owner.node, Fetch { after: Some(after) }, FETCH_TIMEOUT).await {
+    match handle.request(owner.node, Fetch { after }, FETCH_TIMEOUT).await {
         Ok(page) if page.boot == owner.boot => return Some(page),
         Ok(_) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. } | Stopped) => {}
         Err(error) => {
