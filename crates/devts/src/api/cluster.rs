@@ -8,7 +8,6 @@ use crate::api::task::Task;
 use crate::config::Config;
 use crate::message::event::Event;
 use crate::node_core::Core;
-use crate::sync::lock;
 use devts_proto::NodeId;
 use std::fmt;
 use std::future::Future;
@@ -56,7 +55,7 @@ impl Cluster {
 
     /// Returns the address that this node advertises to other members.
     pub fn address(&self) -> SocketAddr {
-        *lock(&self.core.address)
+        self.core.address()
     }
 
     /// Returns the member that this node reached through its seed addresses when it joined, or `None` if this
@@ -64,7 +63,7 @@ impl Cluster {
     ///
     /// That member's advertised address can differ from the seed address, for example behind a tunnel.
     pub fn joined_through(&self) -> Option<NodeId> {
-        self.core.joined_through.get().copied()
+        self.core.joining.joined_through.get().copied()
     }
 
     /// Broadcasts an event to all other nodes.
@@ -319,7 +318,7 @@ impl Cluster {
     /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
     /// forbids it, or the node may [start alone](crate::Builder::start_alone).
     pub fn may_bootstrap(&self) -> bool {
-        self.core.may_bootstrap
+        self.core.joining.may_bootstrap
     }
 
     /// Returns whether this node is known to be behind, because it is still receiving the events or the

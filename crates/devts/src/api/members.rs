@@ -49,7 +49,7 @@ impl Cluster {
         let now = self.now();
         let is_available = |member: &&Member| match member.id == core.node {
             // This node's own entry in the view lags behind its `join` and `stop`.
-            true => core.has_joined.load(Relaxed) && !core.is_stopping() && !member.is_guest(),
+            true => core.joining.has_joined.load(Relaxed) && !core.is_stopping() && !member.is_guest(),
             false => core.picks.is_available(member, now),
         };
         let (available, unavailable): (Vec<&Member>, Vec<&Member>) =

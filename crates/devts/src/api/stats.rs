@@ -94,7 +94,7 @@ impl Cluster {
     /// ```
     pub fn increment_counter(&self, name: &'static str, text: &'static str, amount: u64) {
         let amount = if self.core.is_replay() { 0 } else { amount };
-        let mut counters = lock(&self.core.custom_counters);
+        let mut counters = lock(&self.core.metrics.custom_counters);
         let counter = counters.entry(name).or_insert(CustomCounter { name, text, value: 0 });
         counter.value = counter.value.saturating_add(amount);
     }
@@ -114,7 +114,7 @@ impl Cluster {
     /// # Ok(node.stop().await?) }) }
     /// ```
     pub fn set_gauge(&self, name: &'static str, text: &'static str, value: u64) {
-        lock(&self.core.gauges).insert(name, Gauge { name, text, value });
+        lock(&self.core.metrics.gauges).insert(name, Gauge { name, text, value });
     }
 
     /// Sets an application-defined gauge that has one series for each value of `label`.
@@ -140,7 +140,7 @@ impl Cluster {
     ) {
         // The iterator is user code, so it must not run under the lock.
         let series = series.into_iter().map(|(label_value, value)| (label_value.to_owned(), value)).collect();
-        let mut gauges = lock(&self.core.labeled_gauges);
+        let mut gauges = lock(&self.core.metrics.labeled_gauges);
         let gauge = gauges.entry(name).or_insert_with(|| LabeledGauge::new(name, text, label));
         gauge.update(series);
         let omitted = gauge.omitted;

@@ -79,7 +79,7 @@ impl Driver {
     pub(super) fn may_accept(&mut self, now: Instant, source: IpAddr) -> bool {
         let leaving = self.stopping.as_ref().is_some_and(|stopping| stopping.left);
         // The other nodes of this process connect over loopback, whatever address they advertise.
-        let is_sibling = source.is_loopback() && self.core.shared_port.get().is_some();
+        let is_sibling = source.is_loopback() && self.core.addresses.shared_port.get().is_some();
         let is_member = is_sibling || self.engine.view().any(|claim| claim.address.ip() == source);
         if leaving {
             self.core.counted().connections_refused += 1;

@@ -29,7 +29,7 @@ pub(super) struct NameWatcher {
 impl NameWatcher {
     /// Starts the task, if the node advertises a host name.
     pub(super) fn start(&self, core: &Arc<Core>) {
-        if lock(&core.advertised_name).is_some() {
+        if lock(&core.addresses.advertised_name).is_some() {
             core.tasks.spawn(self.clone().run(core.clone()));
         }
     }
@@ -60,10 +60,10 @@ impl NameWatcher {
             };
             // Subscribe before the lookup, so that a link that closes during it triggers another one.
             link_closed = self.next_closed_link();
-            let Some((name, bound)) = lock(&core.advertised_name).clone() else { return };
+            let Some((name, bound)) = lock(&core.addresses.advertised_name).clone() else { return };
             let answer = within(&*core.runtime, LOOKUP_TIMEOUT, core.transport.resolve(name.clone())).await;
             let resolved = answer.and_then(Result::ok).unwrap_or_default();
-            let current = *lock(&core.address);
+            let current = core.address();
             if let Some(address) = replacement(current, bound, &resolved)
                 && core.set_resolved_address(address)
             {

@@ -4,7 +4,7 @@ use crate::driver::descriptors;
 use crate::node_core::Core;
 use crate::node_core::lookups::resolve;
 use crate::queues::report::{Dialled, Report};
-use crate::sync::{lock, within};
+use crate::sync::within;
 use devts_proto::LinkId;
 use devts_proto::engine::DialFailure;
 use devts_rt::Stream;
@@ -117,7 +117,7 @@ async fn dial_one(core: &Core, address: SocketAddr) -> Result<Dialled, DialFailu
 /// Connects to an address. Other nodes of this process are reached locally, because a machine behind NAT
 /// often cannot reach its own advertised address.
 async fn open_stream(core: &Core, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
-    let local = core.shared_port.get().filter(|_| address == *lock(&core.address));
+    let local = core.addresses.shared_port.get().filter(|_| address == core.address());
     let Some((last, preferred)) = local.and_then(|local| local.split_last()) else {
         return core.transport.connect(address).await;
     };
@@ -134,7 +134,7 @@ async fn open_stream(core: &Core, address: SocketAddr) -> io::Result<Box<dyn Str
 fn addresses_to_dial(core: &Core, addresses: &[SocketAddr], joined: bool) -> Vec<SocketAddr> {
     let view = core.views.view();
     let known = |address: &SocketAddr| joined && view.iter().any(|member| member.address == *address);
-    let own = *lock(&core.address);
+    let own = core.address();
     let is_own = |address: &SocketAddr| addresses.len() > 1 && *address == own;
     addresses.iter().filter(|address| !is_own(address) && !known(address)).copied().collect()
 }

@@ -17,7 +17,7 @@ const TARGET: &str = "devts::membership";
 impl Driver {
     /// Stops this node because a newer process has the same node id.
     pub(super) fn superseded(&self, address: SocketAddr) {
-        if address == *lock(&self.core.address) {
+        if address == self.core.address() {
             self.core.log_line(Level::Warn, TARGET, StopError::ClockSetBack);
             return self.core.stop(Cause::ClockSetBack);
         }
@@ -30,7 +30,7 @@ impl Driver {
 
     /// Logs that the join is waiting for another process with the same node id to stop.
     pub(super) fn id_in_use(&self, address: SocketAddr) {
-        if lock(&self.core.duplicate).replace(address) != Some(address) {
+        if lock(&self.core.joining.duplicate).replace(address) != Some(address) {
             let hint = self.copy_hint();
             let text =
                 format!("its node id is in use at {address}: joining once that node has stopped{hint}");

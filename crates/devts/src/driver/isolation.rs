@@ -35,7 +35,7 @@ impl Driver {
     /// Checks for isolation. Called about once per second.
     pub(super) fn watch_isolation(&mut self, now: Instant) {
         if !self.joined {
-            *lock(&self.core.joiners) = self.engine.joiners().collect();
+            *lock(&self.core.joining.joiners) = self.engine.joiners().collect();
             self.report_waiting(now);
         } else if self.stopping.is_none() {
             self.report_alone(now);
@@ -46,12 +46,12 @@ impl Driver {
     fn report_waiting(&mut self, now: Instant) {
         let until = *self.isolation.waits_until.get_or_insert(now + WAITS_SILENTLY);
         // The wait for a process with the same node id has already been logged.
-        if now < until || lock(&self.core.duplicate).is_some() {
+        if now < until || lock(&self.core.joining.duplicate).is_some() {
             return;
         }
         self.isolation.waits_until = Some(now + WAITS_BETWEEN);
         let seeds = self.core.seeds_with_faults(self.seeds.iter().map(|seed| seed.name.as_str()), |_| true);
-        let whom = awaited(self.core.config.engine.expect, lock(&self.core.joiners).len() + 1);
+        let whom = awaited(self.core.config.engine.expect, lock(&self.core.joining.joiners).len() + 1);
         self.core.log_line(
             Level::Info,
             "devts::membership",
@@ -60,7 +60,7 @@ impl Driver {
     }
 
     fn report_alone(&mut self, now: Instant) {
-        let address = *lock(&self.core.address);
+        let address = self.core.address();
         let sees_other_process =
             self.engine.view().any(|claim| !claim.is_guest() && claim.address != address);
         // The oldest node reports for the whole process.

@@ -9,7 +9,6 @@ use super::port::Registration;
 use crate::diagnostics::names::{Name, Names};
 use crate::diagnostics::why::Votes;
 use crate::members::member::{Member, PeerEvent};
-use crate::sync::lock;
 use crate::text::one_line;
 use devts_proto::engine::{ChangeKind, MemberChange};
 use devts_proto::{Instant, Life, NodeId};
@@ -134,7 +133,7 @@ impl Driver {
 
     fn log_instance(&mut self, now: Instant, change: &MemberChange, word: &str) {
         let address = change.member.address;
-        if address == *lock(&self.core.address) {
+        if address == self.core.address() {
             return;
         }
         let mut siblings = self.members_at(address);

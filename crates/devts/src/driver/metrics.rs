@@ -160,7 +160,7 @@ impl Driver {
     /// Publishes all metrics periodically, and once more at shutdown. A node that has failed to join
     /// publishes nothing, because recorders never drop a series and its metrics would stay forever.
     pub(super) fn publish_metrics(&mut self, now: Instant) {
-        if self.core.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
+        if self.core.joining.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
             self.metrics.next = now + INTERVAL;
             let figures = (self.stats(now), self.core.views.view());
             if self.metrics.node_labels.is_empty() {

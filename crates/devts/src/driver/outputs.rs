@@ -81,7 +81,7 @@ impl Driver {
             self.publish_view();
         }
         if !self.joined && self.engine.id_in_use().is_none() {
-            *lock(&self.core.duplicate) = None; // the other process has stopped, or we have joined
+            *lock(&self.core.joining.duplicate) = None; // the other process has stopped, or we have joined
         }
         if self.awaits_dial_back && !self.engine.awaits_dial_back() {
             self.awaits_dial_back = false;
@@ -227,7 +227,7 @@ impl Driver {
     /// Handles this node's admission to the cluster.
     fn joined(&mut self, now: Instant, donors: Vec<NodeId>) {
         (self.joined, self.just_joined) = (true, true);
-        self.engine.seed_node().map(|node| self.core.joined_through.set(node));
+        self.engine.seed_node().map(|node| self.core.joining.joined_through.set(node));
         self.log_joined();
         let life = self.engine.me().life;
         let others = self.engine.view().map(|claim| claim.life).filter(|other| *other != life);

@@ -60,8 +60,8 @@ impl Port {
     /// Returns the endpoint for another node, or `None` if no node is running on the port.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         let oldest = lock(&self.tenants).first().cloned()?;
-        let address = *lock(&oldest.core.address);
-        let advertised_name = lock(&oldest.core.advertised_name).clone();
+        let address = oldest.core.address();
+        let advertised_name = lock(&oldest.core.addresses.advertised_name).clone();
         Some(Endpoint { listener: oldest.listener.clone(), address, advertised_name })
     }
 
@@ -83,7 +83,7 @@ impl Port {
             tenant.start_accepting();
         } else {
             for tenant in tenants.iter() {
-                tenant.core.shared_port.get_or_init(|| local.clone());
+                tenant.core.addresses.shared_port.get_or_init(|| local.clone());
             }
         }
         Registration { port: self.clone(), tenant }

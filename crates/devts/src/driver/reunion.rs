@@ -10,7 +10,6 @@
 
 use super::Driver;
 use crate::queues::mailbox::Item;
-use crate::sync::lock;
 use devts_proto::claim::Vector;
 use devts_proto::engine::{ChangeKind, MemberChange};
 use devts_proto::{Instant, Life};
@@ -62,10 +61,7 @@ impl Driver {
     /// Records the loss or the return of an instance.
     pub(super) fn note_reunion(&mut self, now: Instant, change: &MemberChange) {
         let address = change.member.address;
-        if !self.core.accepts_snapshots
-            || !self.joined
-            || self.just_joined
-            || address == *lock(&self.core.address)
+        if !self.core.accepts_snapshots || !self.joined || self.just_joined || address == self.core.address()
         {
             return;
         }

@@ -35,7 +35,7 @@ impl Driver {
     /// Records why a link failed, if that link belongs to the most recent dial of a seed address.
     pub(super) fn note_seed(&self, link: LinkId, why: SeedFault) {
         if let Some(seed) = self.seeds.iter().find(|seed| seed.link == Some(link)) {
-            lock(&self.core.seed_faults).insert(seed.name.clone(), why);
+            lock(&self.core.joining.seed_faults).insert(seed.name.clone(), why);
         }
     }
 }

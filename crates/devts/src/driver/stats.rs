@@ -43,10 +43,10 @@ impl Driver {
         let paths = (engine.feeds().collect(), engine.tree());
         let mut stats = Stats::new(core.node, queues, engine.peers(now).collect(), paths, counted);
         stats.snapshot = core.awaited.get();
-        stats.gauges = lock(&core.gauges).values().copied().collect();
-        stats.labeled_gauges = lock(&core.labeled_gauges).values().cloned().collect();
-        stats.labeled_gauges.push(lock(&core.bounds).clone());
-        stats.custom_counters = lock(&core.custom_counters).values().copied().collect();
+        stats.gauges = lock(&core.metrics.gauges).values().copied().collect();
+        stats.labeled_gauges = lock(&core.metrics.labeled_gauges).values().cloned().collect();
+        stats.labeled_gauges.push(lock(&core.metrics.bounds).clone());
+        stats.custom_counters = lock(&core.metrics.custom_counters).values().copied().collect();
         let guests = engine.known().map(|known| &known.claim).filter(|claim| claim.is_guest());
         stats.guests = guests.map(|claim| claim.life.node).collect();
         stats

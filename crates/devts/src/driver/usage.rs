@@ -26,7 +26,7 @@ impl Driver {
             format!("At the limit, further channels from node {peer} are closed. Drop those that are unused")
         });
 
-        let gauges = lock(&core.labeled_gauges);
+        let gauges = lock(&core.metrics.labeled_gauges);
         let largest = gauges.values().map(|gauge| (gauge.series.len(), gauge.name)).max();
         drop(gauges);
         let (series, name) = largest.unwrap_or_default();

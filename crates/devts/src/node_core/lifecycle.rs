@@ -2,7 +2,6 @@
 
 use super::Core;
 use super::grace::Grace;
-use crate::node_core::join_error::JoinError;
 use crate::queues::command::{Command, Commands};
 use crate::queues::outbox::ShutdownStage;
 use crate::sync::lock;
@@ -77,23 +76,6 @@ impl NotReadyReason {
 }
 
 impl Core {
-    /// Completes `join` with `result`. Later calls have no effect.
-    pub(crate) fn joined(&self, result: Result<(), JoinError>) {
-        let caller = lock(&self.join).take(); // release the lock before waking the caller
-        if let Some(caller) = caller {
-            caller.send(result);
-        }
-    }
-
-    /// Reports to `join` whether a member was able to connect back to this node's advertised address. Later
-    /// calls have no effect.
-    pub(crate) fn dialled_back(&self, result: Result<(), JoinError>) {
-        let caller = lock(&self.dialled_back).take(); // release the lock before waking the caller
-        if let Some(caller) = caller {
-            caller.send(result);
-        }
-    }
-
     /// Returns whether the node is stopping or has stopped.
     #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
@@ -189,8 +171,8 @@ impl Core {
         self.views.close();
         self.turns_ended.set(); // also if a handler blocks its thread, and dispatch cannot exit
         // Dropping these wakes callers and closes streams, so it happens outside of the locks.
-        let joining = lock(&self.join).take();
-        let dialled_back = lock(&self.dialled_back).take();
+        let joining = lock(&self.joining.result).take();
+        let dialled_back = lock(&self.joining.dialled_back).take();
         let reports = std::mem::take(&mut *lock(&self.reports));
         drop((joining, dialled_back, reports));
         let mut outbox = self.outbox();

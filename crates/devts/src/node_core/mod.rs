@@ -1,15 +1,18 @@
 //! [`Core`], the state shared by the tasks and callers of a node. [`lifecycle`] tracks the node from join to
 //! stop, and [`outgoing`] puts its events and calls into the outbox.
 
+pub(crate) mod addresses;
 mod between_steps;
 mod catch_up;
 mod driver_waker;
 pub(crate) mod grace;
 pub(crate) mod join_error;
+pub(crate) mod joining;
 mod journal;
 mod lifecycle;
 mod logs;
 pub(crate) mod lookups;
+mod metrics;
 pub(crate) mod outcomes;
 pub(crate) mod outgoing;
 pub(crate) mod rounds;
@@ -27,20 +30,21 @@ use crate::diagnostics::logging::problems::Problems;
 use crate::diagnostics::monitor::Observer;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
-use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters, TurnCounter};
+use crate::diagnostics::stats::TurnCounter;
 use crate::members::info::Infos;
 use crate::members::origins::Origins;
 use crate::members::picks::Picks;
 use crate::members::views::Views;
+use crate::node_core::addresses::Addresses;
 use crate::node_core::between_steps::BetweenSteps;
 use crate::node_core::catch_up::CatchUp;
 use crate::node_core::driver_waker::DriverWaker;
-use crate::node_core::join_error::JoinError;
+use crate::node_core::joining::Joining;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
+use crate::node_core::metrics::Metrics;
 use crate::node_core::outcomes::Outcomes;
 use crate::node_core::rounds::Rounds;
-use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Mailbox;
@@ -57,9 +61,8 @@ use futures_util::future::AbortHandle;
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 pub(crate) use lifecycle::{Cause, NotReadyReason};
 
@@ -71,14 +74,8 @@ pub(crate) const TURN_EXTRA: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) node: NodeId,
-    /// The address that this node advertises.
-    pub(crate) address: Mutex<SocketAddr>,
-    /// The advertised host name and the bound address. Cleared when the user sets an address explicitly.
-    pub(crate) advertised_name: Mutex<Option<(String, SocketAddr)>>,
-    /// The address of another process with the same node id, while this node waits for it to stop.
-    pub(crate) duplicate: Mutex<Option<SocketAddr>>,
-    /// The local addresses of the node's port, once another node of the process shares it.
-    pub(crate) shared_port: OnceLock<Vec<SocketAddr>>,
+    pub(crate) addresses: Addresses,
+    pub(crate) joining: Joining,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
@@ -88,19 +85,11 @@ pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
-    pub(crate) may_bootstrap: bool,
-    pub(crate) may_start_alone: bool,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
     pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) lookups: Lookups,
-    /// For each seed address, why its last dial failed.
-    pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
-    /// The member through which this node joined.
-    pub(crate) joined_through: OnceLock<NodeId>,
-    /// The other nodes that are waiting to found a cluster with this node.
-    pub(crate) joiners: Mutex<Vec<SocketAddr>>,
     pub(crate) mailbox: Mailbox,
     /// The waker of the driver.
     pub(crate) driver: DriverWaker,
@@ -122,22 +111,12 @@ pub(crate) struct Core {
     pub(crate) outcomes: Outcomes,
     pub(crate) rounds: Mutex<Rounds>,
     pub(crate) monitor: Arc<dyn Observer>,
-    counted: Mutex<NodeCounters>,
-    /// The gauges that the user's node has set, by name.
-    pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
-    pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
-    /// The usage of each bound.
-    pub(crate) bounds: Mutex<LabeledGauge>,
-    pub(crate) custom_counters: Mutex<BTreeMap<&'static str, CustomCounter>>,
+    pub(crate) metrics: Metrics,
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
     /// Whether `lifecycle` is past its running stage. Every shared read checks this, so it takes no lock.
     is_stopping: AtomicBool,
-    join: Mutex<Option<Sender<Result<(), JoinError>>>>,
-    dialled_back: Mutex<Option<Sender<Result<(), JoinError>>>>,
-    /// Whether `join` has succeeded.
-    pub(crate) has_joined: AtomicBool,
     /// Whether all state changes come from events, so that replay fully rebuilds the state.
     pub(crate) event_sourced: AtomicBool,
     /// Set once the default of `Node::rejected` has run, which shows that the node does not override it.
@@ -172,21 +151,17 @@ impl Drop for OwnRequest {
 /// The arguments of [`Core::new`].
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
-    pub(crate) address: SocketAddr,
-    pub(crate) advertised: Option<(String, SocketAddr)>,
+    pub(crate) addresses: Addresses,
+    pub(crate) joining: Joining,
     pub(crate) kind: String,
     pub(crate) origins: Origins,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
     pub(crate) on_minority: OnMinority,
-    pub(crate) may_bootstrap: bool,
-    pub(crate) may_start_alone: bool,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
     pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) join: Sender<Result<(), JoinError>>,
-    pub(crate) dialled_back: Sender<Result<(), JoinError>>,
     pub(crate) monitor: Arc<dyn Observer>,
     pub(crate) log: Option<Arc<Log>>,
     pub(crate) handled: Vec<HandledEvent>,
@@ -205,24 +180,17 @@ impl Core {
         let bounds = Bounds { soft, hard: soft + TURN_EXTRA, message: parts.config.engine.max_message };
         Core {
             node: parts.node,
-            address: Mutex::new(parts.address),
-            advertised_name: Mutex::new(parts.advertised),
-            duplicate: Mutex::new(None),
-            shared_port: OnceLock::new(),
+            addresses: parts.addresses,
+            joining: parts.joining,
             not_ready_reason: Mutex::new(None),
             extensions: Mutex::default(),
             kind: parts.kind,
             origins: parts.origins,
             on_panic: parts.on_panic,
             on_minority: parts.on_minority,
-            may_bootstrap: parts.may_bootstrap,
-            may_start_alone: parts.may_start_alone,
             accepts_snapshots: parts.accepts_snapshots,
             transport: parts.transport,
             lookups: Lookups::default(),
-            seed_faults: Mutex::default(),
-            joined_through: OnceLock::new(),
-            joiners: Mutex::default(),
             mailbox: Mailbox::default(),
             driver: DriverWaker::default(),
             views: Views::new(),
@@ -241,18 +209,11 @@ impl Core {
             outcomes: Outcomes::default(),
             rounds: Mutex::default(),
             monitor: parts.monitor,
-            counted: Mutex::default(),
-            gauges: Mutex::default(),
-            labeled_gauges: Mutex::default(),
-            bounds: Mutex::new(usage::gauge()),
-            custom_counters: Mutex::default(),
+            metrics: Metrics::new(),
             outbox: Mutex::new(Outbox::new(bounds)),
             reports: Mutex::default(),
             lifecycle: Mutex::default(),
-            join: Mutex::new(Some(parts.join)),
-            dialled_back: Mutex::new(Some(parts.dialled_back)),
             is_stopping: AtomicBool::new(false),
-            has_joined: AtomicBool::new(false),
             event_sourced: AtomicBool::new(false),
             has_default_rejected_hook: AtomicBool::new(false),
             calls: AtomicU64::new(0),
@@ -262,27 +223,6 @@ impl Core {
             runtime: parts.runtime,
             config: parts.config,
         }
-    }
-
-    /// Returns why a seed address did not lead to a member.
-    pub(crate) fn seed_fault(&self, seed: &str) -> Option<SeedFault> {
-        let unresolved = self.lookups.failure(seed).map(SeedFault::Unresolved);
-        unresolved.or_else(|| lock(&self.seed_faults).get(seed).cloned())
-    }
-
-    /// Formats the seed addresses, each with its last fault if `shows` accepts that fault.
-    pub(crate) fn seeds_with_faults<'a>(
-        &self,
-        seeds: impl Iterator<Item = &'a str>,
-        shows: impl Fn(&SeedFault) -> bool,
-    ) -> Vec<String> {
-        let shown = |seed| self.seed_fault(seed).filter(&shows);
-        seeds.map(|seed| shown(seed).map_or(seed.into(), |why| format!("{seed} ({why})"))).collect()
-    }
-
-    /// Locks the node's cumulative counters.
-    pub(crate) fn counted(&self) -> MutexGuard<'_, NodeCounters> {
-        lock(&self.counted)
     }
 
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
@@ -359,31 +299,6 @@ impl Core {
     pub(crate) fn command_now(&self, command: Command) {
         self.command(command);
         self.driver.release();
-    }
-
-    /// Sets the advertised address, and stops tracking the advertised host name.
-    pub(crate) fn set_address(&self, address: SocketAddr) {
-        // Hold the lock throughout, so that concurrent calls leave the same address here and in the engine.
-        let mut outbox = self.outbox();
-        *lock(&self.address) = address;
-        *lock(&self.advertised_name) = None;
-        let is_first = outbox.push(Command::SetAddress(address));
-        drop(outbox);
-        self.driver.queued(is_first);
-    }
-
-    /// Applies a new address of the advertised name. Returns `false` if the user has set an address
-    /// meanwhile.
-    pub(crate) fn set_resolved_address(&self, address: SocketAddr) -> bool {
-        let mut outbox = self.outbox(); // excludes a concurrent `set_address`
-        if lock(&self.advertised_name).is_none() {
-            return false;
-        }
-        *lock(&self.address) = address;
-        let is_first = outbox.push(Command::SetAddress(address));
-        drop(outbox);
-        self.driver.queued(is_first);
-        true
     }
 
     /// Opens or closes a gate of the outbox. While a gate is closed, emitters other than handlers, hooks and

@@ -17,7 +17,7 @@ impl Core {
     /// See [`report_usage`](crate::toolkit::report_usage).
     pub(crate) fn report_usage(&self, bound: &str, used: u64, limit: u64, explain: impl FnOnce() -> String) {
         let percent = u64::try_from(u128::from(used) * 100 / u128::from(limit.max(1))).unwrap_or(u64::MAX);
-        lock(&self.bounds).set(bound, percent);
+        lock(&self.metrics.bounds).set(bound, percent);
         if percent >= WARNING_PERCENT {
             let text = format!("`{bound}` is at {percent} % of its limit ({used} of {limit}). {}", explain());
             // The first warning must not suppress the news that the limit has been reached.

@@ -124,7 +124,7 @@ impl Process {
 /// The first of several instances finds itself among the seeds. Any other process was meant to join, and one
 /// that exits soon, such as a script, would be gone before the periodic warning that it is alone.
 fn warn_if_seeds_lead_nowhere(core: &Core, seeds: &[String]) {
-    let address = *lock(&core.address);
+    let address = core.address();
     let is_own =
         |seed: &String| *seed == address.to_string() || core.seed_fault(seed) == Some(SeedFault::Itself);
     let is_alone = core.views.view().iter().all(|member| member.address == address);

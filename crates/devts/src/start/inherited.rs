@@ -29,8 +29,8 @@ impl Inherited {
     pub(crate) fn new(core: &Core, security: Option<Protection>, rule: Option<Admission>) -> Inherited {
         Inherited {
             config: core.config.clone(),
-            may_bootstrap: core.may_bootstrap,
-            may_start_alone: core.may_start_alone,
+            may_bootstrap: core.joining.may_bootstrap,
+            may_start_alone: core.joining.may_start_alone,
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
             security,

@@ -58,7 +58,7 @@ impl Joining {
             Some(result) => result.unwrap_or(Err(JoinError::Stopped)),
             None => Err(timeout_error(&core, seeds)),
         };
-        core.has_joined.store(result.is_ok(), Relaxed);
+        core.joining.has_joined.store(result.is_ok(), Relaxed);
         if result.is_err() {
             core.stop(Cause::Requested);
             core.wait_for_end().await;
@@ -79,14 +79,14 @@ impl Drop for Joining {
 /// Returns the most specific error for a join that has timed out.
 fn timeout_error(core: &Core, seeds: Option<Vec<String>>) -> JoinError {
     let after = core.config.join_timeout;
-    if let Some(address) = *lock(&core.duplicate) {
+    if let Some(address) = *lock(&core.joining.duplicate) {
         return JoinError::IdInUse { id: core.node, address, after };
     }
     let expected = core.config.engine.expect;
     match seeds.filter(|_| core.views.view().is_empty()) {
         Some(seeds) if expected > 0 => {
             let seeds = core.seeds_with_faults(seeds.iter().map(String::as_str), |_| true);
-            JoinError::NoMajority { expected, met: lock(&core.joiners).clone(), seeds, after }
+            JoinError::NoMajority { expected, met: lock(&core.joining.joiners).clone(), seeds, after }
         }
         Some(seeds) => {
             let seeds = core.seeds_with_faults(seeds.iter().map(String::as_str), |why| {

@@ -12,7 +12,9 @@ use crate::driver::accept::accept;
 use crate::driver::port::{Endpoint, Port, Registration};
 use crate::members::info::Published;
 use crate::message::definitions;
+use crate::node_core::addresses::Addresses;
 use crate::node_core::join_error::JoinError;
+use crate::node_core::joining::Joining;
 use crate::node_core::{Core, Parts};
 use crate::secure::Protection;
 use crate::start::identity::{new_life, random};
@@ -63,23 +65,20 @@ pub(super) fn launch(
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.evaluate(claim, names));
     }
+    // A node that may be on the smaller side of a partition cannot know that no store exists.
+    let may_bootstrap = options.bootstrap.unwrap_or(true) && !may_start_alone;
     let parts = Parts {
         node: life.node,
-        address,
-        advertised: advertised_name,
+        addresses: Addresses::new(address, advertised_name),
+        joining: Joining::new(may_bootstrap, may_start_alone, join, dialled_back),
         kind: options.kind,
         origins,
         config,
         on_panic: options.on_panic,
         on_minority: options.on_minority,
-        // A node that may be on the smaller side of a partition cannot know that no store exists.
-        may_bootstrap: options.bootstrap.unwrap_or(true) && !may_start_alone,
-        may_start_alone,
         accepts_snapshots: state_hooks.restore || state_hooks.merge,
         runtime,
         transport,
-        join,
-        dialled_back,
         monitor: options.monitor,
         log: log.clone(),
         handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
@@ -134,7 +133,7 @@ fn start_accepting(
         return None;
     };
     let registration = port.register(core, listener, has_configured_id);
-    if core.shared_port.get().is_some() {
+    if core.addresses.shared_port.get().is_some() {
         // A dial-back from this node would reach the first node locally, and hide a wrong advertised address.
         engine.decline_dial_backs();
     }

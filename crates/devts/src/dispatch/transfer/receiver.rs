@@ -80,9 +80,9 @@ impl Dispatch {
     /// Returns whether this node's process has founded the cluster without a majority, and is still alone in
     /// it. No peer is then about to exchange its stored events.
     fn has_started_alone(&self, view: &View) -> bool {
-        let address = *lock(&self.core.address);
-        self.core.may_start_alone
-            && lock(&self.core.joiners).len() < self.core.config.engine.expect / 2
+        let address = self.core.address();
+        self.core.joining.may_start_alone
+            && lock(&self.core.joining.joiners).len() < self.core.config.engine.expect / 2
             && view.iter().all(|member| member.address == address)
     }
 
@@ -125,7 +125,7 @@ impl Dispatch {
         let mut donors: Vec<Life> =
             members.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
         // The sponsor is known to be reachable, and different joiners tend to have different sponsors.
-        donors.sort_by_key(|donor| self.core.joined_through.get() != Some(&donor.node));
+        donors.sort_by_key(|donor| self.core.joining.joined_through.get() != Some(&donor.node));
         self.complete(donors).await;
     }
 

@@ -1,0 +1,89 @@
+//! The settings, the progress and the result of a node's join.
+
+use super::Core;
+use crate::node_core::join_error::JoinError;
+use crate::node_core::seed_fault::SeedFault;
+use crate::sync::lock;
+use crate::sync::oneshot::Sender;
+use devts_proto::NodeId;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, OnceLock};
+
+/// Reports a result to the caller of `join`.
+type Caller = Sender<Result<(), JoinError>>;
+
+#[derive(Debug)]
+pub(crate) struct Joining {
+    pub(crate) may_bootstrap: bool,
+    pub(crate) may_start_alone: bool,
+    /// For each seed address, why its last dial failed.
+    pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
+    /// The other nodes that are waiting to found a cluster with this node.
+    pub(crate) joiners: Mutex<Vec<SocketAddr>>,
+    /// The address of another process with the same node id, while this node waits for it to stop.
+    pub(crate) duplicate: Mutex<Option<SocketAddr>>,
+    /// The member through which this node joined.
+    pub(crate) joined_through: OnceLock<NodeId>,
+    /// Whether `join` has succeeded.
+    pub(crate) has_joined: AtomicBool,
+    pub(super) result: Mutex<Option<Caller>>,
+    pub(super) dialled_back: Mutex<Option<Caller>>,
+}
+
+impl Joining {
+    pub(crate) fn new(
+        may_bootstrap: bool,
+        may_start_alone: bool,
+        result: Caller,
+        dialled_back: Caller,
+    ) -> Joining {
+        Joining {
+            may_bootstrap,
+            may_start_alone,
+            seed_faults: Mutex::default(),
+            joiners: Mutex::default(),
+            duplicate: Mutex::new(None),
+            joined_through: OnceLock::new(),
+            has_joined: AtomicBool::new(false),
+            result: Mutex::new(Some(result)),
+            dialled_back: Mutex::new(Some(dialled_back)),
+        }
+    }
+}
+
+impl Core {
+    /// Completes `join` with `result`. Later calls have no effect.
+    pub(crate) fn joined(&self, result: Result<(), JoinError>) {
+        let caller = lock(&self.joining.result).take(); // release the lock before waking the caller
+        if let Some(caller) = caller {
+            caller.send(result);
+        }
+    }
+
+    /// Reports to `join` whether a member was able to connect back to this node's advertised address. Later
+    /// calls have no effect.
+    pub(crate) fn dialled_back(&self, result: Result<(), JoinError>) {
+        let caller = lock(&self.joining.dialled_back).take(); // release the lock before waking the caller
+        if let Some(caller) = caller {
+            caller.send(result);
+        }
+    }
+
+    /// Returns why a seed address did not lead to a member.
+    pub(crate) fn seed_fault(&self, seed: &str) -> Option<SeedFault> {
+        let unresolved = self.lookups.failure(seed).map(SeedFault::Unresolved);
+        unresolved.or_else(|| lock(&self.joining.seed_faults).get(seed).cloned())
+    }
+
+    /// Formats the seed addresses, each with its last fault if `shows` accepts that fault.
+    pub(crate) fn seeds_with_faults<'a>(
+        &self,
+        seeds: impl Iterator<Item = &'a str>,
+        shows: impl Fn(&SeedFault) -> bool,
+    ) -> Vec<String> {
+        let shown = |seed| self.seed_fault(seed).filter(&shows);
+        seeds.map(|seed| shown(seed).map_or(seed.into(), |why| format!("{seed} ({why})"))).collect()
+    }
+}

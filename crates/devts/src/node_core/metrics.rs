@@ -1,0 +1,37 @@
+//! The counters and gauges of a node, from which the driver assembles its stats.
+
+use super::{Core, usage};
+use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters};
+use crate::sync::lock;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    counted: Mutex<NodeCounters>,
+    /// The gauges that the user's node has set, by name.
+    pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
+    pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
+    /// The usage of each bound.
+    pub(crate) bounds: Mutex<LabeledGauge>,
+    pub(crate) custom_counters: Mutex<BTreeMap<&'static str, CustomCounter>>,
+}
+
+impl Metrics {
+    pub(super) fn new() -> Metrics {
+        Metrics {
+            counted: Mutex::default(),
+            gauges: Mutex::default(),
+            labeled_gauges: Mutex::default(),
+            bounds: Mutex::new(usage::gauge()),
+            custom_counters: Mutex::default(),
+        }
+    }
+}
+
+impl Core {
+    /// Locks the node's cumulative counters.
+    pub(crate) fn counted(&self) -> MutexGuard<'_, NodeCounters> {
+        lock(&self.metrics.counted)
+    }
+}
