@@ -4,6 +4,7 @@
 use crate::api::send;
 use crate::api::unaccepted::WaitingCaller;
 use crate::error;
+use crate::members::announcement::Announcement;
 use crate::message::event::Event;
 use crate::node_core::outgoing::AnyEvent;
 use crate::node_core::{Core, turn};
@@ -245,7 +246,9 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.end_error(end))?;
         // Compute the schema under the outbox lock, so that another task's message cannot overtake it.
         let schema = self.endpoint.schema_of(&self.core.messages, message);
-        let mut is_first = schema.is_some_and(|(key, value)| outbox.push(Command::Announce { key, value }));
+        let mut is_first = schema.is_some_and(|(kind, schemas)| {
+            outbox.push(Command::Announce(Announcement::MessageSchemas { kind, schemas }))
+        });
         is_first |= outbox.push(Command::ChannelSend { endpoint: self.endpoint.clone(), body });
         drop(outbox);
         self.core.driver.queued(is_first);

@@ -1,6 +1,7 @@
 //! [`Cluster::set_status`], which publishes a value without a membership change.
 
 use crate::api::cluster::Cluster;
+use crate::members::announcement::Announcement;
 use crate::members::info::{InfoError, encode_within};
 use crate::members::legacy_digest;
 use crate::members::status::{MAX_STATUS, STATUS};
@@ -57,7 +58,7 @@ impl Cluster {
 
 async fn announce(core: Arc<Core>) {
     while let Some(value) = core.infos.statuses.next_announcement() {
-        core.command(Command::Announce { key: STATUS.into(), value });
+        core.command(Command::Announce(Announcement::Status { key: STATUS.into(), value }));
         let members = core.views.view().len() as u32;
         core.runtime.sleep(ANNOUNCE_INTERVAL.max(INTERVAL_PER_MEMBER * members)).await;
     }

@@ -31,16 +31,6 @@ impl fmt::Display for Arriving {
     }
 }
 
-/// The key under which a node announces to its peers why it last failed to take a snapshot. The value is
-/// empty after a success.
-pub(crate) const NO_STATE: &str = "no state";
-/// The key under which a donor announces for how many milliseconds it has been encoding a snapshot. The value
-/// is empty afterwards.
-pub(crate) const ENCODING: &str = "encoding state";
-/// The key under which a node announces its gap rank, a number that grows with the events missing from its
-/// state.
-pub(crate) const GAPS: &str = "state gaps";
-
 /// The maximum number of members whose reasons for a failed snapshot are kept. More would make the join error
 /// unreadable.
 const MAX_ANNOUNCED: usize = 16;
@@ -98,11 +88,13 @@ impl Awaited {
         lock(&self.0).arriving = None;
     }
 
-    /// Records why a member could not take a snapshot. An empty reason clears the entry.
-    pub(crate) fn announced(&self, by: NodeId, why: String) {
+    /// Records why a member could not take a snapshot. `None` clears the entry.
+    pub(crate) fn announced(&self, by: NodeId, why: Option<String>) {
         let announced = &mut lock(&self.1).announced;
         announced.remove(&by);
-        if !why.is_empty() && announced.len() < MAX_ANNOUNCED {
+        if let Some(why) = why
+            && announced.len() < MAX_ANNOUNCED
+        {
             announced.insert(by, why);
         }
     }

@@ -1,9 +1,8 @@
 //! Passes the events and commands of callers and dispatch to the engine.
 
 use super::{Driver, Stopping};
-use crate::diagnostics::awaited::NO_STATE;
+use crate::members::announcement::{Announcement, Availability};
 use crate::members::info::Published;
-use crate::members::picks::{STARTING, STOPPING, UNAVAILABLE};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -93,7 +92,7 @@ impl Driver {
             Command::ReplyOwn { tx, reply } => tx.send(reply),
             Command::Deferred { to, request } => engine.deferred(to, request),
             Command::ChannelSend { endpoint, body } => calls.channel_send(engine, &endpoint, &bodies[body]),
-            Command::Announce { key, value } => engine.set_shape(&key, &value),
+            Command::Announce(announcement) => announcement.send(engine),
             Command::ChannelClose { endpoint, why } => calls.channel_close(engine, &endpoint, why),
             Command::ChannelConsumed { endpoint, bytes } => calls.channel_consumed(engine, &endpoint, bytes),
             Command::SetInfo(Published { info, schema }) => {
@@ -111,16 +110,15 @@ impl Driver {
                 self.own_info_changed();
             }
             Command::SetAvailable(_) if self.stopping.is_some() => {}
-            Command::SetAvailable(is_available) => {
-                engine.set_shape(UNAVAILABLE, if is_available { "" } else { STARTING })
-            }
+            Command::SetAvailable(true) => Announcement::Availability(Availability::Available).send(engine),
+            Command::SetAvailable(false) => Announcement::Availability(Availability::Starting).send(engine),
             Command::RequestSnapshot { donor, request_id, vector, merge } => {
                 engine.ask_state(donor, request_id, vector, merge)
             }
             Command::SnapshotStarted { to, request_id } => self.state_requests.answered(to, request_id),
             Command::SendSnapshot { to, request_id, vector, state, schema } => {
-                engine.set_shape("state", &schema); // the schema must arrive before the snapshot
-                engine.set_shape(NO_STATE, "");
+                Announcement::StateSchema(schema).send(engine); // the schema must arrive before the snapshot
+                Announcement::SnapshotFailure(None).send(engine);
                 engine.give_state(to, request_id, vector, state);
             }
             Command::RefuseSnapshot { to, request_id, why } => {
@@ -151,7 +149,7 @@ impl Driver {
         // Only requests are refused for now. A node that uses Raft needs further sends from its peers to
         // complete the requests that it has accepted.
         self.engine.refuse_requests();
-        self.engine.set_shape(UNAVAILABLE, STOPPING);
+        Announcement::Availability(Availability::Stopping).send(&mut self.engine);
         self.end_all();
         self.items.push_back(Item::Stopping);
     }

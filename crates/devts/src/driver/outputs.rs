@@ -2,11 +2,9 @@
 
 use super::{Driver, seeds};
 use crate::api::handle::StopError;
-use crate::diagnostics::awaited::{ENCODING, GAPS, NO_STATE};
 use crate::driver::dial::{DialTarget, dial};
+use crate::members::announcement::{Announcement, Availability};
 use crate::members::member::{Member, PeerEvent};
-use crate::members::picks::UNAVAILABLE;
-use crate::members::status::STATUS;
 use crate::members::views::View;
 use crate::message::rejected::Rejected;
 use crate::node_core::Cause;
@@ -101,7 +99,7 @@ impl Driver {
                 self.review_origin(origin);
                 self.pass(Item::Types { origin, first, entries });
             }
-            Output::Shape { by, of, shape: schema } => self.on_announcement(by, of, schema),
+            Output::Shape { by, of, shape } => self.on_announcement(by, of, shape),
             Output::Info { of, info, shape: schema } => {
                 self.core.infos.learn(of, info, schema, |node| self.engine.known_of(*node).is_some());
             }
@@ -164,21 +162,24 @@ impl Driver {
         }
     }
 
-    /// Handles a key-value announcement of a peer: its state schema, gap rank, availability, snapshot
-    /// failure, or the schema of a channel's messages.
-    fn on_announcement(&mut self, by: Life, key: String, value: String) {
-        match key.as_str() {
-            "state" => self.pass(Item::StateSchema { of: by, schema: value }),
-            GAPS => self.items.extend(value.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
-            ENCODING if value.is_empty() => {}
-            ENCODING => self.core.awaited.encoding(by.node, self.core.runtime.now()),
-            UNAVAILABLE => {
-                self.engine.set_unavailable(by, !value.is_empty());
-                self.core.picks.learn_hint(by, &value, self.core.runtime.now());
+    fn on_announcement(&mut self, by: Life, key: String, text: String) {
+        let Some(announcement) = Announcement::decode(key, text) else { return };
+        match announcement {
+            Announcement::StateSchema(schema) => self.pass(Item::StateSchema { of: by, schema }),
+            Announcement::GapRank(rank) => self.items.push_back(Item::Rank { of: by.node, rank }),
+            Announcement::EncodingSnapshot(None) => {}
+            Announcement::EncodingSnapshot(Some(_)) => {
+                self.core.awaited.encoding(by.node, self.core.runtime.now())
             }
-            NO_STATE => self.core.awaited.announced(by.node, value),
-            key if key.starts_with(STATUS) => self.learn_status(by, key, &value),
-            _ => self.core.messages.learn(by, key, &value, |node| self.engine.known_of(*node).is_some()),
+            Announcement::SnapshotFailure(why) => self.core.awaited.announced(by.node, why),
+            Announcement::Availability(availability) => {
+                self.engine.set_unavailable(by, availability != Availability::Available);
+                self.core.picks.learn_hint(by, availability, self.core.runtime.now());
+            }
+            Announcement::Status { key, value } => self.learn_status(by, &key, &value),
+            Announcement::MessageSchemas { kind, schemas } => {
+                self.core.messages.learn(by, kind, &schemas, |node| self.engine.known_of(*node).is_some())
+            }
         }
     }
 

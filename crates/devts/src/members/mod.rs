@@ -1,5 +1,6 @@
 //! The user-facing side of membership: views of the cluster, published info, and load balancing.
 
+pub(crate) mod announcement;
 pub(crate) mod info;
 pub(crate) mod kind;
 pub(crate) mod legacy_digest;

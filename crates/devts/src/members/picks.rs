@@ -1,5 +1,6 @@
 //! Round-robin load balancing for [`Cluster::pick_node`](crate::Cluster::pick_node).
 
+use crate::members::announcement::Availability;
 use crate::members::info::evict_for;
 use crate::members::member::Member;
 use crate::sync::lock;
@@ -9,18 +10,8 @@ use std::panic::Location;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The key of the hint with which a node notifies its neighbours that it does not serve requests. An empty
-/// value withdraws the hint.
-///
-/// [`Member::ready`] alone is not enough. A node with a stored state is marked ready before it has caught up
-/// completely, and a stopping node stays ready until it leaves.
-pub(crate) const UNAVAILABLE: &str = "unavailable";
-/// The values of that hint.
-pub(crate) const STARTING: &str = "yes";
-pub(crate) const STOPPING: &str = "stopping";
-
-/// How long an [`UNAVAILABLE`] hint is honoured. Hints expire because the withdrawal is lost if the two nodes
-/// are no longer neighbours by then.
+/// How long a member's hint that it is unavailable is honoured. Hints expire because the withdrawal is lost
+/// if the two nodes are no longer neighbours by then.
 const HINT_TTL: Duration = Duration::from_secs(120);
 /// The maximum number of round-robin cursors. When it is reached, all cursors are reset.
 const MAX_CURSORS: usize = 1024;
@@ -43,7 +34,7 @@ struct State {
     unavailable: BTreeMap<NodeId, Unavailable>,
 }
 
-/// The [`UNAVAILABLE`] hint of a member.
+/// A member's hint that it does not serve requests.
 #[derive(Clone, Copy, Debug)]
 struct Unavailable {
     boot: u64,
@@ -52,14 +43,14 @@ struct Unavailable {
 }
 
 impl Picks {
-    /// Records a member's [`UNAVAILABLE`] hint, or its withdrawal.
-    pub(crate) fn learn_hint(&self, member: Life, hint: &str, now: Duration) {
+    /// Records the availability that a member has announced.
+    pub(crate) fn learn_hint(&self, member: Life, availability: Availability, now: Duration) {
         let unavailable = &mut lock(&self.0).unavailable;
         unavailable.retain(|node, hint| *node != member.node && now < hint.expiry);
-        if !hint.is_empty() {
+        if availability != Availability::Available {
             evict_for(unavailable, &member.node, |_| true);
-            let hint =
-                Unavailable { boot: member.boot, expiry: now + HINT_TTL, is_stopping: hint == STOPPING };
+            let is_stopping = availability == Availability::Stopping;
+            let hint = Unavailable { boot: member.boot, expiry: now + HINT_TTL, is_stopping };
             unavailable.insert(member.node, hint);
         }
     }

@@ -172,10 +172,20 @@ impl Statuses {
 
 #[cfg(test)]
 mod tests {
-    use super::{Announced, Life, NodeId, STATUS, Statuses};
+    use super::{Announced, Life, NodeId, Published, STATUS, Statuses};
 
     fn life(node: u64, boot: u64) -> Life {
         Life { node: NodeId::new(node).unwrap(), boot }
+    }
+
+    #[test]
+    fn own_and_relayed_statuses_have_the_bytes_of_0_1_1() {
+        let owner = Statuses::default();
+        owner.set_own(life(17, 5).node, Published { info: vec![10].into(), schema: "u8".into() });
+        assert_eq!(owner.next_announcement().unwrap(), "1 0a u8");
+        let announced = Announced::decode(life(17, 5), "devts.status", "1 0a u8").unwrap();
+        let relay = Statuses::default().learn(announced, true, |_| true);
+        assert_eq!(relay, Some(("devts.status 17".into(), Some("5 1 0a u8".into()))));
     }
 
     #[test]

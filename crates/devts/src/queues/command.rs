@@ -4,6 +4,7 @@
 use crate::diagnostics::queries::Topic;
 use crate::diagnostics::stats::Stats;
 use crate::diagnostics::why::Why;
+use crate::members::announcement::Announcement;
 use crate::members::info::Published;
 use crate::queues::endpoint::{Endpoint, Opening};
 use crate::sync::oneshot::Sender;
@@ -82,12 +83,7 @@ pub(crate) enum Command {
         endpoint: Arc<Endpoint>,
         body: Body,
     },
-    /// Announces a key-value pair to all peers, such as the schema of a channel's messages before the first
-    /// message.
-    Announce {
-        key: String,
-        value: String,
-    },
+    Announce(Announcement),
     ChannelClose {
         endpoint: Arc<Endpoint>,
         why: ChannelEnd,

@@ -10,6 +10,7 @@ use crate::dispatch::any_node::NewNode;
 use crate::driver::Driver;
 use crate::driver::accept::accept;
 use crate::driver::port::{Endpoint, Port, Registration};
+use crate::members::announcement::Announcement;
 use crate::members::info::Published;
 use crate::message::definitions;
 use crate::node_core::addresses::Addresses;
@@ -146,7 +147,7 @@ fn announce_schemas(engine: &mut Engine, info_schema: &str, hooks: &StateHooks) 
         engine.set_shape("info", info_schema);
     }
     if let Some(schema) = hooks.schema.as_ref().filter(|_| hooks.snapshot) {
-        engine.set_shape("state", schema);
+        Announcement::StateSchema(schema.clone()).send(engine);
     }
     if hooks.restore {
         engine.take_states();

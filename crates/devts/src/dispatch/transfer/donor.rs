@@ -9,10 +9,10 @@
 //! next.
 
 use crate::api::state_hooks::{Encoded, Snapshot};
-use crate::diagnostics::awaited::{ENCODING, NO_STATE};
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::{encode_in_background, free_in_background};
 use crate::event_set::Gaps;
+use crate::members::announcement::Announcement;
 use crate::node_core::Core;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
@@ -197,7 +197,7 @@ impl Dispatch {
                 let text = format!("cannot take a snapshot: {why}");
                 self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
                 // Send the reason first, so that the requesters have it when the refusals arrive.
-                self.core.command(Command::Announce { key: NO_STATE.into(), value: text });
+                self.core.command(Command::Announce(Announcement::SnapshotFailure(Some(text))));
                 for (to, request_id, _) in recipients {
                     self.core.command(Command::RefuseSnapshot {
                         to,
@@ -218,7 +218,7 @@ fn with_gaps((mut state, schema): Encoded, gaps: &Gaps) -> (Bytes, String) {
 
 /// Encodes a snapshot, and announces in the meantime that this node is doing so.
 async fn encode_for_peers(core: Arc<Core>, frozen: Snapshot, gaps: Gaps) {
-    let announce = |value| core.command(Command::Announce { key: ENCODING.into(), value });
+    let announce = |elapsed| core.command(Command::Announce(Announcement::EncodingSnapshot(elapsed)));
     let mut encoding = pin!(encode_in_background(&core, frozen, move |encoded| with_gaps(encoded, &gaps)));
     let mut waited = Duration::ZERO;
     let encoded = loop {
@@ -227,9 +227,9 @@ async fn encode_for_peers(core: Arc<Core>, frozen: Snapshot, gaps: Gaps) {
         }
         waited += ANNOUNCE_EVERY;
         if waited <= ANNOUNCE_FOR {
-            announce(waited.as_millis().to_string());
+            announce(Some(waited));
         }
     };
-    announce(String::new());
+    announce(None);
     core.mailbox.push(Item::SnapshotEncoded(encoded));
 }

@@ -7,9 +7,9 @@
 //! its own, once per new link or new rank. A gap that all members share therefore causes no transfers.
 
 use super::search::Search;
-use crate::diagnostics::awaited::GAPS;
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
+use crate::members::announcement::Announcement;
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use devts_proto::NodeId;
@@ -91,8 +91,7 @@ impl Dispatch {
     /// skips the events before its join without recording a gap.
     pub(super) fn announce_rank(&self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
-            let value = self.event_set.gaps.rank().to_string();
-            self.core.command(Command::Announce { key: GAPS.into(), value });
+            self.core.command(Command::Announce(Announcement::GapRank(self.event_set.gaps.rank())));
         }
     }
 

@@ -1,0 +1,139 @@
+//! [`Announcement`]: the values that a node keeps its linked peers informed of, and their wire format.
+//!
+//! An announcement travels in a `Shape` frame, as a key and a text. The engine keeps the last text of each
+//! key, sends it when it changes, and repeats it on each new link.
+
+use crate::members::status::STATUS;
+use devts_proto::engine::Engine;
+use std::time::Duration;
+
+const STATE_SCHEMA: &str = "state";
+const GAP_RANK: &str = "state gaps";
+const ENCODING_SNAPSHOT: &str = "encoding state";
+const SNAPSHOT_FAILURE: &str = "no state";
+const UNAVAILABLE: &str = "unavailable";
+
+/// The texts of [`UNAVAILABLE`].
+const STARTING: &str = "yes";
+const STOPPING: &str = "stopping";
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Announcement {
+    /// The schema of the sender's snapshots.
+    StateSchema(String),
+    /// A number that grows with the events missing from the sender's state.
+    GapRank(u64),
+    /// For how long the sender has been encoding a snapshot, or `None` once it has finished.
+    EncodingSnapshot(Option<Duration>),
+    /// Why the sender last failed to take a snapshot, or `None` after a success.
+    SnapshotFailure(Option<String>),
+    Availability(Availability),
+    /// The status of the sender or of another member, in the format of [`status`](super::status).
+    Status {
+        key: String,
+        value: String,
+    },
+    /// The schemas of the channel messages of one kind, one per line. Every key that is not reserved for
+    /// another variant is such a kind.
+    MessageSchemas {
+        kind: String,
+        schemas: String,
+    },
+}
+
+/// Whether a node serves requests.
+///
+/// [`Member::ready`](super::member::Member::ready) alone is not enough. A node with a stored state is marked
+/// ready before it has caught up completely, and a stopping node stays ready until it leaves.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Availability {
+    Starting,
+    Available,
+    Stopping,
+}
+
+impl Announcement {
+    /// Sends this announcement to all current and future peers.
+    #[inline(never)] // keeps the driver's loop over its commands small
+    pub(crate) fn send(self, engine: &mut Engine) {
+        let (key, text) = self.encode();
+        engine.set_shape(&key, &text);
+    }
+
+    fn encode(self) -> (String, String) {
+        let (key, text) = match self {
+            Self::StateSchema(schema) => (STATE_SCHEMA, schema),
+            Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
+            Self::EncodingSnapshot(Some(elapsed)) => (ENCODING_SNAPSHOT, elapsed.as_millis().to_string()),
+            Self::EncodingSnapshot(None) => (ENCODING_SNAPSHOT, String::new()),
+            Self::SnapshotFailure(why) => (SNAPSHOT_FAILURE, why.unwrap_or_default()),
+            Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
+            Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
+            Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
+            Self::Status { key, value } => return (key, value),
+            Self::MessageSchemas { kind, schemas } => return (kind, schemas),
+        };
+        (key.into(), text)
+    }
+
+    /// Returns `None` for a malformed gap rank. Any text counts as progress or as unavailability, so that a
+    /// newer peer can add details to those.
+    pub(crate) fn decode(key: String, text: String) -> Option<Announcement> {
+        Some(match (key.as_str(), text.as_str()) {
+            (STATE_SCHEMA, _) => Self::StateSchema(text),
+            (GAP_RANK, rank) => Self::GapRank(rank.parse().ok()?),
+            (ENCODING_SNAPSHOT, "") => Self::EncodingSnapshot(None),
+            (ENCODING_SNAPSHOT, millis) => {
+                Self::EncodingSnapshot(Some(Duration::from_millis(millis.parse().unwrap_or(0))))
+            }
+            (SNAPSHOT_FAILURE, "") => Self::SnapshotFailure(None),
+            (SNAPSHOT_FAILURE, _) => Self::SnapshotFailure(Some(text)),
+            (UNAVAILABLE, "") => Self::Availability(Availability::Available),
+            (UNAVAILABLE, STOPPING) => Self::Availability(Availability::Stopping),
+            (UNAVAILABLE, _) => Self::Availability(Availability::Starting),
+            _ if key.starts_with(STATUS) => Self::Status { key, value: text },
+            _ => Self::MessageSchemas { kind: key, schemas: text },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Announcement::{self, *};
+    use super::Availability::{Available, Starting, Stopping};
+    use std::time::Duration;
+
+    fn decode(key: &str, text: &str) -> Option<Announcement> {
+        Announcement::decode(key.into(), text.into())
+    }
+
+    #[test]
+    fn announcements_have_the_bytes_of_0_1_1() {
+        let status = |key: &str, value: &str| Status { key: key.into(), value: value.into() };
+        for (key, text, announcement) in [
+            ("state", "[u64]", StateSchema("[u64]".into())),
+            ("state", "", StateSchema(String::new())),
+            ("state gaps", "4294967303", GapRank((1 << 32) + 7)),
+            ("encoding state", "1500", EncodingSnapshot(Some(Duration::from_millis(1500)))),
+            ("encoding state", "", EncodingSnapshot(None)),
+            ("no state", "too large", SnapshotFailure(Some("too large".into()))),
+            ("no state", "", SnapshotFailure(None)),
+            ("unavailable", "yes", Availability(Starting)),
+            ("unavailable", "", Availability(Available)),
+            ("unavailable", "stopping", Availability(Stopping)),
+            ("devts.status", "2 0a u8", status("devts.status", "2 0a u8")),
+            ("devts.status 1", "5 2 0a u8", status("devts.status 1", "5 2 0a u8")),
+            ("state up", "u8\nstr", MessageSchemas { kind: "state up".into(), schemas: "u8\nstr".into() }),
+        ] {
+            assert_eq!(decode(key, text).as_ref(), Some(&announcement));
+            assert_eq!(announcement.encode(), (key.into(), text.into()));
+        }
+    }
+
+    #[test]
+    fn unknown_texts_are_read_as_in_0_1_1() {
+        assert_eq!(decode("state gaps", "many"), None);
+        assert_eq!(decode("unavailable", "busy"), Some(Availability(Starting)));
+        assert_eq!(decode("encoding state", "half"), Some(EncodingSnapshot(Some(Duration::ZERO))));
+    }
+}
