@@ -6,7 +6,7 @@
 use super::Dispatch;
 use crate::api::reply::Replier;
 use crate::message::applied::{AppliedQuery, AppliedReport, Unapplied, UnappliedCause};
-use crate::message::event::{self, Event};
+use crate::message::event;
 use crate::node_core::outcomes::MAX_RANGES;
 use crate::queues::mailbox::Item;
 use devts_proto::Life;
@@ -28,17 +28,13 @@ pub(super) struct HeldQueries {
 }
 
 impl Dispatch {
-    /// Takes the current call if it is an [`AppliedQuery`], and returns whether it was.
-    pub(super) fn take_applied_query(&mut self, origin: Option<Life>, ty: u16) -> bool {
-        let is_query = self.targets.get(origin, ty).is_some_and(|target| {
-            target.ty.name == AppliedQuery::NAME && target.ty.version == AppliedQuery::VERSION
-        });
+    /// Responds to the current call, which is an [`AppliedQuery`], or holds it until its events have arrived.
+    pub(super) fn receive_applied_query(&mut self, origin: Option<Life>, replier: Replier) {
         let turn = self.node.turn();
-        let Some(replier) = turn.replier.take_if(|_| is_query) else { return false };
         let requester = turn.from;
         let Some(Ok(query)) = turn.reader.body().map(event::decode::<AppliedQuery, AppliedQuery>) else {
             replier.refuse(Outcome::Remote, "cannot decode the query");
-            return true;
+            return;
         };
         // A query of this node itself is queued behind its events, so it never has to be held.
         if origin.is_none() || self.event_set.last(requester) >= query.last {
@@ -46,7 +42,6 @@ impl Dispatch {
         } else {
             self.hold_query(requester, query, replier);
         }
-        true
     }
 
     fn hold_query(&mut self, origin: Life, query: AppliedQuery, replier: Replier) {

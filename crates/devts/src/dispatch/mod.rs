@@ -7,6 +7,7 @@
 pub(crate) mod any_node;
 mod applying;
 mod backlog;
+mod built_in;
 mod confirmations;
 mod encoding;
 mod event_types;

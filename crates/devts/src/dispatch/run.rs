@@ -17,7 +17,6 @@ use crate::queues::mailbox::{Item, PeerCall};
 use crate::queues::outbox::HandledOwn;
 use crate::queues::subscribers::Delivery;
 use crate::sync::oneshot::Sender;
-use crate::traces::TRACEPARENT;
 use bytes::Bytes;
 use devts_codec::encode::Codec;
 use devts_proto::claim::{TypeEntry, event_at};
@@ -203,7 +202,12 @@ impl Dispatch {
     async fn run_turn(&mut self, origin: Option<Life>, ty: u16) {
         let target = self.targets.get(origin, ty);
         let taken = target.and_then(|target| Some((target.handler?, target.codec, target.unfollowed)));
-        let Some((index, codec, unfollowed)) = taken else { return self.no_handler(origin, ty).await };
+        let Some((index, codec, unfollowed)) = taken else {
+            if !self.serve_built_in(origin, ty) {
+                self.no_handler(origin, ty).await;
+            }
+            return;
+        };
         let handler = &self.targets.handlers[index];
         self.node.turn().codec = codec;
         if let Some(definition) = handler.typed {
@@ -295,12 +299,6 @@ impl Dispatch {
     #[cold]
     async fn no_handler(&mut self, origin: Option<Life>, ty: u16) {
         let is_event = self.node.turn().replier.is_none() && self.node.turn().opened.is_none();
-        if is_event && self.targets.get(origin, ty).is_some_and(|target| target.ty.name == TRACEPARENT) {
-            return self.receive_trace_context(origin);
-        }
-        if !is_event && self.take_applied_query(origin, ty) {
-            return;
-        }
         let mut count = 0;
         while self.node.turn().reader.body().is_some() {
             count += 1;

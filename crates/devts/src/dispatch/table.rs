@@ -1,5 +1,6 @@
 //! Maps the event types of each origin to this node's handlers. Every origin assigns its own type indexes.
 
+use super::built_in::BuiltIn;
 use crate::members::member::Incompatible;
 use crate::message::definitions::{self, Definition};
 use devts_codec::encode::{Codec, codec_from_id};
@@ -25,6 +26,8 @@ pub(crate) struct Target {
     pub(crate) codec: Codec,
     /// The index of the handler.
     pub(crate) handler: Option<usize>,
+    /// Set if dispatch serves this type by itself. A handler takes precedence.
+    pub(super) built_in: Option<BuiltIn>,
     /// Whether the `rejected` hook was called for this type.
     pub(crate) reported: bool,
     /// Caches a failed subscriber lookup: the number of subscribed types at the time when this type was found
@@ -154,7 +157,9 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
     // If this build does not support the codec, only raw handlers can accept the type. Raw handlers never
     // reply, so the fallback codec is never used.
     let codec = codec_from_id(ty.codec).unwrap_or(Codec::Postcard);
-    (Target { ty, fingerprint, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
+    let built_in = BuiltIn::of(&ty);
+    let reported = conflict.is_some();
+    (Target { ty, fingerprint, codec, handler, built_in, reported, unfollowed: 0 }, conflict)
 }
 
 #[cfg(test)]
