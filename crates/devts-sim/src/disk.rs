@@ -8,6 +8,7 @@ mod names;
 mod tests;
 
 use crate::Rng;
+use crate::shared::lock;
 use content::Content;
 pub use file::File;
 pub(crate) use folder::Folder;
@@ -15,7 +16,7 @@ use names::Names;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The maximum file size. Without a limit, a write at a bogus offset could exhaust the test's memory.
@@ -320,7 +321,7 @@ impl Disk {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Poisoning can be ignored, because no method leaves the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -5,7 +5,7 @@ use async_executor::Executor;
 use std::io;
 use std::num::NonZeroUsize;
 use std::panic::catch_unwind;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// A handle to the worker threads. Dropping the last clone closes their channel, which makes them exit.
@@ -62,14 +62,18 @@ struct ExternalThreads {
 }
 
 impl ExternalThreads {
+    fn lock(&self) -> MutexGuard<'_, usize> {
+        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn change(&self, to: impl FnOnce(usize) -> usize) {
-        let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.lock();
         *count = to(*count);
         self.changed.notify_all();
     }
 
     fn wait_for_none(&self) {
-        let count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = self.lock();
         drop(self.changed.wait_while(count, |count| *count > 0));
     }
 }

@@ -4,7 +4,7 @@
 //! picks up a task that blocks, the other workers stay parked until something outside the runtime wakes one
 //! of them. The watchdog does that by periodically spawning an empty task.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -27,7 +27,7 @@ impl Registration {
             return None;
         }
         let registration = Arc::new(Registration(()));
-        let mut runtimes = RUNTIMES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runtimes = lock(&RUNTIMES);
         runtimes.push((Arc::downgrade(&registration), handle.clone()));
         if runtimes.len() == 1
             && let Err(error) = thread::Builder::new().name("devts-tokio".into()).spawn(wake_idle_threads)
@@ -42,11 +42,15 @@ impl Registration {
 fn wake_idle_threads() {
     loop {
         thread::sleep(INTERVAL);
-        let mut runtimes = RUNTIMES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runtimes = lock(&RUNTIMES);
         runtimes.retain(|(registration, _)| registration.strong_count() > 0);
         if runtimes.is_empty() {
             return;
         }
         runtimes.iter().for_each(|(_, handle)| drop(handle.spawn(async {})));
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
@@ -62,15 +62,19 @@ impl<T> Slot<T> {
         Slot(Arc::new(SlotState { value: Mutex::new(None), waker: AtomicWaker::new() }))
     }
 
+    fn lock(&self) -> MutexGuard<'_, Option<T>> {
+        self.0.value.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn put(&self, value: T) {
-        *self.0.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        *self.lock() = Some(value);
         self.0.waker.wake();
     }
 
     pub(super) async fn take(&self) -> T {
         poll_fn(|cx| {
             self.0.waker.register(cx.waker());
-            let value = self.0.value.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let value = self.lock().take();
             value.map_or(Poll::Pending, Poll::Ready)
         })
         .await

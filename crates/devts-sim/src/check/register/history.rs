@@ -3,9 +3,10 @@
 use super::search::{self, SearchResult};
 use super::verdict::{Action, Linearizability, Operation, Outcome, Violation};
 use super::window;
+use crate::shared::lock;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The default maximum number of states to explore per key. Reaching it takes a few seconds and about 50 MB.
@@ -162,7 +163,7 @@ impl History {
 
     fn lock(&self) -> MutexGuard<'_, Log> {
         // Poisoning can be ignored, because no method leaves the log in an inconsistent state.
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.log)
     }
 }
 
