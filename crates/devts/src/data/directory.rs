@@ -106,7 +106,7 @@ impl Chain {
     }
 }
 
-/// Closes the journal's files to other users, to whom an earlier release or a copy may have left them open.
+/// Closes the journal's files to other users, to whom 0.1.0 or a copy may have left them open.
 ///
 /// Errors are ignored: a file system without permissions, or a file of another owner, must not prevent a
 /// start.

@@ -4,7 +4,7 @@
 //! An ignored origin stays in the event set, because other nodes compare their own sets with this node's
 //! snapshots. Its position reaches the disk only with a stored state, so it is stale after a crash. That is
 //! harmless as long as the next process knows that it ignores the origin, and the journal therefore keeps the
-//! origin's type table, which names its kind. The tables of the last release do not, so a stale position in
+//! origin's type table, which names its kind. The tables of 0.1.0 do not, so a stale position in
 //! one of its departed processes can cause a snapshot transfer or a gap.
 
 use super::Dispatch;

@@ -38,7 +38,7 @@ impl Unreadable {
         let mut own = stored.iter().filter(|(life, types)| life.node == node && !types.is_empty());
         let last = own.next_back().map_or(&[][..], |(_, types)| types.as_slice());
         let known = definitions::handled(last);
-        // In journals of older versions, the table also lists types that the process only emitted.
+        // In journals of builds before 0.1.0, the table also lists types that the process only emitted.
         let is_handled = |(ty, _): &(&TypeEntry, _)| {
             known.is_some() || handlers.iter().any(|handler| handler.name == ty.name)
         };
@@ -126,17 +126,17 @@ mod tests {
         type Reply = ();
     }
 
-    /// A table written by an older release has no entry for the current fingerprint.
+    /// A table written by a build before 0.1.0 has no entry for the current fingerprint.
     #[test]
     fn handled_types_are_recognized_in_current_and_legacy_tables() {
         let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 1 };
-        let as_older_release = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
+        let as_before_0_1_0 = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
         let types = TypeTables::from([
             (life(1), entries(&EventType::of::<Sold<1, u32>>())),
             (life(2), entries(&EventType::of::<Sold<1, u32>>())),
-            (life(3), as_older_release(entries(&EventType::of::<Sold<1, u32>>()))),
+            (life(3), as_before_0_1_0(entries(&EventType::of::<Sold<1, u32>>()))),
             (life(4), entries(&EventType::of::<Sold<1, i32>>())),
-            (life(5), as_older_release(entries(&EventType::of::<Sold<1, i32>>()))),
+            (life(5), as_before_0_1_0(entries(&EventType::of::<Sold<1, i32>>()))),
         ]);
         assert_eq!([&types[&life(2)], &types[&life(3)]].map(Vec::len), [3, 2]);
         let later =

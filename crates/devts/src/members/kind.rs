@@ -70,7 +70,7 @@ impl KindTag {
         TypeEntry { name: "-".into(), version: u16::MAX, shape, codec: KIND }
     }
 
-    /// Reads the tag from a type table. The tables of the last release have none.
+    /// Reads the tag from a type table. The tables of 0.1.0 have none.
     pub(crate) fn in_table(types: &[TypeEntry]) -> Option<KindTag> {
         let entry = types.first().filter(|entry| entry.codec == KIND)?;
         Some(KindTag { kind: entry.shape as u32, base: (entry.shape >> 32) as u32 })

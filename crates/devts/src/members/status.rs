@@ -1,8 +1,8 @@
 //! The statuses of the members: small values that change often, and are not part of the membership.
 //!
 //! A status travels as an announcement, which a node sends on each of its links, and again on each new link.
-//! The last release keeps it as the schema of an unused channel. Beyond a full mesh, not all members are
-//! linked, so each node also relays the statuses of the others (`driver::statuses`).
+//! Beyond a full mesh, not all members are linked, so each node also relays the statuses of the others
+//! (`driver::statuses`).
 //!
 //! | sender | key | value |
 //! |---|---|---|

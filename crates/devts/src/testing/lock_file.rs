@@ -7,8 +7,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-/// The entries of a lock file: the schema and fingerprint for each name and version. In files from earlier
-/// releases, the schema is empty.
+/// The entries of a lock file: the schema and fingerprint for each name and version. In files from builds
+/// before 0.1.0, the schema is empty.
 pub(super) type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
 /// The number of attempts to acquire the file lock, and the delay between them.

@@ -11,8 +11,8 @@ use lock_file::Lines;
 use std::fmt::Write;
 use std::path::Path;
 
-/// The key under which earlier releases recorded the state, without the node's kind. It is not a valid event
-/// name.
+/// The key under which builds before 0.1.0 recorded the state, without the node's kind. It is not a valid
+/// event name.
 const STATE: &str = "(state)";
 
 /// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
@@ -67,7 +67,7 @@ fn check<N: Node>(path: &Path, must_be_complete: bool) {
 /// Compares the schemas of `N` with the lock file `text`.
 ///
 /// Returns the new contents if the file needs to be rewritten, or an error that describes the changed
-/// schemas. With `updates`, fingerprints written by earlier releases are upgraded.
+/// schemas. With `updates`, fingerprints written by builds before 0.1.0 are upgraded.
 fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
     let mut locked = lock_file::parse(text)?;
     let mut events = Events::<N>::new();
@@ -125,7 +125,7 @@ fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Finger
 /// Compares the state schema of this node kind with its entry in the lock file, or adds the entry. Returns an
 /// error message, which is empty on success.
 ///
-/// Files from earlier releases may omit the kind or the whole entry, which is not an error.
+/// Files from builds before 0.1.0 may omit the kind or the whole entry, which is not an error.
 fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
     let named = (format!("(state:{word})"), 1);

@@ -95,7 +95,7 @@ fn concurrent_tests_can_share_one_lock_file() {
     }
 }
 
-/// Earlier releases wrote `(state)` without the kind.
+/// Builds before 0.1.0 wrote `(state)` without the kind.
 #[test]
 fn legacy_state_entry_is_upgraded_with_node_kind() {
     let locked = compare::<Counter<u32>>("", true)
@@ -119,14 +119,14 @@ fn changed_state_type_fails() {
     assert_eq!(
         compare::<Counter<u32>>("", false),
         Ok(None),
-        "files from earlier releases have no state entry"
+        "files from builds before 0.1.0 have no state entry"
     );
 }
 
 type ById = NodeWith<EventOf<BTreeMap<FixedLength<27>, u32>>>;
 type SignedById = NodeWith<EventOf<BTreeMap<FixedLength<27>, i64>>>;
 
-/// Earlier releases computed a different fingerprint for these types. It is accepted, and upgraded.
+/// Builds before 0.1.0 computed a different fingerprint for these types. It is accepted, and upgraded.
 #[test]
 fn map_value_type_is_compared_even_if_key_rejects_all_samples() {
     fn check<N: Node, Other: Node>(earlier: String) {
@@ -142,7 +142,7 @@ fn map_value_type_is_compared_even_if_key_rejects_all_samples() {
     check::<State<u32>, State<i64>>(legacy_entry("(state:counter)", "[str]"));
 }
 
-/// Formats an entry as earlier releases did, with the hash of the schema but not the schema itself.
+/// Formats an entry as builds before 0.1.0 did, with the hash of the schema but not the schema itself.
 fn legacy_entry(name: &str, text: &str) -> String {
     format!("{name} 1 {:016x}\n", devts_codec::schema::fnv1a(text.as_bytes()))
 }
@@ -258,7 +258,7 @@ mod named {
     type NodeAlsoBy = NodeWith<EventOf<AlsoBy, true>>;
     type NodeAlsoAt = NodeWith<EventOf<AlsoAt, true>>;
 
-    /// In earlier releases, the fingerprint covered the fields only up to the id.
+    /// In builds before 0.1.0, the fingerprint covered the fields only up to the id.
     #[test]
     fn required_fields_after_id_field_are_compared() {
         let lock = |earlier: &str| compare::<NodeAlsoBy>(earlier, true).expect("the schema is unchanged");

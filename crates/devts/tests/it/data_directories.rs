@@ -113,7 +113,7 @@ fn copy_without_the_newest_segment_is_refused() {
     assert!(matches!(&error, DataError::Incomplete { file } if file == "log-1"), "{error}");
 }
 
-/// After a rollback, the previous release adds segments without updating the manifest.
+/// After a rollback, a build before 0.1.0 adds segments without updating the manifest.
 #[test]
 fn stale_or_damaged_manifest_does_not_prevent_a_start() {
     let runtime = machine();

@@ -14,9 +14,6 @@
 //!
 //! A joiner with a recovered state needs no order. It is ready as soon as no other donor is, and its search
 //! always ends.
-//!
-//! The previous release follows only the second rule. It uses the same order, so two joiners never both
-//! stop waiting for each other.
 
 use super::search::Search;
 use crate::dispatch::Dispatch;

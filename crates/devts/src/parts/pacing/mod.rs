@@ -6,7 +6,7 @@
 //! own, and only a [`Window`] of them is in the stream at a time.
 //!
 //! A [`Probe`] follows each quarter of a window. A peer handles calls in order, so its response acknowledges
-//! all events before the probe. That includes `NoHandler`, the response of the last release.
+//! all events before the probe. That includes `NoHandler`, the response of a peer without this part.
 
 mod window;
 
