@@ -259,7 +259,7 @@ fn sync(handle: &fs::File) -> io::Result<()> {
 /// Tries to lock a file.
 ///
 /// This must remain `flock`, which `File::try_lock` uses as well. Locks of another type would not exclude a
-/// process of an earlier release.
+/// process of 0.1.0 or 0.1.1.
 #[cfg(unix)]
 fn try_lock(file: &fs::File) -> io::Result<()> {
     Ok(rustix::fs::flock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?)
@@ -309,7 +309,7 @@ mod tests {
         std::fs::remove_dir_all(&path).unwrap();
     }
 
-    /// Earlier releases call `File::try_lock`. Rust 1.88 does not have it, so there the call resolves to the
+    /// Release 0.1.0 calls `File::try_lock`. Rust 1.88 does not have it, so there the call resolves to the
     /// trait, which makes the same system call.
     #[cfg(unix)]
     #[test]

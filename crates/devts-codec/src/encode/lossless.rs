@@ -63,7 +63,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether to use the human-readable encoding of types such as `IpAddr`. Current nodes can decode
-    /// it anywhere, but older nodes expect it only inside tagged enums.
+    /// it anywhere, but builds before 0.1.0 expect it only inside tagged enums.
     fn use_human_readable(self) -> bool {
         self.is_tagged || use_human_readable()
     }

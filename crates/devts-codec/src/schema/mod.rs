@@ -32,7 +32,8 @@
 //! The text does depend on the samples (in `de.rs`): if a type rejects all of them, the tuple members after
 //! it remain unknown, and the type is named in the log. The samples must therefore never change.
 //!
-//! [`Fingerprint`] compares two schemas. It also recognizes the fingerprints that older releases have stored.
+//! [`Fingerprint`] compares two schemas. It also recognizes the fingerprints that builds before 0.1.0 have
+//! stored.
 
 mod check;
 mod compat;

@@ -327,7 +327,7 @@ struct Tagged {
 fn a_hash_does_not_depend_on_the_compiler() {
     let schema = schema::<Tagged>();
     assert_eq!(schema.text, "{tag:str,count:u32} -> ()");
-    // Older releases hashed type names, which compilers from 2024 print without the lifetime.
+    // Builds before 0.1.0 hashed type names, which compilers from 2024 print without the lifetime.
     let marked = ["{tag:!Tag:str,count:_} -> ()", "{tag:!Tag:str,count:u32} -> ()"];
     assert!(
         marked

@@ -1,4 +1,4 @@
-//! What exists only for programs that were written against earlier releases.
+//! What exists only for programs that were written against 0.1.0 or 0.1.1.
 
 mod names;
 #[deprecated(note = "write the scenario as a test on `devts::sim`, with its faults in a `Plan`")]

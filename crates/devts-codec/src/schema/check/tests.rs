@@ -288,7 +288,7 @@ fn fields_after_a_type_that_rejects_samples_are_checked() {
         &crate::schema::of_decoded::<Coded<i64>>(),
     );
     assert!(misread.unwrap().contains("u32 is read as i64"));
-    // Schemas from older releases, which stop at the first type that rejects a sample.
+    // Schemas from builds before 0.1.0, which stop at the first type that rejects a sample.
     for written in ["[!Uuid:bytes]", "[(!Uuid:bytes)]", "[{id:!Uuid:bytes}]"] {
         assert_eq!(crate::schema::state_misread(written, "[bytes={balance:i64,limit:i64}]"), None);
     }

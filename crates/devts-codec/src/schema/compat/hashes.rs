@@ -55,8 +55,8 @@ pub(in crate::schema) fn texts(first: &Tree, detailed: &Tree, codec: Codec) -> [
 impl LegacyHashes {
     /// Computes the legacy hashes of an event.
     ///
-    /// For a codec with field names, older releases used the `cut` hash where the current hash is now. If
-    /// `text` does not end with `+`, that hash equals the current one, so the hash of the text with `+` is
+    /// For a codec with field names, builds before 0.1.0 used the `cut` hash where the current hash is now.
+    /// If `text` does not end with `+`, that hash equals the current one, so the hash of the text with `+` is
     /// stored instead. The schema then still matches after a field has changed to a type that accepts more
     /// values, such as from a UUID to a string.
     pub(in crate::schema) fn of_event(
@@ -79,7 +79,7 @@ impl LegacyHashes {
     }
 
     /// Creates the legacy hashes for a line of a lock file. `has_text` says whether the line includes the
-    /// text that was hashed, which only lines written by current releases do.
+    /// text that was hashed, which only lines written since 0.1.0 do.
     pub(in crate::schema) fn from_lock_file(hash: u64, has_text: bool) -> LegacyHashes {
         LegacyHashes {
             source: if has_text { Source::Current } else { Source::Lock },

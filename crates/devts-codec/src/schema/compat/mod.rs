@@ -1,12 +1,12 @@
-//! Recognizes the schema fingerprints of older releases.
+//! Recognizes the schema fingerprints of builds before 0.1.0.
 //!
-//! Journals of format 1 and committed lock files contain them, and the previous release expects them in type
+//! Journals of format 1 and committed lock files contain them, and nodes of 0.1.1 expect them in type
 //! tables. The texts that this module hashes must never change.
 //!
-//! A schema is derived by deserializing sample values. Older releases offered fewer samples, and so produced
-//! and hashed different texts for types that validate their input. Most types accept the first samples and
-//! are unaffected. The table shows the texts for `{id:Id,by:Map<Key,u8>}`, newest first. Like a UUID, `Id`
-//! accepts only a later sample. `Key` accepts none.
+//! A schema is derived by deserializing sample values. Builds before 0.1.0 offered fewer samples, and so
+//! produced and hashed different texts for types that validate their input. Most types accept the first
+//! samples and are unaffected. The table shows the texts for `{id:Id,by:Map<Key,u8>}`, newest first. Like a
+//! UUID, `Id` accepts only a later sample. `Key` accepts none.
 //!
 //! | hash | text | entry in a type table |
 //! |---|---|---|

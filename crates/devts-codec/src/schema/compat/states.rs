@@ -1,15 +1,15 @@
-//! The schema texts of states with aliases, which older releases did not record.
+//! The schema texts of states with aliases, which builds before 0.1.0 did not record.
 
 use crate::schema::layout::Layout;
 
 /// Combines the two schema texts of a state type that has aliases into `!<T#>:U`. `T` is the current text,
-/// which records aliases, and `U` is the legacy text, which treats them as separate variants. Older releases
-/// parse the result as just `U`.
+/// which records aliases, and `U` is the legacy text, which treats them as separate variants. Builds before
+/// 0.1.0 parse the result as just `U`.
 pub(in crate::schema) fn with_aliases(by_name: &str, expected_legacy: &str) -> String {
     format!("!<{by_name}#>:{expected_legacy}")
 }
 
-/// Splits a state schema into the text with aliases and the text that older releases use.
+/// Splits a state schema into the text with aliases and the text that builds before 0.1.0 use.
 pub(in crate::schema) fn state_texts(schema: &str) -> (&str, &str) {
     schema.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((schema, schema))
 }
@@ -17,8 +17,9 @@ pub(in crate::schema) fn state_texts(schema: &str) -> (&str, &str) {
 /// Parses the schema that a state was written with and the schema that it is restored with, choosing the
 /// variant of each text that makes them comparable.
 ///
-/// A state written by an older release may match only the legacy text, which does not record aliases. Such a
-/// state is recognized by its `!` marks, because older releases failed to trace most enums with aliases.
+/// A state written by a build before 0.1.0 may match only the legacy text, which does not record aliases.
+/// Such a state is recognized by its `!` marks, because builds before 0.1.0 failed to trace most enums with
+/// aliases.
 pub(in crate::schema) fn comparable(written: &str, expected: &str) -> (Layout, Layout) {
     let ((written, written_legacy), (expected, expected_legacy)) =
         (state_texts(written), state_texts(expected));

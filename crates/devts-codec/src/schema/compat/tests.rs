@@ -1,4 +1,4 @@
-//! Compares type tables of the current and of older releases with current schemas.
+//! Compares current type tables, and those of builds before 0.1.0, with current schemas.
 
 use super::type_table::{CURRENT, CUT, DETAIL, TableReader, table_entries};
 use crate::encode::Cbor;
@@ -37,7 +37,7 @@ fn read(texts: &[(u8, &str)]) -> Fingerprint {
 }
 
 #[test]
-fn type_table_format_matches_the_previous_release() {
+fn type_table_format_matches_0_1_1() {
     assert_eq!(table_entries("holds", 1, &of::<Sold<u8>>()), table(&[TEXT, DETAIL_TEXT, FIRST_TEXT]));
     assert_eq!(table_entries("holds", 1, &of::<u8>()), table(&[(0, "u8")]));
 }

@@ -1,4 +1,4 @@
-//! Tests of state schemas with `#[serde(alias)]`, including compatibility with older releases.
+//! Tests of state schemas with `#[serde(alias)]`, including compatibility with builds before 0.1.0.
 
 use super::{FixedLength, full};
 use crate::schema::{self, value::TracedType};
@@ -53,9 +53,9 @@ fn types_with_aliases_are_compared() {
     );
 }
 
-/// Schemas from older releases do not record aliases.
+/// Schemas from builds before 0.1.0 do not record aliases.
 #[test]
-fn state_schemas_with_aliases_are_compatible_with_older_releases() {
+fn state_schemas_with_aliases_are_compatible_with_builds_before_0_1_0() {
     fn check<T: DeserializeOwned>() {
         let earlier = schema::trace_fully(TracedType::decoded::<T>()).marked_text();
         let expected = schema::of_state::<T>().schema;
@@ -64,7 +64,7 @@ fn state_schemas_with_aliases_are_compatible_with_older_releases() {
         assert_eq!(
             schema::Layout::parse(&expected),
             schema::Layout::parse(&earlier),
-            "older releases should parse the legacy layout"
+            "builds before 0.1.0 should parse the legacy layout"
         );
     }
     let expected = schema::of_state::<(NewPlan, u64, u64)>().schema;
