@@ -3,7 +3,7 @@
 use super::{SECOND, drain};
 use devts::FeedItem::{Item, Lagged};
 use devts::sim::{SimCluster, World};
-use devts::{Builder, Bytes, Context, Event, Node, NodeHandle, Result};
+use devts::{Builder, Bytes, Event, Node, NodeHandle, Result};
 use devts_nodes::{Hub, HubHandle};
 use serde::{Deserialize, Serialize};
 
@@ -85,12 +85,6 @@ impl Node for PlainHub {
     }
 
     #[on]
-    fn fetch(&mut self, _: Fetch, cx: &mut Context<Self>) -> Snapshot {
-        let ada = Record { number: 1, topic: "hall".into(), key: "ada".into(), meta: vec![7].into() };
-        Snapshot { boot: super::life(cx).unwrap().boot, version: 1, records: vec![ada] }
-    }
-
-    #[on]
     fn heartbeat(&mut self, heartbeat: Heartbeat) {
         self.heartbeat = (heartbeat.published, heartbeat.presence_version);
     }
@@ -131,46 +125,6 @@ fn hub_that_knows_no_probes_gets_a_burst_of_many_windows() {
             plain.sleep(SECOND).await;
             let messages = plain.with(|plain, _| std::mem::take(&mut plain.messages)).await?;
             assert!(messages.iter().map(|message| message.number).eq(1..=100));
-            Ok(())
-        },
-    );
-}
-
-#[derive(Serialize, Deserialize, Event)]
-#[event("hub.presence.fetch", codec = "cbor", reply = Snapshot)]
-struct Fetch {}
-
-#[derive(Serialize, Deserialize)]
-struct Snapshot {
-    boot: u64,
-    version: u64,
-    records: Vec<Record>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Record {
-    number: u64,
-    topic: String,
-    key: String,
-    meta: Bytes,
-}
-
-#[test]
-fn hub_that_knows_no_pages_exchanges_whole_snapshots() {
-    beside_hubs(
-        |process| process.join(PlainHub::default()),
-        async |[hub, _], [plain, _]| {
-            let room = hub.presence("room");
-            let mut guards = Vec::new();
-            for user in 0..100 {
-                guards.push(room.track(user.to_string(), &Bytes::from(vec![0; 4000])).await?);
-            }
-            assert_eq!(plain.request(hub.node().id(), Fetch {}).await?.records.len(), 100);
-
-            let heartbeat = Heartbeat { published: 0, presence_version: 1, is_final: false };
-            plain.send(hub.node().id(), heartbeat).await?;
-            plain.sleep(SECOND).await;
-            assert_eq!(hub.presence("hall").list::<u32>().await?["ada"][0].meta, Ok(7));
             Ok(())
         },
     );
