@@ -21,15 +21,17 @@ def anchors(page):
 
 
 def untested_promises():
-    """Tests in the last column that are no function, and promises whose tests are all ignored."""
+    """Tests in the last column that are no function, and promises without a test in the quick tier."""
     source = "".join((root / name).read_text(encoding="utf-8") for name in files("*.rs"))
     known = set(re.findall(r"\bfn (\w+)", source))
     ignored = set(re.findall(r"#\[ignore.*\]\s+(?:#\[.*\]\s+)*(?:fn )?(\w+)", source))
     for cell in re.findall(r"\|([^|\n]*)\|$", (root / promises).read_text(encoding="utf-8"), re.M):
         tests = re.findall(r"`(\w+)`", cell)
         yield from (f"there is no test {test}" for test in tests if test not in known)
-        if tests and ignored.issuperset(tests) and "deep tier only" not in cell:
-            yield f"the promise that {tests[0]} tests has no test in the quick tier"
+        quick = re.findall(r"\*\*`(\w+)`\*\*", cell)
+        yield from (f"{test} is bold, but the quick tier ignores it" for test in quick if test in ignored)
+        if tests and not quick and "deep tier only" not in cell:
+            yield f"the promise that {tests[0]} tests has no test in the quick tier: make one name bold"
 
 
 names = files("*.md")

@@ -97,7 +97,7 @@ def test(arguments):
     problem = build(*command, "--no-run")
     if problem:
         return problem, None
-    ended, said = run(["env", *settings, "cargo", *command, "--", "--include-ignored"])
+    ended, said = run(["env", "DEVTS_ALL_SEEDS=1", *settings, "cargo", *command, "--", "--include-ignored"])
     if ended == 0:
         return None, None
     found = re.search(r"panicked at .*\n(.*)", said)

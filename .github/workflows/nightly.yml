@@ -7,23 +7,12 @@ on:
 permissions:
   contents: read
 jobs:
-  soak:
+  release:
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
-      - name: ten thousand seeds of 5 to 20 nodes
-        run: cargo run --release -p devts-rigs --example soak -- 10000
-      - name: twenty seeds of 64 nodes
-        run: cargo run --release -p devts-rigs --example soak -- 20 large
-      - name: every scenario test from a hundred seeds
-        run: DEVTS_SIM_RUNS=100 cargo test --release -p devts --test it -- --include-ignored scenarios::
-      - name: a hundred seeds of crashes, partitions and data on disk
-        run: >-
-          DEVTS_SIM_RUNS=100 cargo test --release -p devts --test it -- --include-ignored
-          data:: days:: formation lost_states partition reactions restarts runtime_shutdown smoke stored_states
-      - name: a thousand seeds of the store and of its Raft core
-        run: DEVTS_SIM_RUNS=1000 cargo test --release -p devts-nodes --lib --test it -- --include-ignored store raft_core simulated on_disk
+      - run: .ci/release
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 180

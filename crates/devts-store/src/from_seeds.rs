@@ -4,13 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Runs a test once per random seed, and returns the number of seeds.
 ///
-/// The default is one seed, or 20 in the deep tier, which also runs the ignored tests. `DEVTS_SIM_RUNS` sets
+/// The default is one seed, or 20 if `DEVTS_ALL_SEEDS` is set, as in `.ci/release`. `DEVTS_SIM_RUNS` sets
 /// their number, and `DEVTS_SEED` selects a single one. A failure prints the command that reproduces it.
 pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
-    let is_deep = std::env::args().any(|argument| argument.ends_with("-ignored"));
+    let default = if std::env::var_os("DEVTS_ALL_SEEDS").is_some() { 20 } else { 1 };
     let seeds = match number("DEVTS_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("DEVTS_SIM_RUNS").unwrap_or(if is_deep { 20 } else { 1 }),
+        None => 0..number("DEVTS_SIM_RUNS").unwrap_or(default),
     };
     for seed in seeds.clone() {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(seed))) {

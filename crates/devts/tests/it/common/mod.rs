@@ -108,9 +108,9 @@ pub fn with_day(day: Duration) -> Config {
     config
 }
 
-/// Returns `count` in the deep tier, which also runs the ignored tests, and 1 in an ordinary test run.
+/// Returns `count` if `DEVTS_ALL_SEEDS` is set, as in `.ci/release`, and otherwise 1.
 pub fn seed_count(count: u64) -> u64 {
-    if std::env::args().any(|argument| argument.ends_with("-ignored")) { count } else { 1 }
+    if std::env::var_os("DEVTS_ALL_SEEDS").is_some() { count } else { 1 }
 }
 
 /// Returns the random seeds to test: up to three, or as many as `DEVTS_SIM_RUNS` specifies.
