@@ -11,18 +11,18 @@ use std::time::Duration;
 
 /// How long other members have to confirm a write. An unreachable member is declared failed within 4 s, and
 /// is no longer waited for after that.
-pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
 
 /// Identifies a write of one key.
-pub(crate) type WriteId = (String, Version);
+pub(super) type WriteId = (String, Version);
 
 /// Queries whether a node has applied this version of a key, or a later one. The node responds immediately.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.has", codec = "cbor", reply = bool)]
-pub(crate) struct ConfirmWrite {
-    pub(crate) key: String,
-    pub(crate) version: Version,
+pub(super) struct ConfirmWrite {
+    pub(super) key: String,
+    pub(super) version: Version,
 }
 
 /// Waits until each ready replica has these entries or later ones. Returns those that did not confirm in
@@ -52,31 +52,22 @@ pub(super) async fn confirm_entries(cluster: &Cluster, writes: &[WriteId]) -> Ve
 }
 
 /// Polls one member for each of the entries.
-pub(crate) async fn has_entries(
-    cluster: &Cluster,
-    member: NodeId,
-    writes: &[WriteId],
-    deadline: Duration,
-) -> bool {
-    for (key, version) in writes {
-        if !retry(cluster, member, deadline, || ConfirmWrite { key: key.clone(), version: *version }).await {
+async fn has_entries(cluster: &Cluster, member: NodeId, writes: &[WriteId], deadline: Duration) -> bool {
+    for write in writes {
+        if !has_entry(cluster, member, write, deadline).await {
             return false;
         }
     }
     true
 }
 
-/// Repeats a request until the member responds with `true` or is gone. Returns `false` on timeout, or if a
-/// retry cannot succeed.
-pub(crate) async fn retry<E: Event<Reply = bool>>(
-    cluster: &Cluster,
-    member: NodeId,
-    deadline: Duration,
-    request: impl Fn() -> E,
-) -> bool {
+/// Polls a member until it has the entry or is gone. Returns `false` on timeout, or if a retry cannot
+/// succeed.
+async fn has_entry(cluster: &Cluster, member: NodeId, (key, version): &WriteId, deadline: Duration) -> bool {
     let mut backoff = BACKOFF;
     while cluster.now() < deadline {
-        match cluster.request(member, request()).timeout(deadline.saturating_sub(cluster.now())).await {
+        let request = ConfirmWrite { key: key.clone(), version: *version };
+        match cluster.request(member, request).timeout(deadline.saturating_sub(cluster.now())).await {
             Ok(true) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => return true,
             Err(Stopped | NoHandler { .. } | TooLarge { .. }) => break,
             _ => cluster.sleep(backoff.next_delay()).await,

@@ -1,7 +1,6 @@
 //! The wait behind [`Writing::everywhere`](crate::Writing::everywhere).
 
 use super::confirm::{CONFIRM_TIMEOUT, WriteId, confirm_entries};
-use crate::compat::kv::confirm::confirm_unsupported;
 use devts::errors::EmitError;
 use devts::operations::Confirmation;
 use devts::{Cluster, Context, Event, NodeId};
@@ -50,12 +49,9 @@ impl Replication {
         let Some(confirmation) = self.confirmation else {
             return confirm_entries(cluster, &self.writes).await;
         };
-        let deadline = cluster.now() + CONFIRM_TIMEOUT;
         match confirmation.timeout(CONFIRM_TIMEOUT).await {
             Ok(()) => Vec::new(),
-            Err(unconfirmed) => {
-                Box::pin(confirm_unsupported(cluster, &unconfirmed, &self.writes, deadline)).await
-            }
+            Err(unconfirmed) => unconfirmed.members().iter().map(|(member, _)| *member).collect(),
         }
     }
 }

@@ -11,7 +11,6 @@ use super::remote::{self, Page, PutRequest, PutWithTtlRequest, ReadRequest, Watc
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
-use crate::compat::kv::confirm::ConfirmWrites;
 use crate::limits::WriteError;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
@@ -74,13 +73,6 @@ impl Node for Kv {
     #[on]
     fn confirm_write(&mut self, ConfirmWrite { key, version }: ConfirmWrite) -> bool {
         self.map.has_applied(&key, version)
-    }
-
-    #[on]
-    fn confirm_writes(&mut self, request: ConfirmWrites, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, deferred) = cx.defer();
-        self.confirmations.add(cx.from(), request, reply, &self.map);
-        deferred
     }
 
     #[on]
@@ -159,7 +151,6 @@ impl Kv {
             self.retain_logout(&mut write);
             self.apply(write, source);
         }
-        self.confirmations.applied(cx.from(), &self.map);
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
@@ -167,7 +158,6 @@ impl Kv {
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.release_tombstones(cx);
-        self.confirmations.flush(&self.map);
         self.publish_digest(cx);
         self.set_gauges(cx);
         self.report_bounds(cx);

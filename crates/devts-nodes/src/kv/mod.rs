@@ -22,7 +22,7 @@
 pub(crate) mod backup;
 mod conditional;
 pub(crate) mod config;
-pub(crate) mod confirm;
+mod confirm;
 pub(crate) mod context;
 mod digest;
 pub(crate) mod entry;

@@ -14,7 +14,6 @@ use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
 use super::version::Version;
-use crate::compat::kv::pending::PendingConfirmations;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
 use devts::errors::EmitError;
@@ -30,7 +29,7 @@ use std::time::Duration;
 /// member.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
-// The last release recognises this type by the names and types of its fields, so they must not change.
+// Nodes of 0.1.1 recognise this type by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, including tombstones.
@@ -118,8 +117,6 @@ pub struct Kv {
     pub(super) digests: Publications<KvInfo>,
     pub(super) emitter: Emitter,
     pub(super) fsync: FsyncRule,
-    /// The confirmations that nodes of the last release wait for.
-    pub(super) confirmations: PendingConfirmations,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
     pub(super) remote_writes: VecDeque<(Operation, Reply<bool>)>,
@@ -165,7 +162,6 @@ impl Kv {
             digests: Publications::new(),
             emitter: Emitter::default(),
             fsync: FsyncRule::default(),
-            confirmations: PendingConfirmations::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
         }

@@ -1,17 +1,10 @@
-//! A `Kv` responds to the requests with which the last release confirms its writes.
+//! A `Kv` responds to the request with which 0.1.1 confirms a write by its key.
 
 use devts::sim::World;
 use devts::{Event, Node, Result};
 use devts_nodes::{Kv, KvHandle, Version};
-use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-#[derive(Serialize, Deserialize, Event)]
-#[event("kv.has_all", reply = bool)]
-struct HasAll {
-    writes: Vec<(String, Version)>,
-}
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("kv.has", codec = "cbor", reply = bool)]
@@ -26,7 +19,7 @@ struct Quiet;
 impl Node for Quiet {}
 
 #[test]
-fn requests_of_the_last_release_confirm_only_applied_writes() {
+fn requests_of_0_1_1_confirm_only_applied_writes() {
     let world = World::new(1);
     let ran = world.block_on(async {
         let node = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
@@ -35,9 +28,8 @@ fn requests_of_the_last_release_confirm_only_applied_writes() {
         KvHandle::from(node.clone()).put("k", "v").await?;
         let version = node.with(|kv, _| kv.store().entry("k").unwrap().version).await?;
         for (key, is_applied) in [("k", true), ("other", false)] {
-            let one = old.request(node.id(), Has { key: key.into(), version });
-            let all = old.request(node.id(), HasAll { writes: vec![(key.into(), version)] });
-            assert_eq!(join(one, all).await, (Ok(is_applied), Ok(is_applied)));
+            let response = old.request(node.id(), Has { key: key.into(), version });
+            assert_eq!(response.await, Ok(is_applied));
         }
         Result::Ok(())
     });
