@@ -59,8 +59,7 @@ impl Entry {
         self.lifetime().is_some_and(|ttl| self.rank().is_renewal(ttl))
     }
 
-    /// Returns the time for which a tombstone asks to be kept. It is stored in place of a TTL, where the last
-    /// release ignores it.
+    /// Returns the time for which a tombstone asks to be kept. It is stored in place of a TTL.
     pub(crate) fn retention(&self) -> Option<Duration> {
         self.saw.ttl(self.version).filter(|_| self.value.is_none())
     }

@@ -147,8 +147,7 @@ impl Kv {
         let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        for mut write in writes {
-            self.retain_logout(&mut write);
+        for write in writes {
             self.apply(write, source);
         }
     }

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
 //! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
-//! | [`name`], [`event`], [`operation`], [`error`], [`redact`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
+//! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`node`] | the state of a node, and its puts and deletes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
@@ -40,7 +40,6 @@ pub(crate) mod node;
 pub(crate) mod notice;
 mod operation;
 pub(crate) mod order;
-pub(crate) mod redact;
 pub(crate) mod remote;
 mod retention;
 mod revocation;

@@ -1,9 +1,9 @@
 //! Notifications from a map: changes for watchers, and lost or rejected writes for operators.
 
 use super::map::{Change, KvMap, Outcome, Overwrote};
-use super::redact::redact_key;
 use super::version::Version;
 use crate::compat::kv::clock::ClockTooFarAhead;
+use crate::compat::kv::redact::redact_key;
 use crate::feed::Listeners;
 use crate::limits::WriteError;
 use bytes::Bytes;

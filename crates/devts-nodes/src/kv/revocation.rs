@@ -4,7 +4,6 @@ use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::map::Write;
 use super::node::Kv;
-use super::redact::plain_session_id;
 use devts::Context;
 use std::time::Duration;
 
@@ -13,19 +12,6 @@ use std::time::Duration;
 const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Kv {
-    /// Turns a received delete of a session into a revocation. The last release logs out with a plain delete,
-    /// whose tombstone a flood of logins would displace. The retention affects neither the order nor the
-    /// digest.
-    pub(super) fn retain_logout(&self, Write { key, entry }: &mut Write) {
-        if entry.is_delete()
-            && entry.retention().is_none()
-            && plain_session_id(key).is_some()
-            && let Some(ttl) = self.map.entry(key).and_then(Entry::lifetime)
-        {
-            entry.set_retention(ttl.max(MIN_RETENTION));
-        }
-    }
-
     /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
     pub(super) fn revoke(&mut self, keys: &[String], cx: &mut Context<Self>) -> Result<bool, KvError> {
         let previous = || keys.iter().filter_map(|key| self.map.entry(key));

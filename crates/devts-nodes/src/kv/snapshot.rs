@@ -19,8 +19,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) newest_evicted: Option<Stamp>,
     /// `None` if the snapshot does not record the remaining TTLs.
     pub(crate) clocks: Option<Clocks>,
-    /// Writes to apply after the rows, which may already contain them. Snapshots of early releases keep the
-    /// writes here that they had rejected.
+    /// Writes to apply after the rows, which may already contain them. Snapshots from before 0.1.0 keep
+    /// rejected writes here.
     pub(crate) extra_writes: Vec<Write>,
     /// Set if a key or a value is too long. Nothing is merged then.
     pub(crate) error: Option<WriteError>,

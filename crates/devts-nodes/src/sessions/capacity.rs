@@ -18,7 +18,7 @@ const RECORD_PREFIX: &str = "sessions/";
 /// The capacity of the sessions on one node.
 #[derive(Default)]
 pub(super) struct Capacity {
-    /// `None` is the limits of the map, so that all sessions fit which the last release could store.
+    /// `None` is the limits of the map, so that all sessions fit which 0.1.0 could store.
     limits: Mutex<Option<Limits>>,
     is_applied: AtomicBool,
 }
@@ -55,7 +55,7 @@ impl Capacity {
     }
 }
 
-/// A session is in use once a later request has loaded it, which renews it. A session of the last release
+/// A session is in use once a later request has loaded it, which renews it. A session of 0.1.0
 /// does not record that, so it counts as in use unless it is empty.
 fn classify(entry: &Entry) -> EvictionClass {
     let head = entry.value.as_deref().and_then(Head::decode);

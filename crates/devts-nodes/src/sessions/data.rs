@@ -33,7 +33,7 @@ pub(super) type Data = BTreeMap<String, Value>;
 /// The expiry date is not part of it, so that a renewal leaves the value unchanged.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct StoredSession {
-    /// See [`Head`]. It is `None` if the last release wrote the value.
+    /// See [`Head`]. It is `None` if 0.1.0 wrote the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<u8>,
     /// Whether the request that created the session wrote this value.
@@ -138,7 +138,7 @@ impl StoredSession {
         self.data
     }
 
-    /// Returns `false` if the last release wrote this value, which does not list the endings.
+    /// Returns `false` if 0.1.0 wrote this value, which does not list the endings.
     pub(super) fn lists_endings(&self) -> bool {
         self.group.is_some()
     }

@@ -18,7 +18,8 @@ const RANDOM_BYTES: usize = 13;
 #[derive(Clone)]
 pub(super) struct Keys {
     pub(super) hashed: String,
-    /// The only key that the last release knows. It contains the id, which is a credential.
+    /// The key of a session that is not [migrated](super::upgrade) yet. It contains the id, which is a
+    /// credential.
     pub(super) plain: String,
 }
 

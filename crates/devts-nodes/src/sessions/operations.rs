@@ -6,6 +6,7 @@ use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
 use super::signing::{is_signed, sign};
 use super::store::SessionStore;
+use super::upgrade::is_in_rollback_window;
 use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use async_trait::async_trait;
@@ -222,9 +223,7 @@ impl SessionStore {
         let value = new.encode()?;
         let created = async {
             self.shared.apply_settings(&self.kv).await?;
-            let key =
-                if self.shared.upgrade.needs_plain_ids(&self.kv).await? { keys.plain } else { keys.hashed };
-            self.kv.create(key, value).ttl(ttl).everywhere().await
+            self.kv.create(keys.hashed, value).ttl(ttl).everywhere().await
         };
         created.await.map_err(|error| backend_error("create", error))
     }
@@ -308,8 +307,8 @@ impl SessionStore {
             // Another instance may be renaming a session that has a plain key.
             return Ok(has_plain.then_some(keys.plain).into_iter().chain([keys.hashed]).collect());
         }
-        // The ids of the last release have no checksum, so during an upgrade any id may be on its way here.
-        let plain = self.shared.upgrade.needs_plain_ids(&self.kv).await?.then_some(keys.plain);
+        // A session with a plain key may be on its way here. If 0.1.0 has issued its id, it has no checksum.
+        let plain = is_in_rollback_window(&self.kv).await?.then_some(keys.plain);
         let hashed = (has_checksum(id) || is_signed(&self.kv, *id).await?).then_some(keys.hashed);
         Ok(plain.into_iter().chain(hashed).collect())
     }

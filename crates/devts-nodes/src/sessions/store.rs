@@ -144,14 +144,10 @@ impl SessionStore {
         self
     }
 
-    /// Sets how long after an upgrade the sessions stay readable for a release that stores plain ids.
-    /// Default: one hour.
-    ///
-    /// Afterwards, the ids are replaced by their hashes, and a rollback to that release logs all users out.
-    /// The setting applies to all stores of this node. Use the same on every instance.
+    /// Has no effect, because new sessions always get hashed keys.
+    #[doc(hidden)]
     #[must_use]
-    pub fn rollback_window(self, window: Duration) -> SessionStore {
-        self.shared.upgrade.set_window(window);
+    pub fn rollback_window(self, _window: Duration) -> SessionStore {
         self
     }
 
@@ -177,7 +173,7 @@ impl SessionStore {
 
     /// Returns the key of a session in the map, which contains a SHA-256 hash of the id and is safe to log.
     ///
-    /// During the [rollback window](SessionStore::rollback_window), the session may still be under its id.
+    /// A session that 0.1.0 or 0.1.1 has stored under its id is moved to this key in the background.
     pub fn key(id: &Id) -> String {
         Keys::of(id).hashed
     }
@@ -195,8 +191,7 @@ impl SessionStore {
     /// an instance that was cut off for longer stays valid. The map keeps a million such records, and 32 for
     /// one user. An instance that has missed all 32 can log that user out once more.
     ///
-    /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is
-    /// cut off, or in a request that outlasts the call.
+    /// The call misses a session that 0.1.0 has stored, if this instance has not received it yet.
     ///
     /// To keep the user logged in on the current device, use [`end_others`](SessionStore::end_others).
     ///
@@ -261,8 +256,7 @@ impl SessionStore {
         let number = self.shared.unique_number(self.kv.node());
         let ended = async {
             self.shared.apply_settings(&self.kv).await?;
-            let is_upgrading = self.shared.upgrade.needs_plain_ids(&self.kv).await?;
-            end_sessions(&self.kv, &user, kept, number, is_upgrading).await
+            end_sessions(&self.kv, &user, kept, number).await
         };
         ended.await.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))
     }

@@ -2,7 +2,7 @@
 
 use super::capacity::{self, Capacity};
 use super::durability::Durability;
-use super::upgrade::{Upgrade, migrate};
+use super::upgrade::{is_in_rollback_window, migrate};
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use devts::Cluster;
@@ -21,7 +21,6 @@ const MIGRATION_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Shared {
     pub(super) capacity: Arc<Capacity>,
     pub(super) durability: Arc<Durability>,
-    pub(super) upgrade: Upgrade,
     numbers: AtomicU64,
     is_started: AtomicBool,
 }
@@ -73,10 +72,9 @@ impl Shared {
     async fn run_once(&self, kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), KvError> {
         self.apply_settings(kv).await?;
         capacity::report(kv).await?;
-        self.upgrade.renew_marker(kv).await?;
         let now = kv.node().now();
         let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
-        if is_due && !kv.node().is_catching_up() && !self.upgrade.needs_plain_ids(kv).await? {
+        if is_due && !kv.node().is_catching_up() && !is_in_rollback_window(kv).await? {
             migrate(kv).await?;
             *migrated = Some(now);
         }

@@ -112,9 +112,8 @@ pub(super) async fn end_sessions(
     user: &User<'_>,
     kept: Option<String>,
     number: u64,
-    is_upgrading: bool,
 ) -> Result<usize, KvError> {
-    let (count, longest_ttl) = revoke_sessions(kv, user, kept.as_ref(), |_| true).await?;
+    let (count, longest_ttl) = revoke_sessions(kv, user, kept.as_ref()).await?;
     let prefix = user.ending_prefix();
     let surplus = surplus_endings(kv, prefix.clone()).await?;
     let field = format!("{FIELD_PREFIX}{}", user.field);
@@ -127,12 +126,7 @@ pub(super) async fn end_sessions(
     for key in surplus {
         kv.delete(&key).await?;
     }
-    if !is_upgrading {
-        return Ok(count);
-    }
-    // The ending does not apply to what the last release has written since the first scan.
-    let (late, _) = revoke_sessions(kv, user, kept.as_ref(), |stored| !stored.lists_endings()).await?;
-    Ok(count + late)
+    Ok(count)
 }
 
 /// Returns the keys of the oldest endings of a user, which make space for a new one.
@@ -146,14 +140,13 @@ async fn surplus_endings(kv: &KvHandle, prefix: String) -> Result<Vec<String>, K
     .await
 }
 
-/// Revokes the selected sessions of a user. Returns their number, and the longest TTL of any session.
+/// Revokes the sessions of a user. Returns their number, and the longest TTL of any session.
 async fn revoke_sessions(
     kv: &KvHandle,
     user: &User<'_>,
     kept: Option<&String>,
-    select: fn(&StoredSession) -> bool,
 ) -> Result<(usize, Duration), KvError> {
-    let (mut sessions, longest_ttl) = find_sessions(kv, user, select).await?;
+    let (mut sessions, longest_ttl) = find_sessions(kv, user).await?;
     sessions.retain(|keys| keys.last() != kept);
     // A session can be under both of its keys while it is being migrated.
     sessions.sort_by(|left, right| (left.last(), right.len()).cmp(&(right.last(), left.len())));
@@ -165,11 +158,7 @@ async fn revoke_sessions(
 }
 
 /// Returns the keys of each session of a user, the hashed key last, and the longest TTL of any session.
-async fn find_sessions(
-    kv: &KvHandle,
-    user: &User<'_>,
-    select: fn(&StoredSession) -> bool,
-) -> Result<(Vec<Vec<String>>, Duration), KvError> {
+async fn find_sessions(kv: &KvHandle, user: &User<'_>) -> Result<(Vec<Vec<String>>, Duration), KvError> {
     let mut sessions = Vec::new();
     let mut longest_ttl = Duration::ZERO;
     let mut after: Option<String> = None;
@@ -185,8 +174,7 @@ async fn find_sessions(
         after = Some(last.clone());
         for (key, value, ttl) in page {
             longest_ttl = longest_ttl.max(ttl.unwrap_or_default());
-            let Some(stored) = value.and_then(|value| StoredSession::decode(&value).ok()).filter(select)
-            else {
+            let Some(stored) = value.and_then(|value| StoredSession::decode(&value).ok()) else {
                 continue;
             };
             if User::of_session(user.field, stored.data()).is_some_and(|found| found.id == user.id) {

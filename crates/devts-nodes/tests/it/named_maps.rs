@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Counts the events that every `Kv` of the last release would apply.
+/// Counts the events that every `Kv` of 0.1.0 would apply.
 #[derive(Default)]
 struct Listener(u32);
 

@@ -29,7 +29,7 @@ const MAX: usize = 1_000_000;
 pub(crate) enum Cause {
     /// It has expired, or was evicted.
     Expired,
-    /// It was deleted on a node that had no value for it, or by the last release.
+    /// It was deleted on a node that had no value for it, or by 0.1.0.
     Blind,
     Deleted,
     Revoked,

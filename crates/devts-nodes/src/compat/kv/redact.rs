@@ -9,8 +9,8 @@ pub(crate) const HIDDEN_PREFIX: &str = "session/(hidden ";
 
 /// Returns a key in a form that is safe to display.
 ///
-/// The session store keeps a hash of each id, except during and shortly after an upgrade from a release that
-/// has the id itself in the key. This replaces such an id, which is a credential, with a short checksum that
+/// The session store keeps a hash of each id, but a session from 0.1.0 or 0.1.1 can have the id itself in its
+/// key until it is migrated. This replaces such an id, which is a credential, with a short checksum that
 /// tells the keys apart. All other keys are returned unchanged.
 ///
 /// # Examples
@@ -29,8 +29,8 @@ pub fn redact_key(key: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the id in a key of the form in which the last release stores a session.
-pub(super) fn plain_session_id(key: &str) -> Option<&str> {
+/// Returns the id in a key of the form in which 0.1.0 stores a session.
+fn plain_session_id(key: &str) -> Option<&str> {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     key.strip_prefix("session/").filter(|id| id.len() == ID_LEN && id.bytes().all(is_base64))
 }
