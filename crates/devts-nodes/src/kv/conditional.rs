@@ -27,16 +27,25 @@ impl Kv {
         ttl: Option<Duration>,
         cx: &mut Context<Self>,
     ) -> Result<bool, KvError> {
+        self.commit_if_any(self.prepare_create(key, value, ttl, cx)?, cx)
+    }
+
+    pub(super) fn prepare_create(
+        &self,
+        key: &str,
+        value: impl Into<Bytes>,
+        ttl: Option<Duration>,
+        cx: &Context<Self>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
         if self.map.get(key).is_some() {
-            return Ok(false);
+            return Ok(None);
         }
         let stamp = self.map.backdated_stamp(key, cx.wall());
         let version = Version { stamp, node: cx.id().get(), boot: self.boot };
         // The original write is never sent, because a TTL cannot be estimated from a backdated timestamp. Its
         // first update carries the value and the real time.
         let context = self.map.entry(key).map(Entry::context).unwrap_or_default();
-        self.emit_update(key, &Entry::new(version, None, &context, None), value.into(), ttl, cx)?;
-        Ok(true)
+        self.derive_update(key, &Entry::new(version, None, &context, None), value.into(), ttl, cx).map(Some)
     }
 
     /// Replaces the value and the TTL of a key, from within a turn. Returns `false` if the key has no value.
@@ -52,24 +61,33 @@ impl Kv {
         ttl: Option<Duration>,
         cx: &mut Context<Self>,
     ) -> Result<bool, KvError> {
-        let Some(current) = self.map.entry(key).filter(|entry| entry.value.is_some()).cloned() else {
-            return Ok(false);
-        };
-        self.emit_update(key, &current, value.into(), ttl, cx)?;
-        Ok(true)
+        self.commit_if_any(self.prepare_update(key, value, ttl, cx)?, cx)
     }
 
-    fn emit_update(
-        &mut self,
+    pub(super) fn prepare_update(
+        &self,
+        key: &str,
+        value: impl Into<Bytes>,
+        ttl: Option<Duration>,
+        cx: &Context<Self>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
+        let Some(current) = self.map.entry(key).filter(|entry| entry.value.is_some()) else {
+            return Ok(None);
+        };
+        self.derive_update(key, current, value.into(), ttl, cx).map(Some)
+    }
+
+    fn derive_update(
+        &self,
         key: &str,
         previous: &Entry,
         value: Bytes,
         ttl: Option<Duration>,
-        cx: &mut Context<Self>,
-    ) -> Result<(), KvError> {
+        cx: &Context<Self>,
+    ) -> Result<Vec<Write>, WriteError> {
         self.map.check_limits([(key, Some(&value))])?;
         let entry = previous.updated(value, ttl, cx.wall()).ok_or(WriteError::TooManyUpdates)?;
-        self.emit_and_apply(vec![Write { key: key.to_owned(), entry }], cx)
+        Ok(vec![Write { key: key.to_owned(), entry }])
     }
 }
 

@@ -8,6 +8,7 @@ use super::entry::Entry;
 use super::map::Write;
 use super::map::quota::{Quota, Victim};
 use super::node::Kv;
+use super::operation::WriteOptions;
 use devts::Context;
 use devts::toolkit::warn_throttled;
 
@@ -54,12 +55,12 @@ impl Kv {
     }
 
     /// Evicts keys while the quota of a key that was just written is exceeded.
-    pub(super) fn evict_for(&mut self, written: &str, cx: &mut Context<Self>) {
+    pub(super) fn evict_for(&mut self, written: &str, options: WriteOptions, cx: &mut Context<Self>) {
         for _ in 0..EVICTIONS_PER_WRITE {
             let Some(Victim { key, prefix, is_in_use }) = self.map.victim_of(written) else { return };
             let entry = self.map.entry(&key).map(Entry::expiry_tombstone).expect("the victim has a value");
             // The write itself has succeeded, so a full outgoing buffer leaves the rest to the next write.
-            if self.emit_and_apply(vec![Write { key, entry }], cx).is_err() {
+            if self.commit_with(vec![Write { key, entry }], options, cx).is_err() {
                 return;
             }
             report_eviction(&prefix, is_in_use, cx);

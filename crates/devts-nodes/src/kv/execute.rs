@@ -3,51 +3,54 @@
 use super::error::KvError;
 use super::event::Written;
 use super::everywhere::Replication;
-use super::name::replica_kind;
+use super::map::Write;
 use super::node::Kv;
-use super::operation::Operation;
+use super::operation::{Operation, WriteOptions};
+use crate::limits::WriteError;
 use devts::Context;
 use devts::errors::EmitError;
 use devts::handlers::Deferred;
 
 impl Kv {
     /// Performs a write. For a delete or a touch, returns whether the key had a value. For a conditional
-    /// write, returns whether it was applied.
-    pub(super) fn execute(&mut self, operation: &Operation, cx: &mut Context<Kv>) -> Result<bool, KvError> {
-        match operation {
-            Operation::Put { values, ttl } => self.write_with_ttl(*ttl, values.clone(), cx).map(|()| true),
-            Operation::Create { key, value, ttl } => self.create(key, value.clone(), *ttl, cx),
-            Operation::Update { key, value, ttl } => self.update(key, value.clone(), *ttl, cx),
-            Operation::Delete { key } => self.delete(key, cx),
-            Operation::Revoke { keys } => self.revoke(keys, cx),
-            Operation::Touch { key, ttl } => self.touch(key, *ttl, cx),
-            Operation::RenewIfDue { key, ttl } => self.renew_if_due(key, *ttl, cx),
-        }
-    }
-
-    /// Like [`Kv::execute`], and starts confirming the result with the other replicas.
-    pub(super) fn execute_everywhere(
+    /// write, returns whether it was applied. Also returns the replication, if the caller waits for it.
+    pub(super) fn execute(
         &mut self,
         operation: &Operation,
+        options: WriteOptions,
         cx: &mut Context<Kv>,
-    ) -> Result<(bool, Replication), KvError> {
-        // A guest is not of the kind of the replicas, so it cannot confirm an event with them.
-        if cx.kind() == replica_kind(cx) {
-            self.emitter.start_confirming();
+    ) -> Result<(bool, Option<Replication>), KvError> {
+        let writes = self.prepare_operation(operation, cx)?;
+        let output = match operation {
+            Operation::Delete { key } => self.map.get(key).is_some(),
+            Operation::Revoke { keys } => keys.iter().any(|key| self.map.get(key).is_some()),
+            _ => writes.is_some(),
+        };
+        if let Some(writes) = writes
+            && let Some(confirmation) = self.commit_with(writes, options, cx)?
+        {
+            return Ok((output, Some(Replication::Event(confirmation))));
         }
-        let result = self.execute(operation, cx);
-        let confirmation = self.emitter.finish_confirming();
         let write_id = |key: &str| Some((key.to_owned(), self.map.entry(key)?.version));
-        let writes = operation.keys().into_iter().filter_map(write_id).collect();
-        Ok((result?, Replication { writes, confirmation }))
+        let by_key = || Replication::Entries(operation.keys().into_iter().filter_map(write_id).collect());
+        Ok((output, options.is_everywhere.then(by_key)))
     }
 
-    /// Runs an operation. With `is_forced`, all of its writes wait for their fsync.
-    pub(super) fn forcing_fsync<T>(&mut self, is_forced: bool, operation: impl FnOnce(&mut Kv) -> T) -> T {
-        self.fsync.is_forced = is_forced;
-        let output = operation(self);
-        self.fsync.is_forced = false;
-        output
+    /// Builds the writes of an operation. Returns `None` if its condition does not hold.
+    fn prepare_operation(
+        &self,
+        operation: &Operation,
+        cx: &Context<Kv>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
+        match operation {
+            Operation::Put { values, ttl } => self.prepare_batch(*ttl, values.clone(), cx).map(Some),
+            Operation::Create { key, value, ttl } => self.prepare_create(key, value.clone(), *ttl, cx),
+            Operation::Update { key, value, ttl } => self.prepare_update(key, value.clone(), *ttl, cx),
+            Operation::Delete { key } => self.prepare_delete(key, cx),
+            Operation::Revoke { keys } => self.prepare_revoke(keys, cx).map(Some),
+            Operation::Touch { key, ttl } => Ok(self.prepare_touch(key, *ttl, cx)),
+            Operation::RenewIfDue { key, ttl } => Ok(self.prepare_due_renewal(key, *ttl, cx)),
+        }
     }
 
     /// Performs the write of a remote client, after those that are already queued.
@@ -68,12 +71,12 @@ impl Kv {
     /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.
     fn execute_queued(&mut self, cx: &mut Context<Self>) {
         while let Some((operation, reply)) = self.remote_writes.pop_front() {
-            match reply.in_span(|| self.execute(&operation, cx)) {
+            match reply.in_span(|| self.execute(&operation, WriteOptions::default(), cx)) {
                 Err(KvError::Emit(EmitError::Full(_))) => {
                     self.remote_writes.push_front((operation, reply));
                     return self.await_capacity(cx);
                 }
-                Ok(had_value) => reply.send(had_value),
+                Ok((had_value, _)) => reply.send(had_value),
                 Err(error) => reply.fail(error),
             }
         }

@@ -9,8 +9,6 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct FsyncRule {
     pub(super) deferred_prefixes: BTreeSet<String>,
-    /// Whether the running operation has asked for an fsync regardless.
-    pub(super) is_forced: bool,
 }
 
 impl FsyncRule {
@@ -18,7 +16,6 @@ impl FsyncRule {
     /// that are not derived from an earlier entry.
     pub(super) fn defers(&self, writes: &[Write]) -> bool {
         let is_listed = |key: &str| self.deferred_prefixes.iter().any(|prefix| key.starts_with(prefix));
-        !self.is_forced
-            && writes.iter().all(|write| write.entry.version.is_derived() && is_listed(&write.key))
+        writes.iter().all(|write| write.entry.version.is_derived() && is_listed(&write.key))
     }
 }

@@ -12,7 +12,7 @@
 //! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
-//! | [`node`] | the state of a node, and its puts and deletes |
+//! | [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
 //! | [`transfer`] | taking, restoring and merging snapshots |
@@ -20,6 +20,7 @@
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
 pub(crate) mod backup;
+mod commit;
 mod conditional;
 pub(crate) mod config;
 mod confirm;

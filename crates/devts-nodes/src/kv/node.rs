@@ -1,22 +1,18 @@
-//! The state of a `Kv` node, and how it writes: it emits an event, and applies the write to its own map.
+//! The state of a `Kv` node, its puts and deletes, and how it applies a write to its own map.
 
 use super::config::KvConfig;
 use super::digest::Publications;
 use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
-use super::event::{NamedWritten, Written};
-use super::everywhere::Emitter;
 use super::fsync::FsyncRule;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
-use super::name::map_name;
 use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
 use super::version::Version;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
-use devts::errors::EmitError;
 use devts::handlers::Reply;
 use devts::toolkit::SharedState;
 use devts::{Context, Feed};
@@ -115,7 +111,6 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) digests: Publications<KvInfo>,
-    pub(super) emitter: Emitter,
     pub(super) fsync: FsyncRule,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
@@ -160,7 +155,6 @@ impl Kv {
             retention: RetentionState::default(),
             boot: 0,
             digests: Publications::new(),
-            emitter: Emitter::default(),
             fsync: FsyncRule::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
@@ -196,12 +190,18 @@ impl Kv {
     /// The same as [`Kv::put`].
     pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
         let had_value = self.map.get(key).is_some();
+        self.commit_if_any(self.prepare_delete(key, cx)?, cx)?;
+        Ok(had_value)
+    }
+
+    pub(super) fn prepare_delete(
+        &self,
+        key: &str,
+        cx: &Context<Self>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
         // Write a tombstone even if the key has no value, because an older put may still be in flight. An
         // oversized key cannot have a value anywhere.
-        if key.len() <= KEY_MAX {
-            self.write([(key.to_owned(), None)], cx)?;
-        }
-        Ok(had_value)
+        (key.len() <= KEY_MAX).then(|| self.prepare_batch(None, vec![(key.to_owned(), None)], cx)).transpose()
     }
 
     /// Sets several keys atomically, in one event. A value of `None` deletes the key.
@@ -214,17 +214,17 @@ impl Kv {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_with_ttl(None, values, cx)
+        self.commit(self.prepare_batch(None, values.into_iter().collect(), cx)?, cx)
     }
 
-    /// Like [`Kv::write`], with an optional TTL for the values.
-    pub(super) fn write_with_ttl(
-        &mut self,
+    /// Builds puts and deletes, with an optional TTL for the values.
+    pub(super) fn prepare_batch(
+        &self,
         ttl: Option<Duration>,
-        values: impl IntoIterator<Item = (String, Option<Bytes>)>,
-        cx: &mut Context<Self>,
-    ) -> Result<(), KvError> {
-        let mut writes = self.prepare(ttl, values.into_iter().collect(), cx)?;
+        values: Vec<(String, Option<Bytes>)>,
+        cx: &Context<Self>,
+    ) -> Result<Vec<Write>, WriteError> {
+        let mut writes = self.prepare(ttl, values, cx)?;
         for Write { key, entry } in writes.iter_mut().filter(|write| write.entry.value.is_none()) {
             // A repeated delete must not shorten the retention of the first one.
             let inherited = |previous: &Entry| match previous.value {
@@ -235,7 +235,7 @@ impl Kv {
                 entry.set_retention(retention);
             }
         }
-        self.emit_and_apply(writes, cx)
+        Ok(writes)
     }
 
     /// Builds original writes with one timestamp.
@@ -251,34 +251,6 @@ impl Kv {
         }
         let version = Version { stamp, node: cx.id().get(), boot: self.boot };
         self.map.prepare_with_ttl(ttl, version, values)
-    }
-
-    /// Emits the writes, then applies them locally. With this order, a failed emit leaves the map unchanged.
-    pub(super) fn emit_and_apply(
-        &mut self,
-        writes: Vec<Write>,
-        cx: &mut Context<Self>,
-    ) -> Result<(), KvError> {
-        match self.fsync.defers(&writes) {
-            true => cx.without_fsync(|cx| self.emit(writes.clone(), cx))?,
-            false => self.emit(writes.clone(), cx)?,
-        }
-        let may_evict = |write: &&Write| write.entry.value.is_some() && self.map.has_quota_for(&write.key);
-        let under_quota: Vec<String> =
-            writes.iter().filter(may_evict).map(|write| write.key.clone()).collect();
-        writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));
-        under_quota.iter().for_each(|key| self.evict_for(key, cx));
-        Ok(())
-    }
-
-    fn emit(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), EmitError<Written>> {
-        match map_name(cx).map(str::to_owned) {
-            None => self.emitter.emit(Written { writes }, cx),
-            Some(map) => self
-                .emitter
-                .emit(NamedWritten { map, writes }, cx)
-                .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes })),
-        }
     }
 
     /// Sets whether the writes to the keys with a prefix are confirmed before their fsync, which makes them

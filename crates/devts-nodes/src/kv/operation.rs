@@ -23,6 +23,15 @@ pub(crate) enum Operation {
     RenewIfDue { key: String, ttl: Duration },
 }
 
+/// What the caller of an [`Operation`] waits for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct WriteOptions {
+    /// Whether every replica must confirm the write.
+    pub(super) is_everywhere: bool,
+    /// Whether the write waits for its fsync, even if that is deferred for its prefix.
+    pub(super) forces_fsync: bool,
+}
+
 impl From<PutRequest> for Operation {
     fn from(PutRequest { key, value }: PutRequest) -> Operation {
         match value {

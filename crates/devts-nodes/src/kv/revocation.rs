@@ -4,6 +4,7 @@ use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::map::Write;
 use super::node::Kv;
+use crate::limits::WriteError;
 use devts::Context;
 use std::time::Duration;
 
@@ -13,22 +14,24 @@ const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Kv {
     /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
-    pub(super) fn revoke(&mut self, keys: &[String], cx: &mut Context<Self>) -> Result<bool, KvError> {
-        let previous = || keys.iter().filter_map(|key| self.map.entry(key));
-        let had_value = previous().any(|entry| entry.value.is_some());
+    pub(super) fn prepare_revoke(
+        &self,
+        keys: &[String],
+        cx: &Context<Self>,
+    ) -> Result<Vec<Write>, WriteError> {
+        let previous = keys.iter().filter_map(|key| self.map.entry(key));
         // An expired value may have been renewed on another node. Only the tombstone of a key that never had
         // a value here is no evidence of a credential.
         let needed = |entry: &Entry| match entry.is_delete() {
             true => entry.retention(),
             false => Some(entry.lifetime().unwrap_or_default()),
         };
-        let retention = previous().filter_map(needed).max();
+        let retention = previous.filter_map(needed).max();
         let mut writes = self.prepare(None, keys.iter().map(|key| (key.clone(), None)).collect(), cx)?;
         if let Some(retention) = retention {
             writes.iter_mut().for_each(|write| write.entry.set_retention(retention.max(MIN_RETENTION)));
         }
-        self.emit_and_apply(writes, cx)?;
-        Ok(had_value)
+        Ok(writes)
     }
 
     /// Moves a value and its remaining TTL to another key, from within a turn. Returns `false`, and writes
@@ -61,7 +64,7 @@ impl Kv {
         let mut tombstone = entry.expiry_tombstone();
         tombstone.set_retention(UNTIL_RECEIVED);
         let moved = Write { key: to.to_owned(), entry: entry.renewed(remaining, cx.wall()) };
-        self.emit_and_apply(vec![Write { key: from.to_owned(), entry: tombstone }, moved], cx)?;
+        self.commit(vec![Write { key: from.to_owned(), entry: tombstone }, moved], cx)?;
         Ok(true)
     }
 }

@@ -4,8 +4,8 @@
 use super::error::KvError;
 use super::event::Written;
 use super::node::Kv;
-use super::operation::Operation;
-use devts::{Context, NodeHandle};
+use super::operation::{Operation, WriteOptions};
+use devts::NodeHandle;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,16 +31,10 @@ use std::time::Duration;
 pub struct Writing<'a, T = ()> {
     node: &'a NodeHandle<Kv>,
     operation: Arc<Operation>,
-    options: Options,
+    options: WriteOptions,
     output: fn(bool) -> T,
     /// Set at the first poll.
     running: Option<Running<'a>>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Options {
-    is_everywhere: bool,
-    forces_fsync: bool,
 }
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + 'a>>;
@@ -51,7 +45,13 @@ impl<'a, T> Writing<'a, T> {
         operation: Operation,
         output: fn(bool) -> T,
     ) -> Writing<'a, T> {
-        Writing { node, operation: Arc::new(operation), options: Options::default(), output, running: None }
+        Writing {
+            node,
+            operation: Arc::new(operation),
+            options: WriteOptions::default(),
+            output,
+            running: None,
+        }
     }
 
     /// Makes the write wait until every current replica of the map has applied it. A read on any of them then
@@ -142,18 +142,14 @@ impl<T> fmt::Debug for Writing<'_, T> {
     }
 }
 
-async fn write(node: &NodeHandle<Kv>, operation: Arc<Operation>, options: Options) -> Result<bool, KvError> {
+async fn write(
+    node: &NodeHandle<Kv>,
+    operation: Arc<Operation>,
+    options: WriteOptions,
+) -> Result<bool, KvError> {
     loop {
         let operation = operation.clone();
-        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            kv.forcing_fsync(options.forces_fsync, |kv| match options.is_everywhere {
-                true => {
-                    kv.execute_everywhere(&operation, cx).map(|(had_value, wait)| (had_value, Some(wait)))
-                }
-                false => kv.execute(&operation, cx).map(|had_value| (had_value, None)),
-            })
-        };
-        match node.with(turn).await? {
+        match node.with(move |kv, cx| kv.execute(&operation, options, cx)).await? {
             Ok((had_value, None)) => return Ok(had_value),
             Ok((had_value, Some(replication))) => {
                 let unconfirmed = replication.wait(node).await;

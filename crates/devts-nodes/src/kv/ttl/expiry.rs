@@ -41,7 +41,7 @@ impl Kv {
         ttl: Duration,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_with_ttl(Some(ttl), [(key.into(), Some(value.into()))], cx)
+        self.commit(self.prepare_batch(Some(ttl), vec![(key.into(), Some(value.into()))], cx)?, cx)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
@@ -53,29 +53,29 @@ impl Kv {
     ///
     /// The same as [`Kv::put`].
     pub fn touch(&mut self, key: &str, ttl: Duration, cx: &mut Context<Self>) -> Result<bool, KvError> {
-        let Some(entry) = self.store().entry(key).filter(|entry| entry.value.is_some()) else {
-            return Ok(false);
-        };
-        let entry = entry.renewed(ttl, cx.wall());
-        self.emit_and_apply(vec![Write { key: key.to_owned(), entry }], cx)?;
-        Ok(true)
+        self.commit_if_any(self.prepare_touch(key, ttl, cx), cx)
     }
 
-    /// Touches a key if sliding expiry calls for it, and returns whether it did.
+    pub(crate) fn prepare_touch(&self, key: &str, ttl: Duration, cx: &Context<Self>) -> Option<Vec<Write>> {
+        let entry = self.map.entry(key).filter(|entry| entry.value.is_some())?;
+        Some(vec![Write { key: key.to_owned(), entry: entry.renewed(ttl, cx.wall()) }])
+    }
+
+    /// Builds a renewal of a key if sliding expiry calls for it.
     ///
     /// The caller has checked this outside of the turn. Checking again keeps the concurrent readers of a key
     /// from all renewing it.
-    pub(crate) fn renew_if_due(
-        &mut self,
+    pub(crate) fn prepare_due_renewal(
+        &self,
         key: &str,
         ttl: Duration,
-        cx: &mut Context<Self>,
-    ) -> Result<bool, KvError> {
+        cx: &Context<Self>,
+    ) -> Option<Vec<Write>> {
         let remaining = self.remaining_ttl(key, cx).unwrap_or(Duration::MAX);
         if remaining.is_zero() || Renewal::choose(remaining, ttl) == Renewal::Skip {
-            return Ok(false);
+            return None;
         }
-        self.touch(key, ttl, cx)
+        self.prepare_touch(key, ttl, cx)
     }
 
     /// Returns how long a key has left until it expires, or `None` if it has no value or no TTL.
@@ -157,7 +157,7 @@ impl Kv {
         let may_have_more = expired.len() == KEYS_PER_TURN;
         for key in expired {
             if let Some(entry) = self.map.entry(&key).map(Entry::expiry_tombstone)
-                && self.emit_and_apply(vec![Write { key: key.to_string(), entry }], cx).is_err()
+                && self.commit(vec![Write { key: key.to_string(), entry }], cx).is_err()
             {
                 return;
             }
