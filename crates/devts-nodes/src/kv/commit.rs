@@ -35,7 +35,7 @@ impl Kv {
         options: WriteOptions,
         cx: &mut Context<Self>,
     ) -> Result<Option<Confirmation>, KvError> {
-        let confirmation = match !options.forces_fsync && self.fsync.defers(&writes) {
+        let confirmation = match !options.forces_fsync && self.map.defers_fsync(&writes) {
             true => cx.without_fsync(|cx| emit_writes(writes.clone(), options, cx))?,
             false => emit_writes(writes.clone(), options, cx)?,
         };

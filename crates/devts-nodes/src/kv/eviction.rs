@@ -23,9 +23,9 @@ impl Kv {
     /// exceeds the quota succeeds, and evicts other keys of the quota on all nodes. Watchers see an eviction
     /// as a delete. If several prefixes match a key, the longest one applies.
     ///
-    /// A quota is not replicated or stored, so set it on every node after it has started. If the map already
-    /// has thousands of keys with the prefix, they are counted in the background, which takes a second or two
-    /// per million.
+    /// A quota is not replicated or stored, so set it on every node, before or after it joins. If the map
+    /// already has thousands of keys with the prefix, they are counted in the background, which takes a
+    /// second or two per million.
     ///
     /// # Examples
     ///

@@ -135,7 +135,7 @@ impl Node for Kv {
 
 impl Kv {
     fn receive(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) {
-        match self.fsync.defers(&writes) {
+        match self.map.defers_fsync(&writes) {
             true => cx.without_fsync(|cx| self.apply_remote(writes, cx)),
             false => self.apply_remote(writes, cx),
         }

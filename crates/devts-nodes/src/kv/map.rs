@@ -3,6 +3,7 @@
 
 mod chunks;
 pub(crate) mod deadlines;
+mod policy;
 mod positions;
 pub(crate) mod quota;
 pub(crate) mod rows;
@@ -17,7 +18,8 @@ use crate::clock::Stamp;
 use crate::hash::{hash_bytes, hash_words};
 use crate::limits::{Limits, WriteError, check_lengths};
 use bytes::Bytes;
-use quota::Quotas;
+use policy::Policies;
+use quota::Index;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +110,7 @@ impl Snapshot {
 pub struct KvMap {
     table: Table,
     tombstones: Tombstones,
-    quotas: Quotas,
+    policies: Policies,
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
     pub(crate) newest_evicted: Option<Stamp>,
@@ -261,7 +263,7 @@ impl KvMap {
             let len = |value: &Bytes| key.len() + value.len();
             let before = self.get(key).map(len);
             let after = value.map(len);
-            if let Some(limits) = self.quotas.limits_for(key) {
+            if let Some(limits) = self.policies.quota_for(key).map(Index::limits) {
                 // A quota makes space by eviction, unless the value alone exceeds it.
                 if let Some(bytes) = after.filter(|bytes| *bytes > limits.bytes) {
                     let would_be = Limits { entries: 1, bytes };
@@ -377,7 +379,7 @@ impl KvMap {
     /// Adds a new key, and updates the totals.
     fn insert(&mut self, key: Arc<str>, mut slot: Slot) {
         let is_tombstone = slot.entry().value.is_none();
-        slot.quota_place = self.quotas.insert(&key, slot.entry());
+        slot.quota_place = self.policies.index_write(&key, slot.entry());
         self.add_to_totals(&key, slot.entry());
         self.table.push(key, slot);
         if is_tombstone {
@@ -389,8 +391,8 @@ impl KvMap {
     fn replace(&mut self, key: &str, position: usize, mut slot: Slot) {
         let is_tombstone = slot.entry().value.is_none();
         let previous = &self.table.rows()[position];
-        self.quotas.remove(previous);
-        slot.quota_place = self.quotas.insert(&previous.0, slot.entry());
+        self.policies.unindex_row(previous);
+        slot.quota_place = self.policies.index_write(&previous.0, slot.entry());
         self.add_to_totals(key, slot.entry());
         let replaced = self.table.replace(position, slot);
         self.remove_from_totals(key, replaced.entry());
@@ -401,7 +403,7 @@ impl KvMap {
 
     fn remove(&mut self, key: &str) -> Option<Entry> {
         let row = self.table.remove(key)?;
-        self.quotas.remove(&row);
+        self.policies.unindex_row(&row);
         let entry = row.1.into_entry();
         self.remove_from_totals(key, &entry);
         Some(entry)

@@ -9,7 +9,7 @@
 //! | modules | contents |
 //! |---|---|
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
-//! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
+//! | [`map`], [`snapshot`] | the CRDT as plain data, its policies by prefix, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
@@ -32,7 +32,6 @@ pub(crate) mod event;
 mod everywhere;
 mod eviction;
 mod execute;
-mod fsync;
 pub(crate) mod handle;
 mod handlers;
 pub(crate) mod map;

@@ -4,7 +4,6 @@ use super::config::KvConfig;
 use super::digest::Publications;
 use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
-use super::fsync::FsyncRule;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
 use super::notice::{Notice, Notifier};
@@ -111,7 +110,6 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) digests: Publications<KvInfo>,
-    pub(super) fsync: FsyncRule,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
     pub(super) remote_writes: VecDeque<(Operation, Reply<bool>)>,
@@ -155,7 +153,6 @@ impl Kv {
             retention: RetentionState::default(),
             boot: 0,
             digests: Publications::new(),
-            fsync: FsyncRule::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
         }
@@ -263,7 +260,7 @@ impl Kv {
     ///
     /// A read or a watcher can see such a write before it is confirmed, while a crash could still undo it.
     ///
-    /// The setting is not replicated or stored, so set it on every node after it has started.
+    /// The setting is not replicated or stored, so set it on every node, before or after it joins.
     ///
     /// # Examples
     ///
@@ -275,11 +272,7 @@ impl Kv {
     /// # Ok(()) }
     /// ```
     pub fn set_deferred_fsync(&mut self, prefix: &str, is_deferred: bool) {
-        if is_deferred {
-            self.fsync.deferred_prefixes.insert(prefix.to_owned());
-        } else {
-            self.fsync.deferred_prefixes.remove(prefix);
-        }
+        self.map.set_deferred_fsync(prefix, is_deferred);
     }
 
     /// Streams all later changes of keys that start with `prefix`.

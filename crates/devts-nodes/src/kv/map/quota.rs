@@ -4,6 +4,7 @@
 //! indexed in steps. Until the last step, the quota counts too few keys and evicts too few.
 
 use super::KvMap;
+use super::policy::Policies;
 use super::rows::KEYS_PER_STEP;
 use super::table::Row;
 use crate::kv::entry::Entry;
@@ -85,7 +86,7 @@ struct Group {
 
 /// A quota, with the keys that count against it.
 #[derive(Clone, Debug)]
-struct Index {
+pub(super) struct Index {
     quota: Quota,
     groups: BTreeMap<EvictionClass, Group>,
     /// Counts the writes. Unlike their timestamps, this does not depend on the clocks of other nodes.
@@ -99,6 +100,14 @@ impl Index {
     fn new(quota: Quota) -> Index {
         let used = Limits { entries: 0, bytes: 0 };
         Index { quota, groups: BTreeMap::new(), arrivals: FIRST_ARRIVAL, used, next_step: None }
+    }
+
+    pub(super) fn covers(&self, key: &str) -> bool {
+        key.starts_with(&self.quota.prefix)
+    }
+
+    pub(super) fn limits(&self) -> &Limits {
+        &self.quota.limits
     }
 
     fn restart(&mut self) {
@@ -145,52 +154,30 @@ impl Index {
     }
 }
 
-/// The quotas of a map. They are local to a node, so all of them compare as equal.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Quotas(Vec<Index>);
-
-impl PartialEq for Quotas {
-    fn eq(&self, _: &Quotas) -> bool {
-        true
-    }
-}
-
-impl Eq for Quotas {}
-
-impl Quotas {
-    /// Returns the position of the quota that a key counts against. The longest prefix is first.
-    fn find(&self, key: &str) -> Option<usize> {
-        self.0.iter().position(|index| key.starts_with(&index.quota.prefix))
-    }
-
-    pub(super) fn limits_for(&self, key: &str) -> Option<&Limits> {
-        Some(&self.0[self.find(key)?].quota.limits)
-    }
-
+impl Policies {
     /// Indexes a write that has just arrived, if it is a value with a quota.
-    pub(super) fn insert(&mut self, key: &Arc<str>, entry: &Entry) -> Option<QuotaPlace> {
+    pub(super) fn index_write(&mut self, key: &Arc<str>, entry: &Entry) -> Option<QuotaPlace> {
         let index = self.index_for(key, entry)?;
         index.arrivals += 1;
         Some(index.insert(key, entry, index.arrivals))
     }
 
     /// Indexes an existing row by the time of its write.
-    fn reinsert(&mut self, row: &Row) -> Option<QuotaPlace> {
-        self.remove(row);
+    fn reindex_row(&mut self, row: &Row) -> Option<QuotaPlace> {
+        self.unindex_row(row);
         let (key, slot) = row;
         let written_at = slot.entry().ttl_start().as_micros().min(FIRST_ARRIVAL.into());
         Some(self.index_for(key, slot.entry())?.insert(key, slot.entry(), written_at as u64))
     }
 
     fn index_for(&mut self, key: &str, entry: &Entry) -> Option<&mut Index> {
-        let found = self.find(key).filter(|_| entry.value.is_some())?;
-        Some(&mut self.0[found])
+        self.quotas_mut().find(|index| index.covers(key)).filter(|_| entry.value.is_some())
     }
 
-    pub(super) fn remove(&mut self, (key, slot): &Row) {
+    pub(super) fn unindex_row(&mut self, (key, slot): &Row) {
         if let Some(place) = slot.quota_place {
             let prefix = &key[..usize::from(place.prefix_len)];
-            let index = self.0.iter_mut().find(|index| index.quota.prefix == prefix);
+            let index = self.quotas_mut().find(|index| index.quota.prefix == prefix);
             index.expect("quotas are never removed").remove(key, slot.entry(), place);
         }
     }
@@ -206,14 +193,14 @@ pub(crate) struct Victim {
 impl KvMap {
     /// Returns the usage of the [`Quota`] with this prefix, or `None` if this node has no such quota.
     pub fn quota_usage(&self, prefix: &str) -> Option<QuotaUsage> {
-        let index = self.quotas.0.iter().find(|index| index.quota.prefix == prefix)?;
+        let index = self.policies.quotas().find(|index| index.quota.prefix == prefix)?;
         Some(QuotaUsage { used: index.used.clone(), limits: index.quota.limits.clone() })
     }
 
     /// Returns the keys and bytes that count against the limits of the map, because no quota covers them.
     pub(crate) fn usage(&self) -> Limits {
         let total = Limits { entries: self.live_keys(), bytes: self.bytes };
-        self.quotas.0.iter().fold(total, |rest, index| Limits {
+        self.policies.quotas().fold(total, |rest, index| Limits {
             entries: rest.entries - index.used.entries,
             bytes: rest.bytes - index.used.bytes,
         })
@@ -221,51 +208,47 @@ impl KvMap {
 
     /// Adds or replaces a quota, and takes the first step of indexing its keys.
     pub(crate) fn set_quota(&mut self, quota: Quota) {
-        let indexes = &mut self.quotas.0;
-        let position = indexes.iter().position(|index| index.quota.prefix == quota.prefix);
-        let mut index =
-            position.map_or_else(|| Index::new(quota.clone()), |position| indexes.remove(position));
-        index.quota = quota;
-        index.restart();
-        indexes.push(index);
-        indexes.sort_by_key(|index| std::cmp::Reverse(index.quota.prefix.len()));
+        self.policies.edit(&quota.prefix, |policy| {
+            let index = policy.quota.get_or_insert_with(|| Index::new(quota.clone()));
+            index.quota = quota.clone();
+            index.restart();
+        });
         self.index_quotas();
     }
 
     /// Starts ordering the keys of all quotas by the times of their writes. A snapshot delivers them by key.
     pub(crate) fn reindex_quotas(&mut self) {
-        self.quotas.0.iter_mut().for_each(Index::restart);
+        self.policies.quotas_mut().for_each(Index::restart);
         self.index_quotas();
     }
 
     pub(crate) fn is_indexing_quotas(&self) -> bool {
-        self.quotas.0.iter().any(|index| index.next_step.is_some())
+        self.policies.quotas().any(|index| index.next_step.is_some())
     }
 
     /// Takes the next step for each quota that is being indexed.
     pub(crate) fn index_quotas(&mut self) {
-        for number in 0..self.quotas.0.len() {
-            let Index { quota, next_step, .. } = &mut self.quotas.0[number];
+        let mut positions = Vec::new();
+        for Index { quota, next_step, .. } in self.policies.quotas_mut() {
             let Some(first) = next_step.take() else { continue };
             let mut keys =
                 self.table.keys(Bound::Included(&first)).take_while(|key| key.starts_with(&quota.prefix));
-            let positions: Vec<_> =
-                keys.by_ref().take(KEYS_PER_STEP).filter_map(|key| self.table.find(key)).collect();
+            positions.extend(keys.by_ref().take(KEYS_PER_STEP).filter_map(|key| self.table.find(key)));
             *next_step = keys.next().cloned();
-            for position in positions {
-                let place = self.quotas.reinsert(&self.table.rows()[position]);
-                self.table.set_quota_place(position, place);
-            }
+        }
+        for position in positions {
+            let place = self.policies.reindex_row(&self.table.rows()[position]);
+            self.table.set_quota_place(position, place);
         }
     }
 
     pub(crate) fn has_quota_for(&self, key: &str) -> bool {
-        self.quotas.find(key).is_some()
+        self.policies.quota_for(key).is_some()
     }
 
     /// Returns the key to evict if the quota of `written` is exceeded. It is never that key or a newer one.
     pub(crate) fn victim_of(&self, written: &str) -> Option<Victim> {
-        let index = &self.quotas.0[self.quotas.find(written)?];
+        let index = self.policies.quota_for(written)?;
         let place = self.table.get(written)?.quota_place?;
         let (key, class) = index.victim(place.arrival.checked_sub(1)?)?;
         Some(Victim { key: key.to_string(), prefix: index.quota.prefix.clone(), is_in_use: class.is_in_use })
