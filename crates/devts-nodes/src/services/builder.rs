@@ -5,7 +5,10 @@ use super::{KV_DIRECTORY, STORE_DIRECTORY, Services};
 use crate::hub::node::Hub;
 use crate::kv::config::KvConfig;
 use crate::kv::node::Kv;
+use crate::limits::Limits;
 use crate::queue::Queues;
+use crate::session_policy::SessionPolicy;
+use crate::session_policy::running::record_policy;
 use crate::store::Store;
 use devts::rt::Transport;
 use devts::security::{Peer, Protection};
@@ -46,8 +49,7 @@ type FirstNodeOption = Box<dyn FnOnce(Builder<Kv>) -> Builder<Kv> + Send>;
 pub struct ServicesBuilder {
     settings: Settings,
     hub: Hub,
-    #[cfg(feature = "sessions")]
-    session_capacity: Option<crate::limits::Limits>,
+    sessions: SessionPolicy,
     first_node: Vec<FirstNodeOption>,
 }
 
@@ -60,12 +62,11 @@ impl ServicesBuilder {
         self
     }
 
-    /// Sets the maximum number and total size of the sessions. See
-    /// [`SessionStore::capacity`](crate::sessions::SessionStore::capacity).
-    #[cfg(feature = "sessions")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
-    pub fn session_capacity(mut self, limits: crate::limits::Limits) -> Self {
-        self.session_capacity = Some(limits);
+    /// Sets the maximum number and total size of the sessions. See `SessionStore::capacity`.
+    ///
+    /// An instance without the feature `sessions` replicates the sessions too, so give it the same capacity.
+    pub fn session_capacity(mut self, limits: Limits) -> Self {
+        self.sessions.capacity = Some(limits);
         self
     }
 
@@ -197,25 +198,26 @@ impl ServicesBuilder {
     ///
     /// Dropping the future leaves the nodes that have already joined running. [`Process::stop`] stops them.
     pub async fn start(self, process: &Process) -> devts::Result<Services> {
-        let ServicesBuilder { settings, hub, first_node, .. } = self;
+        let ServicesBuilder { settings, hub, sessions, first_node } = self;
         // A problem with the data directory is found before the other instances see a new member.
         let kv_directory = process.path(KV_DIRECTORY)?;
         let store = Store::in_process(process, STORE_DIRECTORY)?.machine::<Queues>();
         let store = store.with_neighbours(vec![process.data_dir()?, kv_directory.clone()]);
 
+        // Sessions arrive from the disk and from other instances while the node joins.
+        let mut kv = Kv::new(settings.kv.clone());
+        sessions.install(&mut kv, None);
+
         // The order must never change, because all instances must found a cluster with the same kind of node.
         // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
         // store is last so that it stops first: work under its leases can use the other two until it ends.
-        let kv = settings.join(process, Kv::new(settings.kv.clone())).data(kv_directory);
+        let kv = settings.join(process, kv).data(kv_directory);
         let kv = first_node.into_iter().fold(kv, |kv, option| option(kv)).await?;
+        record_policy(&kv, sessions);
         let hub = stop_on_error(&kv, settings.join(process, hub).await).await?;
         let store = stop_on_error(&hub, settings.join(process, store).await).await;
         let store = stop_on_error(&kv, store).await?;
         let services = Services::from_parts(kv.into(), hub.into(), store.into());
-        #[cfg(feature = "sessions")]
-        if let Some(limits) = self.session_capacity {
-            _ = services.sessions().capacity(limits);
-        }
         Ok(Services { settings: Arc::new(settings), ..services })
     }
 }

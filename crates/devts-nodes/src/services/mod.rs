@@ -14,6 +14,7 @@ use crate::kv::node::Kv;
 use crate::presence::Presence;
 use crate::queue::{Queue, Queues, QueuesHandle};
 use crate::rate_limit::RateLimiter;
+use crate::session_policy::running::edit_policy;
 #[cfg(feature = "sessions")]
 use crate::sessions::SessionStore;
 use crate::store::{LeaseBuilder, StoreHandle};
@@ -138,7 +139,9 @@ impl Services {
     /// # Ok(()) }
     /// ```
     pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
-        // An instance that serves no requests needs the store too, or it counts sessions against its map.
+        // A `Kv` that the caller has joined has no policy for sessions yet.
+        edit_policy(&kv, |_| {});
+        // This starts the gauges and the migration of sessions, also on an instance that serves no requests.
         #[cfg(feature = "sessions")]
         drop(SessionStore::new(kv.clone()));
         Services { handles: Arc::new(Handles { kv, hub, queues }), settings: Arc::default() }

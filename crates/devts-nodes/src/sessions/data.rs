@@ -5,6 +5,7 @@
 //! the meantime, and writing the record would then revert that change. So `load` adds a [`Baseline`] to the
 //! record, which comes back with the save.
 
+use crate::session_policy::eviction::has_no_data;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -33,7 +34,7 @@ pub(super) type Data = BTreeMap<String, Value>;
 /// The expiry date is not part of it, so that a renewal leaves the value unchanged.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct StoredSession {
-    /// See [`Head`]. It is `None` if 0.1.0 wrote the value.
+    /// See [`Head`](crate::session_policy::eviction::Head). It is `None` if 0.1.0 wrote the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<u8>,
     /// Whether the request that created the session wrote this value.
@@ -46,35 +47,6 @@ pub(super) struct StoredSession {
     /// The numbers of the endings of its user that existed when this value was written: see [`super::users`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) endings: Vec<u64>,
-}
-
-/// The first fields of a [`StoredSession`], which decide how early it is evicted.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Head {
-    /// A hash of the names in the session's data. The sessions of a crawler have other names than those of
-    /// logged-in users, and thus almost always another group.
-    pub(super) group: u8,
-    pub(super) is_new: bool,
-}
-
-impl Head {
-    /// Reads only the start of the value, because this runs in the node's turn for every write.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Head> {
-        let rest = bytes.strip_prefix(br#"{"group":"#)?;
-        let (group, rest) = rest.split_at(rest.iter().position(|byte| *byte == b',')?);
-        Some(Head {
-            group: str::from_utf8(group).ok()?.parse().ok()?,
-            is_new: rest.starts_with(br#","new":true"#),
-        })
-    }
-}
-
-/// Returns whether a stored session of any release has no data. Like [`Head::decode`], it reads only the
-/// start.
-pub(super) fn has_no_data(bytes: &[u8]) -> bool {
-    // The data is the first object inside the value.
-    let data = bytes.iter().skip(1).skip_while(|byte| **byte != b'{');
-    data.take(2).eq(b"{}")
 }
 
 /// What a request saw when it loaded its session. Every request has one, so it is not decoded unless needed.
@@ -224,6 +196,7 @@ fn check_decodable(value: &Value, levels: usize) -> std::result::Result<(), &'st
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session_policy::eviction::Head;
 
     #[test]
     fn the_encoding_of_sessions_stays_readable() {

@@ -1,11 +1,10 @@
 //! Session ids, and the keys under which their sessions are stored.
 
+use crate::session_policy::PREFIX;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 use tower_sessions_core::session::Id;
 
-/// The prefix of all sessions.
-pub(super) const PREFIX: &str = "session/";
 /// The prefix of the keys that hold a hash. `~` sorts after every character of an id, so a scan finds the
 /// keys with plain ids first.
 pub(super) const HASHED_PREFIX: &str = "session/~";

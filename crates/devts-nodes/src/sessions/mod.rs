@@ -2,9 +2,7 @@
 //!
 //! See [`SessionStore`] for an example and the guarantees.
 
-mod capacity;
 mod data;
-mod durability;
 mod expiry;
 mod keys;
 mod lookup;
@@ -13,6 +11,7 @@ mod signing;
 mod store;
 mod upgrade;
 mod upkeep;
+mod usage;
 mod users;
 
 pub use store::SessionStore;

@@ -9,6 +9,7 @@ use super::store::SessionStore;
 use super::upgrade::is_in_rollback_window;
 use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
+use crate::session_policy::running::flush_policy;
 use async_trait::async_trait;
 use devts::toolkit::warn_throttled;
 use std::sync::Arc;
@@ -222,7 +223,7 @@ impl SessionStore {
     async fn insert(&self, keys: Keys, new: &StoredSession, ttl: Duration) -> Result<bool> {
         let value = new.encode()?;
         let created = async {
-            self.shared.apply_settings(&self.kv).await?;
+            flush_policy(&self.kv).await?;
             self.kv.create(keys.hashed, value).ttl(ttl).everywhere().await
         };
         created.await.map_err(|error| backend_error("create", error))
@@ -254,7 +255,7 @@ impl SessionStore {
         }
         new.is_new = current.is_unused() && !baseline.is_some_and(Baseline::has_data);
         new.endings = self.endings_for_update(&new, current).await?;
-        self.shared.apply_settings(&self.kv).await.map_err(|error| backend_error("save", error))?;
+        flush_policy(&self.kv).await.map_err(|error| backend_error("save", error))?;
         // The session may have been deleted since it was read, here or on another instance. An update loses
         // against that delete: `kv::order` explains why.
         let update = self.kv.update(&current.found.key, new.encode()?).ttl(ttl).everywhere();

@@ -6,6 +6,7 @@ use super::upkeep::Shared;
 use super::users::{User, end_sessions};
 use crate::kv::handle::KvHandle;
 use crate::limits::Limits;
+use crate::session_policy::running::{edit_policy, flush_policy};
 use devts::rt::Runtime;
 use serde::Serialize;
 use std::fmt;
@@ -130,7 +131,7 @@ impl SessionStore {
     /// ```
     #[must_use]
     pub fn capacity(self, limits: Limits) -> SessionStore {
-        self.shared.capacity.set(limits);
+        edit_policy(&self.kv, |policy| policy.capacity = Some(limits));
         self
     }
 
@@ -140,7 +141,7 @@ impl SessionStore {
     /// The setting applies to all stores of this node. Use the same on every instance.
     #[must_use]
     pub fn always_fsync(self) -> SessionStore {
-        self.shared.durability.always_fsync();
+        edit_policy(&self.kv, |policy| policy.always_fsyncs = true);
         self
     }
 
@@ -255,7 +256,7 @@ impl SessionStore {
     async fn end(&self, user: User<'_>, kept: Option<String>) -> Result<usize> {
         let number = self.shared.unique_number(self.kv.node());
         let ended = async {
-            self.shared.apply_settings(&self.kv).await?;
+            flush_policy(&self.kv).await?;
             end_sessions(&self.kv, &user, kept, number).await
         };
         ended.await.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))

@@ -3,11 +3,12 @@
 //! The disks and backups of 0.1.0 hold plain keys. 0.1.1 creates them too during its rollback window, which
 //! follows an upgrade from 0.1.0. It always reads both keys, so new sessions get hashed keys even then.
 
-use super::keys::{HASHED_PREFIX, Keys, PREFIX};
+use super::keys::{HASHED_PREFIX, Keys};
 use crate::kv::entry::Entry;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use crate::kv::node::Kv;
+use crate::session_policy::PREFIX;
 use devts::Context;
 
 /// The key that 0.1.1 writes to announce its rollback window, and that expires with the window.

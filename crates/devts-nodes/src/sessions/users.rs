@@ -14,16 +14,16 @@
 //! | `sessions/ended/HASH/NUMBER` | the hashed key of the session that is kept, if any |
 
 use super::data::{Data, StoredSession};
-use super::keys::{Keys, PREFIX, hash};
+use super::keys::{Keys, hash};
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use crate::kv::map::KvMap;
+use crate::session_policy::{ENDING_PREFIX, PREFIX};
 use bytes::Bytes;
 use serde_json::Value;
 use std::time::Duration;
 
 const FIELD_PREFIX: &str = "sessions/field/";
-pub(super) const ENDING_PREFIX: &str = "sessions/ended/";
 /// How much longer than the longest TTL of any session an ending is kept. An instance that is cut off renews
 /// its sessions in the meantime.
 const ENDING_MARGIN: Duration = Duration::from_secs(30 * 24 * 3600);

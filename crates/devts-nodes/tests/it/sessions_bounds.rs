@@ -378,3 +378,36 @@ fn services_pass_the_capacity_on() -> Result {
         process.stop().await
     })
 }
+
+#[test]
+fn policies_of_services_hold_from_the_first_moment() {
+    logs::capture();
+    let world = World::new(1);
+    let machine = world.machine("a");
+    let capacity = Limits { entries: 2 * MAP.entries, ..MAP };
+    let start = async || {
+        let process = devts::Process::new(()).with_data("data").with_runtime(machine.clone());
+        let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
+        let services = builder.session_capacity(capacity.clone()).start(&process).await?;
+        Result::Ok((process, services.kv().clone()))
+    };
+    let ran = world.block_on(async {
+        // These writes bypass the session store, which would install the policies.
+        let (process, kv) = start().await?;
+        let fsyncs = machine.disk().counts().syncs;
+        for number in 0..=capacity.entries {
+            kv.create(format!("session/~{number}"), "{}").await?;
+        }
+        assert!(machine.disk().counts().syncs - fsyncs < capacity.entries as u64 / 2);
+        process.stop().await?;
+
+        // A node first checks its bounds while it joins, before any task can reach it.
+        let (process, kv) = start().await?;
+        let usage = kv.inspect(|map, _| map.quota_usage("session/")).await?.unwrap();
+        assert_eq!((usage.used.entries, &usage.limits), (capacity.entries, &capacity));
+        world.sleep(SECOND).await;
+        assert_eq!(logs::count("`kv_keys` is at"), 0, "the sessions were counted against the map");
+        process.stop().await
+    });
+    ran.unwrap().unwrap();
+}

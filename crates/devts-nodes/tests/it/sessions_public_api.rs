@@ -10,6 +10,10 @@ use tower_sessions_core::session::{Id, Record};
 #[path = "../../src/sessions/mod.rs"]
 mod copy;
 
+#[allow(dead_code, reason = "only `Services` installs a policy before its node joins")]
+#[path = "../../src/session_policy/mod.rs"]
+pub(crate) mod session_policy;
+
 /// The paths below `crate::kv` that the store imports.
 pub(crate) mod kv {
     pub(crate) mod error {
