@@ -125,6 +125,7 @@ pub mod presence;
 pub mod queue;
 pub mod rate_limit;
 mod services;
+mod session_policy;
 #[cfg(feature = "sessions")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
 pub mod sessions;
@@ -133,6 +134,7 @@ pub mod streams;
 pub mod topics;
 
 pub use clock::Stamp;
+pub use compat::kv::redact::redact_key;
 pub use compat::names::*;
 pub use devts::{Feed, FeedItem};
 pub use hub::error::HubError;
@@ -148,7 +150,6 @@ pub use kv::map::quota::{EvictionClass, Quota, QuotaUsage};
 pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
 pub use kv::node::{Kv, KvInfo};
 pub use kv::notice::{Notice, Refusal};
-pub use kv::redact::redact_key;
 pub use kv::remote::{RemoteChanges, RemoteKv};
 pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};

@@ -22,7 +22,7 @@ mod streams;
 
 pub use guard::{same_site, this_machine};
 
-use crate::kv::redact::HIDDEN_PREFIX;
+use crate::compat::kv::redact::HIDDEN_PREFIX;
 use crate::{KvError, KvHandle};
 use axum::Router;
 use axum::body::Bytes;

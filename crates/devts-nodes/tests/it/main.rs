@@ -88,4 +88,4 @@ mod updates;
 mod workers;
 mod write_traffic;
 
-use sessions_public_api::{kv, limits};
+use sessions_public_api::{kv, limits, session_policy};
