@@ -119,12 +119,14 @@ pub mod presence;
 pub mod queue;
 pub mod rate_limit;
 mod services;
+mod session_policy;
 #[cfg(feature = "sessions")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
 pub mod sessions;
 pub mod streams;
 pub mod topics;
 
+pub use compat::kv::redact::redact_key;
 pub use compat::names::*;
 pub use devts::{Feed, FeedItem};
 #[doc(inline)]
@@ -143,7 +145,6 @@ pub use kv::map::quota::{EvictionClass, Quota, QuotaUsage};
 pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
 pub use kv::node::{Kv, KvInfo};
 pub use kv::notice::{Notice, Refusal};
-pub use kv::redact::redact_key;
 pub use kv::remote::RemoteKv;
 pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};

@@ -11,7 +11,6 @@ use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchReque
 use super::snapshot::NodeSnapshot;
 use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
-use crate::compat::kv::confirm::ConfirmWrites;
 use crate::limits::WriteError;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
@@ -78,13 +77,6 @@ impl Node for Kv {
     }
 
     #[on]
-    fn confirm_writes(&mut self, request: ConfirmWrites, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, deferred) = cx.defer();
-        self.confirmations.add(cx.from(), request, reply, &self.map);
-        deferred
-    }
-
-    #[on]
     fn remote_put(&mut self, request: PutRequest, cx: &mut Context<Self>) -> Deferred<bool> {
         self.execute_remote(request.into(), cx)
     }
@@ -144,7 +136,7 @@ impl Node for Kv {
 
 impl Kv {
     fn receive(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) {
-        match self.fsync.defers(&writes) {
+        match self.map.defers_fsync(&writes) {
             true => cx.without_fsync(|cx| self.apply_remote(writes, cx)),
             false => self.apply_remote(writes, cx),
         }
@@ -156,11 +148,9 @@ impl Kv {
         let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        for mut write in writes {
-            self.retain_logout(&mut write);
+        for write in writes {
             self.apply(write, source);
         }
-        self.confirmations.applied(cx.from(), &self.map);
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
@@ -168,7 +158,6 @@ impl Kv {
         self.check_estimates(cx);
         self.expire_entries(cx);
         self.release_tombstones(cx);
-        self.confirmations.flush(&self.map);
         self.publish_digest(cx);
         self.set_gauges(cx);
         self.report_bounds(cx);

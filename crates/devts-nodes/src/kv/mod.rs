@@ -9,10 +9,10 @@
 //! | modules | contents |
 //! |---|---|
 //! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
-//! | [`map`], [`snapshot`] | the CRDT as plain data, and what a node passes on with it |
-//! | [`name`], [`event`], [`operation`], [`error`], [`redact`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
+//! | [`map`], [`snapshot`] | the CRDT as plain data, its policies by prefix, and what a node passes on with it |
+//! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
-//! | [`node`] | the state of a node, and its puts and deletes |
+//! | [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
 //! | [`transfer`] | taking, restoring and merging snapshots |
@@ -20,9 +20,10 @@
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
 pub(crate) mod backup;
+mod commit;
 mod conditional;
 pub(crate) mod config;
-pub(crate) mod confirm;
+mod confirm;
 pub(crate) mod context;
 mod digest;
 pub(crate) mod entry;
@@ -31,7 +32,6 @@ pub(crate) mod event;
 mod everywhere;
 mod eviction;
 mod execute;
-mod fsync;
 pub(crate) mod handle;
 mod handlers;
 pub(crate) mod map;
@@ -40,7 +40,6 @@ pub(crate) mod node;
 pub(crate) mod notice;
 mod operation;
 pub(crate) mod order;
-pub(crate) mod redact;
 pub(crate) mod remote;
 mod retention;
 mod revocation;

@@ -1,23 +1,17 @@
-//! The state of a `Kv` node, and how it writes: it emits an event, and applies the write to its own map.
+//! The state of a `Kv` node, its puts and deletes, and how it applies a write to its own map.
 
 use super::config::KvConfig;
 use super::digest::Publications;
 use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
-use super::event::{NamedWritten, Written};
-use super::everywhere::Emitter;
-use super::fsync::FsyncRule;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
-use super::name::map_name;
 use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
 use super::version::Version;
-use crate::compat::kv::pending::PendingConfirmations;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
-use devts::errors::EmitError;
 use devts::handlers::Reply;
 use devts::toolkit::SharedState;
 use devts::{Context, Feed};
@@ -30,7 +24,7 @@ use std::time::Duration;
 /// member.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
-// The last release recognises this type by the names and types of its fields, so they must not change.
+// Nodes of 0.1.1 recognise this type by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, including tombstones.
@@ -116,10 +110,6 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) digests: Publications<KvInfo>,
-    pub(super) emitter: Emitter,
-    pub(super) fsync: FsyncRule,
-    /// The confirmations that nodes of the last release wait for.
-    pub(super) confirmations: PendingConfirmations,
     /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
     /// `Config::engine.requests` bounds their number per client.
     pub(super) remote_writes: VecDeque<(Operation, Reply<bool>)>,
@@ -163,9 +153,6 @@ impl Kv {
             retention: RetentionState::default(),
             boot: 0,
             digests: Publications::new(),
-            emitter: Emitter::default(),
-            fsync: FsyncRule::default(),
-            confirmations: PendingConfirmations::default(),
             remote_writes: VecDeque::new(),
             awaits_capacity: false,
         }
@@ -200,12 +187,18 @@ impl Kv {
     /// The same as [`Kv::put`].
     pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
         let had_value = self.map.get(key).is_some();
+        self.commit_if_any(self.prepare_delete(key, cx)?, cx)?;
+        Ok(had_value)
+    }
+
+    pub(super) fn prepare_delete(
+        &self,
+        key: &str,
+        cx: &Context<Self>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
         // Write a tombstone even if the key has no value, because an older put may still be in flight. An
         // oversized key cannot have a value anywhere.
-        if key.len() <= KEY_MAX {
-            self.write([(key.to_owned(), None)], cx)?;
-        }
-        Ok(had_value)
+        (key.len() <= KEY_MAX).then(|| self.prepare_batch(None, vec![(key.to_owned(), None)], cx)).transpose()
     }
 
     /// Sets several keys atomically, in one event. A value of `None` deletes the key.
@@ -218,17 +211,17 @@ impl Kv {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_with_ttl(None, values, cx)
+        self.commit(self.prepare_batch(None, values.into_iter().collect(), cx)?, cx)
     }
 
-    /// Like [`Kv::write`], with an optional TTL for the values.
-    pub(super) fn write_with_ttl(
-        &mut self,
+    /// Builds puts and deletes, with an optional TTL for the values.
+    pub(super) fn prepare_batch(
+        &self,
         ttl: Option<Duration>,
-        values: impl IntoIterator<Item = (String, Option<Bytes>)>,
-        cx: &mut Context<Self>,
-    ) -> Result<(), KvError> {
-        let mut writes = self.prepare(ttl, values.into_iter().collect(), cx)?;
+        values: Vec<(String, Option<Bytes>)>,
+        cx: &Context<Self>,
+    ) -> Result<Vec<Write>, WriteError> {
+        let mut writes = self.prepare(ttl, values, cx)?;
         for Write { key, entry } in writes.iter_mut().filter(|write| write.entry.value.is_none()) {
             // A repeated delete must not shorten the retention of the first one.
             let inherited = |previous: &Entry| match previous.value {
@@ -239,7 +232,7 @@ impl Kv {
                 entry.set_retention(retention);
             }
         }
-        self.emit_and_apply(writes, cx)
+        Ok(writes)
     }
 
     /// Builds original writes with one timestamp.
@@ -257,34 +250,6 @@ impl Kv {
         self.map.prepare_with_ttl(ttl, version, values)
     }
 
-    /// Emits the writes, then applies them locally. With this order, a failed emit leaves the map unchanged.
-    pub(super) fn emit_and_apply(
-        &mut self,
-        writes: Vec<Write>,
-        cx: &mut Context<Self>,
-    ) -> Result<(), KvError> {
-        match self.fsync.defers(&writes) {
-            true => cx.without_fsync(|cx| self.emit(writes.clone(), cx))?,
-            false => self.emit(writes.clone(), cx)?,
-        }
-        let may_evict = |write: &&Write| write.entry.value.is_some() && self.map.has_quota_for(&write.key);
-        let under_quota: Vec<String> =
-            writes.iter().filter(may_evict).map(|write| write.key.clone()).collect();
-        writes.into_iter().for_each(|write| self.apply(write, DeadlineSource::Measured));
-        under_quota.iter().for_each(|key| self.evict_for(key, cx));
-        Ok(())
-    }
-
-    fn emit(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), EmitError<Written>> {
-        match map_name(cx).map(str::to_owned) {
-            None => self.emitter.emit(Written { writes }, cx),
-            Some(map) => self
-                .emitter
-                .emit(NamedWritten { map, writes }, cx)
-                .map_err(|error| error.map(|NamedWritten { writes, .. }| Written { writes })),
-        }
-    }
-
     /// Sets whether the writes to the keys with a prefix are confirmed before their fsync, which makes them
     /// faster. By default, no write is.
     ///
@@ -295,7 +260,7 @@ impl Kv {
     ///
     /// A read or a watcher can see such a write before it is confirmed, while a crash could still undo it.
     ///
-    /// The setting is not replicated or stored, so set it on every node after it has started.
+    /// The setting is not replicated or stored, so set it on every node, before or after it joins.
     ///
     /// # Examples
     ///
@@ -307,11 +272,7 @@ impl Kv {
     /// # Ok(()) }
     /// ```
     pub fn set_deferred_fsync(&mut self, prefix: &str, is_deferred: bool) {
-        if is_deferred {
-            self.fsync.deferred_prefixes.insert(prefix.to_owned());
-        } else {
-            self.fsync.deferred_prefixes.remove(prefix);
-        }
+        self.map.set_deferred_fsync(prefix, is_deferred);
     }
 
     /// Streams all later changes of keys that start with `prefix`.

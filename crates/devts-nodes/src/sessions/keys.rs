@@ -1,11 +1,10 @@
 //! Session ids, and the keys under which their sessions are stored.
 
+use crate::session_policy::PREFIX;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 use tower_sessions_core::session::Id;
 
-/// The prefix of all sessions.
-pub(super) const PREFIX: &str = "session/";
 /// The prefix of the keys that hold a hash. `~` sorts after every character of an id, so a scan finds the
 /// keys with plain ids first.
 pub(super) const HASHED_PREFIX: &str = "session/~";
@@ -18,7 +17,8 @@ const RANDOM_BYTES: usize = 13;
 #[derive(Clone)]
 pub(super) struct Keys {
     pub(super) hashed: String,
-    /// The only key that the last release knows. It contains the id, which is a credential.
+    /// The key of a session that is not [migrated](super::upgrade) yet. It contains the id, which is a
+    /// credential.
     pub(super) plain: String,
 }
 

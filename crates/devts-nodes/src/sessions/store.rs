@@ -6,6 +6,7 @@ use super::upkeep::Shared;
 use super::users::{User, end_sessions};
 use crate::kv::handle::KvHandle;
 use crate::limits::Limits;
+use crate::session_policy::running::{edit_policy, flush_policy};
 use devts::rt::Runtime;
 use serde::Serialize;
 use std::fmt;
@@ -130,7 +131,7 @@ impl SessionStore {
     /// ```
     #[must_use]
     pub fn capacity(self, limits: Limits) -> SessionStore {
-        self.shared.capacity.set(limits);
+        edit_policy(&self.kv, |policy| policy.capacity = Some(limits));
         self
     }
 
@@ -140,18 +141,14 @@ impl SessionStore {
     /// The setting applies to all stores of this node. Use the same on every instance.
     #[must_use]
     pub fn always_fsync(self) -> SessionStore {
-        self.shared.durability.always_fsync();
+        edit_policy(&self.kv, |policy| policy.always_fsyncs = true);
         self
     }
 
-    /// Sets how long after an upgrade the sessions stay readable for a release that stores plain ids.
-    /// Default: one hour.
-    ///
-    /// Afterwards, the ids are replaced by their hashes, and a rollback to that release logs all users out.
-    /// The setting applies to all stores of this node. Use the same on every instance.
+    /// Has no effect, because new sessions always get hashed keys.
+    #[doc(hidden)]
     #[must_use]
-    pub fn rollback_window(self, window: Duration) -> SessionStore {
-        self.shared.upgrade.set_window(window);
+    pub fn rollback_window(self, _window: Duration) -> SessionStore {
         self
     }
 
@@ -177,7 +174,7 @@ impl SessionStore {
 
     /// Returns the key of a session in the map, which contains a SHA-256 hash of the id and is safe to log.
     ///
-    /// During the [rollback window](SessionStore::rollback_window), the session may still be under its id.
+    /// A session that 0.1.0 or 0.1.1 has stored under its id is moved to this key in the background.
     pub fn key(id: &Id) -> String {
         Keys::of(id).hashed
     }
@@ -195,8 +192,7 @@ impl SessionStore {
     /// an instance that was cut off for longer stays valid. The map keeps a million such records, and 32 for
     /// one user. An instance that has missed all 32 can log that user out once more.
     ///
-    /// During an upgrade, the call can miss a session that an instance of release 0.1.0 writes while it is
-    /// cut off, or in a request that outlasts the call.
+    /// The call misses a session that 0.1.0 has stored, if this instance has not received it yet.
     ///
     /// To keep the user logged in on the current device, use [`end_others`](SessionStore::end_others).
     ///
@@ -260,9 +256,8 @@ impl SessionStore {
     async fn end(&self, user: User<'_>, kept: Option<String>) -> Result<usize> {
         let number = self.shared.unique_number(self.kv.node());
         let ended = async {
-            self.shared.apply_settings(&self.kv).await?;
-            let is_upgrading = self.shared.upgrade.needs_plain_ids(&self.kv).await?;
-            end_sessions(&self.kv, &user, kept, number, is_upgrading).await
+            flush_policy(&self.kv).await?;
+            end_sessions(&self.kv, &user, kept, number).await
         };
         ended.await.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))
     }
