@@ -46,9 +46,16 @@ fn now() -> Used {
 }
 
 /// Returns the total CPU time of this process.
+#[cfg(unix)]
 pub(crate) fn cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Returns zero, because CPU time is measured only on Unix.
+#[cfg(not(unix))]
+pub(crate) fn cpu() -> Duration {
+    Duration::ZERO
 }
 
 /// Returns the total and the anonymous resident memory of this process, in bytes.

@@ -64,12 +64,11 @@ fn used(process: u32) -> Option<u64> {
     Some(fields.next()?? + fields.next()?? + 1)
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::{Others, busy, used};
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn own_cpu_time_is_part_of_the_total_and_load_is_not_negative() {
         let own = std::process::id();
         assert!(busy().unwrap() + 1 >= used(own).unwrap());

@@ -70,10 +70,15 @@ impl Process {
     }
 
     /// Asks the process to stop gracefully, with SIGTERM.
-    #[cfg(feature = "redis")]
+    #[cfg(all(feature = "redis", unix))]
     pub(crate) fn terminate(&self) -> Result {
         use rustix::process::{Pid, Signal, kill_process};
         Ok(kill_process(Pid::from_child(&self.child), Signal::TERM)?)
+    }
+
+    #[cfg(all(feature = "redis", not(unix)))]
+    pub(crate) fn terminate(&self) -> Result {
+        Err(format!("cannot stop `{}` gracefully: this benchmark needs Unix signals", self.what).into())
     }
 
     /// Returns whether the process has exited, or an error if it has exited with a failure.

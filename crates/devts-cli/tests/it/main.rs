@@ -16,6 +16,6 @@ mod named_maps;
 mod queue;
 mod queue_push;
 mod restore;
-#[cfg(unix)]
 mod stream;
+#[cfg(unix)]
 mod terminal;
