@@ -7,7 +7,7 @@
 //! ```sh
 //! cargo run --release -p devts-rigs --example killed 5m
 //! cargo run --release -p devts-rigs --example killed check DIRECTORY   # checks the records again
-//! .ci/upgrade 5m   # half of the processes run the last release
+//! .ci/upgrade 5m   # half of the processes run this rig as a release has built it
 //! ```
 
 // The member processes and the checker are shared with the `chaos` example.

@@ -5,9 +5,12 @@
 //! old binary. The exit code is 0 if, after every step, all instances can write and have every acknowledged
 //! write.
 //!
+//! The old binary is this rig as a release has built it, so `--three-ports` and the lines that an instance
+//! prints must keep their meaning.
+//!
 //! ```sh
 //! cargo run -p devts-rigs --example rolling   # this version with three ports stands in for the old binary
-//! .ci/upgrade                             # the old binary is built from the last release
+//! .ci/upgrade                                 # the old binary is built from a release
 //! ```
 
 mod instance;

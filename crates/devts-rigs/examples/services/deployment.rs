@@ -14,11 +14,9 @@ use std::time::Instant;
 pub(crate) enum Version {
     Old,
     New,
-    /// The new version with a short rollback window for sessions.
-    Final,
 }
 
-/// The programs of the last release.
+/// The programs of the release that is upgraded from.
 pub(crate) struct Released {
     pub(crate) instance: Option<PathBuf>,
     pub(crate) devts: Option<PathBuf>,
@@ -88,7 +86,7 @@ impl Deployment {
         Err(Error::msg(format!("`{command}` on {name} got no response")))
     }
 
-    /// Starts `devts watch` of the last release for the events of the `Kv`, if that program was given.
+    /// Starts the released `devts watch` for the events of the `Kv`, if that program was given.
     pub(crate) fn watch(&self) -> Result<Option<Child>> {
         let Some(devts) = &self.released.devts else { return Ok(None) };
         let mut command = Command::new(devts);
@@ -124,7 +122,6 @@ impl Deployment {
             .arg(match version {
                 Version::Old => "--old",
                 Version::New => "--new",
-                Version::Final => "--final",
             })
             .env("SERVICES_NAME", &name)
             .env("SERVICES_INDEX", index.to_string())

@@ -1,13 +1,15 @@
 //! `services [OLD_BINARY [OLD_DEVTS]]`: a rolling upgrade of three instances of `Services`, and the rollback.
 //!
 //! The instances use sessions, rate limits, presence, topics and job queues all the time. One after another
-//! they are replaced by this version, which also has a named map, and then again by the old binary. A last
-//! upgrade outlasts the rollback window of the sessions. The exit code is 0 if all [`checks`] pass after
-//! every step.
+//! they are replaced by this version, which also has a named map, then by the old binary, and then by this
+//! version again. The exit code is 0 if all [`checks`] pass after every step.
+//!
+//! The old binary is this rig as a release has built it, so `--old` and the commands of [`program`] must keep
+//! their meaning.
 //!
 //! ```sh
 //! cargo run -p devts-rigs --example services   # this version stands in for the old binary
-//! .ci/upgrade                                  # the old binary and `devts` are built from the last release
+//! .ci/upgrade                                  # the old binary and `devts` are built from a release
 //! ```
 
 mod checks;
@@ -21,17 +23,12 @@ use devts_examples::say;
 use devts_nodes::Services;
 use program::{INSTANCES, INTERVAL};
 use std::path::PathBuf;
-use std::time::Duration;
 
 fn main() -> Result {
     let mut arguments = std::env::args().skip(1);
     match arguments.next().as_deref() {
-        Some("--old") => program::main(),
+        Some("--old") => program::run(async |_, _| Ok(())),
         Some("--new") => program::run(write_to_named_map),
-        Some("--final") => program::run(async |process, services| {
-            _ = services.sessions().rollback_window(Duration::from_secs(10));
-            write_to_named_map(process, services).await
-        }),
         instance => upgrade_and_roll_back(Released {
             instance: instance.map(PathBuf::from),
             devts: arguments.next().map(PathBuf::from),
@@ -61,15 +58,13 @@ fn upgrade_and_roll_back(released: Released) -> Result {
     let mut versions = [Version::Old; INSTANCES];
     check(&mut checks, &versions)?;
 
-    for version in [Version::New, Version::Old, Version::Final] {
+    for version in [Version::New, Version::Old, Version::New] {
         for index in 0..INSTANCES {
             checks.deployment.replace(index, version)?;
             versions[index] = version;
             check(&mut checks, &versions)?;
         }
     }
-    checks.plain_session_ids_disappear()?;
-    check(&mut checks, &versions)?;
     drop(checks);
     Ok(std::fs::remove_dir_all(directory)?)
 }

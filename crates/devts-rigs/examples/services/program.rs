@@ -1,5 +1,4 @@
-//! One instance of the service. `.ci/upgrade` also builds this file on its own against the last release, so
-//! it may use only the API that both versions have.
+//! One instance of the service.
 //!
 //! It uses every part of `Services` all the time, and executes one command for each line on stdin until that
 //! closes. It prints these lines:
@@ -30,11 +29,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(250);
 const TOPIC: &str = "ticks";
 const ROOM: &str = "instances";
 
-pub(crate) fn main() -> Result {
-    run(async |_, _| Ok(()))
-}
-
-/// Runs an instance. `extend` adds the parts that the last release does not have.
+/// Runs an instance. `extend` adds the parts that only the new version of the service has.
 pub(crate) fn run(extend: impl AsyncFnOnce(&Process, &Services) -> Result) -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
     devts::block_on(async {
