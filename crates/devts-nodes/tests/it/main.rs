@@ -40,6 +40,7 @@ mod queue_smol;
 mod queue_upgrade;
 mod raft_core;
 mod reads;
+mod releases;
 mod remote_puts;
 mod restarts;
 mod service_reports;
