@@ -47,6 +47,7 @@ mod queue_gauges;
 mod queue_keys;
 mod queue_smol;
 mod reads;
+mod releases;
 mod remote_puts;
 mod restarts;
 mod service_reports;
