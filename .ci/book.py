@@ -37,8 +37,8 @@ def main() -> None:
     if sys.argv[1:2] == ["supports"]:
         return
     _, book = json.load(sys.stdin)
-    repository = re.findall(r'^repository = "(.*?)"', (ROOT / "Cargo.toml").read_text(encoding="utf-8"), re.M)[0]
-    rewrite_all(book["items"], repository)
+    address = re.search(r'^repository = "(.*?)"', (ROOT / "Cargo.toml").read_text(encoding="utf-8"), re.M)
+    rewrite_all(book["items"], address[1] if address else "")
     json.dump(book, sys.stdout)
 
 

@@ -9,7 +9,8 @@ use crate::kv::handle::KvHandle;
 use devts::Cluster;
 use devts::toolkit::extension;
 use devts::traces::untraced;
-use std::sync::{Mutex, PoisonError};
+use devts_store::internal::sync::lock;
+use std::sync::Mutex;
 
 #[derive(Default)]
 struct State {
@@ -18,7 +19,7 @@ struct State {
 }
 
 fn with_state<T>(node: &Cluster, access: impl FnOnce(&mut State) -> T) -> T {
-    access(&mut extension::<Mutex<State>>(node).lock().unwrap_or_else(PoisonError::into_inner))
+    access(&mut lock(&extension::<Mutex<State>>(node)))
 }
 
 fn is_pending(node: &Cluster) -> bool {

@@ -26,6 +26,7 @@ mod process;
 mod queue;
 mod queue_bounds;
 mod queue_keys;
+mod releases;
 mod restarts;
 mod sessions;
 mod sessions_bounds;
