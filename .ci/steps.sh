@@ -5,11 +5,21 @@ export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/optimise
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
+# Runs a command, and shows its output. The output goes through a file, because a process that a failed test
+# leaves behind would keep a pipe open for ever.
+followed() {
+  local output shell=$BASHPID
+  output=$(mktemp -p "$scratch")
+  tail --follow --lines=+1 --sleep-interval=0.1 --pid="$shell" "$output" &
+  exec >>"$output" 2>&1
+  "$@"
+}
+
 # step NAME COMMAND...
 step() {
   local started=$SECONDS outcome=ok
   printf '\n== %s (%ss)\n' "$1" "$SECONDS"
-  "${@:2}" 2>&1 | tee -a "$scratch/log" || outcome=FAILED
+  followed "${@:2}" | tee -a "$scratch/log" || outcome=FAILED
   printf '%-6s %5s s  %s\n' "$outcome" $((SECONDS - started)) "$1" >>"$scratch/steps"
 }
 
@@ -20,7 +30,7 @@ has_failed() { grep -q ^FAILED "$scratch/steps"; }
 finish() {
   printf '\n== summary (%ss)\n' "$SECONDS"
   cat "$scratch/steps"
-  grep -a '^test .* FAILED' "$scratch/log" || true
+  grep -a '^test .* FAILED\|^FAILED: ' "$scratch/log" || true
   if grep -ao 'SKIPPED.*' "$scratch/log" | sort -u && [ -n "${GITHUB_ACTIONS:-}" ]; then
     echo "::error::GitHub's runners can run every check, so a skipped check fails the job"
     exit 1
