@@ -14,7 +14,7 @@ use crate::kv::node::Kv;
 use crate::presence::Presence;
 use crate::queue::{Queue, Queues, QueuesHandle};
 use crate::rate_limit::RateLimiter;
-use crate::session_policy::running::edit_policy;
+use crate::session_policy::running::ensure_policy;
 #[cfg(feature = "sessions")]
 use crate::sessions::SessionStore;
 use crate::topics::Subscription;
@@ -140,7 +140,7 @@ impl Services {
     /// ```
     pub fn from_parts(kv: KvHandle, hub: HubHandle, queues: QueuesHandle) -> Services {
         // A `Kv` that the caller has joined has no policy for sessions yet.
-        edit_policy(&kv, |_| {});
+        ensure_policy(&kv);
         // This starts the gauges and the migration of sessions, also on an instance that serves no requests.
         #[cfg(feature = "sessions")]
         drop(SessionStore::new(kv.clone()));

@@ -32,8 +32,14 @@ pub(crate) fn record_policy(node: &Cluster, policy: SessionPolicy) {
 }
 
 /// Changes the policy of a node in the background. A node without a policy starts from the default.
+#[cfg(feature = "sessions")]
 pub(crate) fn edit_policy(kv: &KvHandle, change: impl FnOnce(&mut SessionPolicy)) {
     with_state(kv.node(), |state| change(&mut state.wanted));
+    ensure_policy(kv);
+}
+
+/// Installs the policy in the background, unless the node already has it.
+pub(crate) fn ensure_policy(kv: &KvHandle) {
     if is_pending(kv.node()) {
         let handle = kv.clone();
         // The turn fails only if the node is stopping.

@@ -47,7 +47,7 @@ const GAUGES: Duration = Duration::from_secs(1);
 /// A node of a linearizable store that is replicated with Raft.
 ///
 /// Pass it to [`devts::join()`], and use it through a [`StoreHandle`](crate::StoreHandle). `M` is an
-/// optional [state machine](Machine). See the [module documentation](crate::store) for an overview.
+/// optional [state machine](Machine). See the [crate documentation](crate) for an overview.
 ///
 /// To run several stores with the same state machine in one cluster, join each under its own `.name(..)`. A
 /// store consists only of the nodes with the same name, and its directories are tied to that name.

@@ -5,7 +5,7 @@
 //! reflects every write that was acknowledged before it.
 //!
 //! After changing `replica`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test --release -p devts-store
-//! --test unit replicas_agree`.
+//! --lib replicas_agree`.
 
 use super::message::Packet;
 use super::replica::{Effect, Output, Replica};

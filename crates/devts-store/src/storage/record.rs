@@ -75,7 +75,7 @@ impl DurableState {
     }
 }
 
-/// A record of the journal. Its encoding is in `compat/store/record.rs`.
+/// A record of the journal. Its encoding is in `compat/record.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
     /// A full state, which supersedes all earlier records.

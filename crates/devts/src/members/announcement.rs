@@ -2,6 +2,8 @@
 //!
 //! An announcement travels in a `Shape` frame, as a key and a text. The engine keeps the last text of each
 //! key, sends it when it changes, and repeats it on each new link.
+//!
+//! The key `info` is not an announcement. The engine sends no `Shape` frame for it.
 
 use crate::members::status::STATUS;
 use devts_proto::engine::Engine;

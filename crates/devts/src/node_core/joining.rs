@@ -15,7 +15,7 @@ use std::sync::{Mutex, OnceLock};
 type Caller = Sender<Result<(), JoinError>>;
 
 #[derive(Debug)]
-pub(crate) struct Joining {
+pub(crate) struct JoinState {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_start_alone: bool,
     /// For each seed address, why its last dial failed.
@@ -32,14 +32,14 @@ pub(crate) struct Joining {
     pub(super) dialled_back: Mutex<Option<Caller>>,
 }
 
-impl Joining {
+impl JoinState {
     pub(crate) fn new(
         may_bootstrap: bool,
         may_start_alone: bool,
         result: Caller,
         dialled_back: Caller,
-    ) -> Joining {
-        Joining {
+    ) -> JoinState {
+        JoinState {
             may_bootstrap,
             may_start_alone,
             seed_faults: Mutex::default(),

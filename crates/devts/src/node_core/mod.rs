@@ -39,7 +39,7 @@ use crate::node_core::addresses::Addresses;
 use crate::node_core::between_steps::BetweenSteps;
 use crate::node_core::catch_up::CatchUp;
 use crate::node_core::driver_waker::DriverWaker;
-use crate::node_core::joining::Joining;
+use crate::node_core::joining::JoinState;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
 use crate::node_core::metrics::Metrics;
@@ -75,7 +75,7 @@ pub(crate) const TURN_EXTRA: usize = 1 << 20;
 pub(crate) struct Core {
     pub(crate) node: NodeId,
     pub(crate) addresses: Addresses,
-    pub(crate) joining: Joining,
+    pub(crate) joining: JoinState,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
@@ -152,7 +152,7 @@ impl Drop for OwnRequest {
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
     pub(crate) addresses: Addresses,
-    pub(crate) joining: Joining,
+    pub(crate) joining: JoinState,
     pub(crate) kind: String,
     pub(crate) origins: Origins,
     pub(crate) config: Config,

@@ -13,8 +13,6 @@ pub(crate) struct Rounds {
     pub(crate) latest: Option<Receiver<()>>,
     /// The round that is waiting to start.
     pub(crate) next: Option<NextRound>,
-    /// The members whose release has no [`AppliedQuery`]. They are not queried again.
-    pub(crate) unsupported: BTreeSet<Life>,
 }
 
 #[derive(Debug)]

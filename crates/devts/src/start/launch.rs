@@ -15,7 +15,7 @@ use crate::members::info::Published;
 use crate::message::definitions;
 use crate::node_core::addresses::Addresses;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::joining::Joining;
+use crate::node_core::joining::JoinState;
 use crate::node_core::{Core, Parts};
 use crate::secure::Protection;
 use crate::start::identity::{new_life, random};
@@ -71,7 +71,7 @@ pub(super) fn launch(
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
-        joining: Joining::new(may_bootstrap, may_start_alone, join, dialled_back),
+        joining: JoinState::new(may_bootstrap, may_start_alone, join, dialled_back),
         kind: options.kind,
         origins,
         config,

@@ -41,9 +41,6 @@ pub(super) async fn query_member(
 }
 
 async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Option<Response> {
-    if lock(&cluster.core.rounds).unsupported.contains(&member) {
-        return Some(Response::Unsupported);
-    }
     match cluster.request(member.node, query.clone()).await {
         Ok(report) => {
             // A slow concurrent handler must not hold up the other events of a round. Its caller continues
@@ -54,13 +51,7 @@ async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Optio
             (!is_single || !is_running).then_some(Response::Report(report))
         }
         Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => Some(Response::Gone),
-        Err(NoHandler { .. }) => {
-            let peers = peers(cluster);
-            let unsupported = &mut lock(&cluster.core.rounds).unsupported;
-            unsupported.retain(|known| peers.contains(known));
-            unsupported.insert(member);
-            Some(Response::Unsupported)
-        }
+        Err(NoHandler { .. }) => Some(Response::Unsupported),
         Err(Stopped) => Some(Response::Stopped),
         // A stopping member serves no more requests, and its last checkpoint can take seconds.
         Err(_) if cluster.core.picks.is_stopping(member) => Some(Response::Gone),
