@@ -148,7 +148,8 @@ impl Kv {
         let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        for write in writes {
+        for mut write in writes {
+            self.retain_old_revocation(&mut write);
             self.apply(write, source);
         }
     }

@@ -4,6 +4,7 @@ use super::entry::{Entry, UNTIL_RECEIVED};
 use super::error::KvError;
 use super::map::Write;
 use super::node::Kv;
+use crate::compat::kv::logout::revoked_ttl;
 use crate::limits::WriteError;
 use devts::Context;
 use std::time::Duration;
@@ -13,6 +14,14 @@ use std::time::Duration;
 const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Kv {
+    /// Marks a replayed revocation that 0.1.0 has stored as a plain delete. The retention affects neither the
+    /// order nor the digest.
+    pub(super) fn retain_old_revocation(&self, write: &mut Write) {
+        if let Some(ttl) = revoked_ttl(&self.map, write) {
+            write.entry.set_retention(ttl.max(MIN_RETENTION));
+        }
+    }
+
     /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
     pub(super) fn prepare_revoke(
         &self,

@@ -310,7 +310,10 @@ impl SessionStore {
         }
         // A session with a plain key may be on its way here. If 0.1.0 has issued its id, it has no checksum.
         let plain = is_in_rollback_window(&self.kv).await?.then_some(keys.plain);
-        let hashed = (has_checksum(id) || is_signed(&self.kv, *id).await?).then_some(keys.hashed);
+        let may_exist = has_checksum(id)
+            || self.shared.expects_old_ids(self.kv.node())
+            || is_signed(&self.kv, *id).await?;
+        let hashed = may_exist.then_some(keys.hashed);
         Ok(plain.into_iter().chain(hashed).collect())
     }
 

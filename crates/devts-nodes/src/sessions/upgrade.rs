@@ -21,6 +21,16 @@ pub(super) async fn is_in_rollback_window(kv: &KvHandle) -> Result<bool, KvError
     Ok(kv.get(MARKER).await?.is_some())
 }
 
+/// Returns whether the local replica has a session with a plain key.
+pub(super) async fn has_plain_keys(kv: &KvHandle) -> Result<bool, KvError> {
+    kv.inspect(|map, _| {
+        let mut entries =
+            map.entries_after(PREFIX, None).take_while(|(key, _)| !key.starts_with(HASHED_PREFIX));
+        entries.any(|(key, entry)| entry.value.is_some() && Keys::of_plain(key).is_some())
+    })
+    .await
+}
+
 /// Renames all sessions with plain keys. After an error, the next call continues.
 pub(super) async fn migrate(kv: &KvHandle) -> Result<(), KvError> {
     let mut after = None;

@@ -1,6 +1,6 @@
 //! The state that all session stores of one node share, and its background task.
 
-use super::upgrade::{is_in_rollback_window, migrate};
+use super::upgrade::{has_plain_keys, is_in_rollback_window, migrate};
 use super::usage;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
@@ -16,11 +16,15 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const MIGRATION_INTERVAL: Duration = Duration::from_secs(60);
+/// How long after a migration other replicas may have old sessions that have not arrived here.
+const OLD_IDS_PERIOD: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(super) struct Shared {
     numbers: AtomicU64,
     is_started: AtomicBool,
+    /// The end of the [`OLD_IDS_PERIOD`], in seconds of the node's monotonic clock.
+    old_ids_until: AtomicU64,
 }
 
 impl Shared {
@@ -31,6 +35,11 @@ impl Shared {
             untraced(|| kv.node().spawn(keep_up(kv.clone())));
         }
         shared
+    }
+
+    /// Returns whether an unknown id without a checksum may belong to a session of 0.1.0.
+    pub(super) fn expects_old_ids(&self, node: &Cluster) -> bool {
+        node.now().as_secs() < self.old_ids_until.load(Relaxed)
     }
 
     /// Returns a number that differs from every other one on any node. It uses no randomness, so that
@@ -69,6 +78,9 @@ async fn run_once(kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), 
     let now = kv.node().now();
     let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
     if is_due && !kv.node().is_catching_up() && !is_in_rollback_window(kv).await? {
+        if has_plain_keys(kv).await? {
+            extension::<Shared>(kv.node()).old_ids_until.store((now + OLD_IDS_PERIOD).as_secs(), Relaxed);
+        }
         migrate(kv).await?;
         *migrated = Some(now);
     }

@@ -25,6 +25,7 @@ const LAYERS: &[&str] = &[
     "kv::snapshot",
     "compat::kv::snapshot",
     "compat::kv::redact",
+    "compat::kv::logout",
     "kv",
     "session_policy",
     "sessions",

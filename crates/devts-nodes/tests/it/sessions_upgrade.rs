@@ -129,6 +129,41 @@ fn logout_during_the_window_deletes_both_keys_of_a_session_that_has_not_arrived(
     });
 }
 
+/// Instances that start directly on the data of 0.1.0 have no rollback window.
+#[test]
+fn logout_after_a_migration_holds_for_an_old_session_that_has_not_arrived() {
+    Three::run(async |three| {
+        three.old_login(Id(2)).await?;
+        three.isolate(BEHIND)?;
+        three.old_login(OLD).await?;
+        let [_, cut_off] = [EXACT, BEHIND].map(|node| three.store(node));
+        three.world.sleep(5 * SECOND).await;
+        cut_off.delete(&OLD).await?;
+        three.heal().await?;
+        three.assert_user(Id(2), Some("Ada")).await?;
+        three.assert_user(OLD, None).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn logout_by_0_1_0_outlasts_deletes_of_unknown_keys() {
+    Three::run(async |three| {
+        // A node without the value writes the same tombstone as 0.1.0 has in its journal.
+        three.isolate(AHEAD)?;
+        three.old_login(OLD).await?;
+        three.kv(AHEAD).delete(&plain_key(OLD)).await?;
+        three.heal().await?;
+        for batch in 0..101 {
+            let deletes = (0..1000).map(move |key| (format!("{batch}/{key}"), None));
+            three.kv(AHEAD).node().with(move |kv, cx| kv.write(deletes, cx)).await??;
+            three.world.sleep(SECOND / 100).await;
+        }
+        assert!(three.kv(EXACT).inspect(|map, _| map.entry(&plain_key(OLD)).is_some()).await?);
+        Ok(())
+    });
+}
+
 #[test]
 fn plain_keys_of_0_1_1_work_beside_hashed_keys_and_disappear_after_its_window() {
     Three::run(async |three| {

@@ -1,10 +1,11 @@
 //! The frozen encodings of a `Kv`, which are the same on the wire and on disk, its deprecated clock, and
-//! the redaction of keys with plain session ids.
+//! the handling of keys with plain session ids.
 //!
 //! Entries and snapshots are encoded with postcard, which has no field names and cannot skip a field. Their
 //! schemas have no fields for TTLs, renewals or updates, so these are packed into the fields that exist.
 
 pub(crate) mod clock;
+pub(crate) mod logout;
 pub(crate) mod redact;
 pub(crate) mod snapshot;
 pub(crate) mod ttl;

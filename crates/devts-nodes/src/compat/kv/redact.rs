@@ -30,7 +30,7 @@ pub fn redact_key(key: &str) -> Cow<'_, str> {
 }
 
 /// Returns the id in a key of the form in which 0.1.0 stores a session.
-fn plain_session_id(key: &str) -> Option<&str> {
+pub(super) fn plain_session_id(key: &str) -> Option<&str> {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     key.strip_prefix("session/").filter(|id| id.len() == ID_LEN && id.bytes().all(is_base64))
 }
