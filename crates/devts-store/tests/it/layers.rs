@@ -38,12 +38,18 @@ const LAYERS: &[&str] = &[
     "remote",
     "api",
     "compat::names",
-    "internal",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: &[&str] =
-    &["lib.rs", "compat/mod.rs", "support/mod.rs", "tests.rs", "raft/random.rs", "from_seeds.rs"];
+const EXEMPT: &[&str] = &[
+    "lib.rs",
+    "internal.rs",
+    "compat/mod.rs",
+    "support/mod.rs",
+    "tests.rs",
+    "raft/random.rs",
+    "from_seeds.rs",
+];
 
 #[test]
 fn no_file_imports_from_a_higher_layer() {

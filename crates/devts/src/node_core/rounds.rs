@@ -4,7 +4,7 @@
 use crate::message::applied::{AppliedQuery, AppliedReport};
 use crate::sync::oneshot::{Receiver, Sender};
 use devts_proto::Life;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 #[derive(Debug, Default)]
