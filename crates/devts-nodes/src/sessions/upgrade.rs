@@ -21,41 +21,43 @@ pub(super) async fn is_in_rollback_window(kv: &KvHandle) -> Result<bool, KvError
     Ok(kv.get(MARKER).await?.is_some())
 }
 
-/// Returns whether the local replica has a session with a plain key.
-pub(super) async fn has_plain_keys(kv: &KvHandle) -> Result<bool, KvError> {
-    kv.inspect(|map, _| {
-        let mut entries =
-            map.entries_after(PREFIX, None).take_while(|(key, _)| !key.starts_with(HASHED_PREFIX));
-        entries.any(|(key, entry)| entry.value.is_some() && Keys::of_plain(key).is_some())
-    })
-    .await
-}
-
 /// Renames all sessions with plain keys. After an error, the next call continues.
-pub(super) async fn migrate(kv: &KvHandle) -> Result<(), KvError> {
+///
+/// `on_found` is called after each page of keys that contained such a session.
+pub(super) async fn migrate(kv: &KvHandle, on_found: impl Fn()) -> Result<(), KvError> {
     let mut after = None;
     loop {
-        after = kv.node().with(move |kv, cx| migrate_page(kv, after, cx)).await??;
+        let (last, has_found) = kv.node().with(move |kv, cx| migrate_page(kv, after, cx)).await??;
+        if has_found {
+            on_found();
+        }
+        after = last;
         if after.is_none() {
             return Ok(());
         }
     }
 }
 
-/// Returns the last key that it has looked at, or `None` at the end.
-fn migrate_page(kv: &mut Kv, after: Option<String>, cx: &mut Context<Kv>) -> Result<Option<String>, KvError> {
+/// Returns the last key that it has looked at, or `None` at the end, and whether it found a session.
+fn migrate_page(
+    kv: &mut Kv,
+    after: Option<String>,
+    cx: &mut Context<Kv>,
+) -> Result<(Option<String>, bool), KvError> {
     let keys = kv.store().entries_after(PREFIX, after.as_deref()).map(|(key, _)| key);
     let mut page: Vec<String> =
         keys.take_while(|key| !key.starts_with(HASHED_PREFIX)).take(KEYS_PER_TURN).map(Into::into).collect();
+    let mut has_found = false;
     for keys in page.iter().filter_map(|key| Keys::of_plain(key)) {
         if kv.store().get(&keys.plain).is_none() {
             continue;
         }
+        has_found = true;
         if kv.store().entry(&keys.hashed).is_some_and(Entry::is_delete) {
             kv.delete(&keys.plain, cx)?;
         } else {
             kv.rename(&keys.plain, &keys.hashed, cx)?;
         }
     }
-    Ok(page.pop())
+    Ok((page.pop(), has_found))
 }

@@ -1,6 +1,6 @@
 //! The state that all session stores of one node share, and its background task.
 
-use super::upgrade::{has_plain_keys, is_in_rollback_window, migrate};
+use super::upgrade::{is_in_rollback_window, migrate};
 use super::usage;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
@@ -16,7 +16,8 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const MIGRATION_INTERVAL: Duration = Duration::from_secs(60);
-/// How long after a migration other replicas may have old sessions that have not arrived here.
+/// How long after a migration a logout writes a tombstone even for an unknown id. The ids of 0.1.0 have no
+/// checksum, so a made-up id cannot be told from a session that has not been replicated here yet.
 const OLD_IDS_PERIOD: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
@@ -78,10 +79,8 @@ async fn run_once(kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), 
     let now = kv.node().now();
     let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
     if is_due && !kv.node().is_catching_up() && !is_in_rollback_window(kv).await? {
-        if has_plain_keys(kv).await? {
-            extension::<Shared>(kv.node()).old_ids_until.store((now + OLD_IDS_PERIOD).as_secs(), Relaxed);
-        }
-        migrate(kv).await?;
+        let shared = extension::<Shared>(kv.node());
+        migrate(kv, || shared.old_ids_until.store((now + OLD_IDS_PERIOD).as_secs(), Relaxed)).await?;
         *migrated = Some(now);
     }
     Ok(())
