@@ -50,7 +50,7 @@ impl Section {
         !self.kind.as_deref().is_some_and(Section::is_map_kind)
     }
 
-    pub fn is_named_map(&self) -> bool {
+    pub(crate) fn is_named_map(&self) -> bool {
         !self.is_store() && self.kind.as_deref() != Some(KV)
     }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Together with committing the outcomes and stopping the nodes, this fits into Kubernetes' default grace
 /// period of 30 s.
-pub const DEFAULT_GRACE: Duration = Duration::from_secs(20);
+pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 /// How long a stopping node waits, beyond the grace period, for outcomes to be committed.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The settings of a job are clamped to this value, so that arithmetic on them cannot overflow.

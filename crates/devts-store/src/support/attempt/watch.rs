@@ -14,7 +14,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A poll of this length is logged, as it is for the handlers of a node.
 const BLOCKED: Duration = Duration::from_secs(1);
 /// No attempt is overdue before this, unless it is about to time out.
-pub const MIN_OVERDUE: Duration = Duration::from_secs(60);
+pub(crate) const MIN_OVERDUE: Duration = Duration::from_secs(60);
 /// An attempt is overdue when it has taken this many times as long as the longest recent one.
 const FACTOR: u32 = 10;
 /// The number of completed attempts that are remembered.
