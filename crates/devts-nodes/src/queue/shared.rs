@@ -16,7 +16,7 @@ pub(super) struct Shared {
     pub(super) is_upkeep_started: AtomicBool,
     /// The ids of the workers that run on this node.
     pub(super) workers: Mutex<BTreeSet<u64>>,
-    /// By due time and worker. A worker has at most one alarm, which rings when its sender is dropped.
+    /// Keyed by due time and worker id. A worker has at most one alarm, and dropping its sender wakes it.
     pub(super) alarms: Mutex<BTreeMap<(u64, u64), oneshot::Sender<()>>>,
     /// The capacities that were last used on this node, by queue.
     pub(super) capacities: Mutex<BTreeMap<(Content, String), Option<Capacity>>>,

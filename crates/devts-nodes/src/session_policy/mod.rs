@@ -20,7 +20,7 @@ pub(crate) const ENDING_PREFIX: &str = "sessions/ended/";
 /// The settings of the sessions on one node.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct SessionPolicy {
-    /// `None` is the limits of the map, so that all sessions fit which 0.1.0 could store.
+    /// Defaults to the limits of the map, which were the only bound on sessions in 0.1.0.
     pub(crate) capacity: Option<Limits>,
     pub(crate) always_fsyncs: bool,
 }

@@ -113,7 +113,7 @@ impl Roster {
             .map(|(life, _)| *life)
     }
 
-    /// Returns whether the roster reflects the current view, and all peers have swept.
+    /// Returns whether the roster reflects the current view, and no peer has buckets left to hand over.
     pub(super) fn is_settled(&self, cluster: &Cluster) -> bool {
         self.view == Some(cluster.view().version()) && self.unswept().next().is_none()
     }
