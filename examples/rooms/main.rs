@@ -21,6 +21,7 @@ use devts_nodes::Services;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::streams::Streams;
 use house::House;
+use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
 /// The state that all HTTP handlers share.
@@ -47,7 +48,8 @@ fn main() -> Result {
         relay::start(&house, &streams);
 
         log::info!("serving on http://{address}");
-        let routes = routes::router(App { process: process.clone(), services, streams, house });
+        let routes = routes::router(App { process: process.clone(), services, streams, house })
+            .into_make_service_with_connect_info::<SocketAddr>();
         process
             .run_until(axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal()))
             .await

@@ -8,6 +8,7 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -18,7 +19,7 @@ use tower_service::Service;
 pub async fn serve(runtime: Arc<dyn Runtime>, listener: Box<dyn Listener>, router: Router) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => runtime.spawn(Box::pin(connection(stream, router.clone()))),
+            Ok((stream, peer)) => runtime.spawn(Box::pin(connection(stream, peer, router.clone()))),
             Err(error) => {
                 // Usually the process has run out of file descriptors. Back off until some are closed.
                 log::warn!("cannot accept: {error}");
@@ -28,8 +29,12 @@ pub async fn serve(runtime: Arc<dyn Runtime>, listener: Box<dyn Listener>, route
     }
 }
 
-async fn connection(stream: Box<dyn Stream>, router: Router) {
-    let service = service_fn(move |request| router.clone().call(request));
+async fn connection(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
+    let service = service_fn(move |mut request: hyper::Request<_>| {
+        // The live page and `this_machine` recognize local clients by this address.
+        request.extensions_mut().insert(peer);
+        router.clone().call(request)
+    });
     if let Err(error) = http1::Builder::new().serve_connection(Io::new(stream), service).await {
         log::debug!("a connection ended: {error}");
     }

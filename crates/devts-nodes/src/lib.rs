@@ -115,6 +115,8 @@ mod limits;
 #[cfg(feature = "page")]
 #[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
+#[cfg(any(feature = "page", feature = "tower"))]
+mod peer_address;
 pub mod presence;
 pub mod queue;
 pub mod rate_limit;

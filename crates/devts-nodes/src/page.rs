@@ -12,18 +12,33 @@
 //! # drop(application); Ok(node.stop().await?) }) }
 //! ```
 //!
-//! Without a [token](Page::token), only browsers on the same machine can open the page. Always set a token
-//! behind a proxy, or every visitor of the proxy has access.
+//! # Access
+//!
+//! Set a [token](Page::token) in production. A page without one admits a client whose connection comes from
+//! a loopback address and shows no sign of a proxy. Every other client needs a random token, which the page
+//! logs when it refuses a visitor. If the program logs no warnings, that line goes to standard error.
+//!
+//! To recognize local clients, the page needs the peer's address. Enable the feature `axum`, and serve
+//! `router.into_make_service_with_connect_info::<SocketAddr>()`. With another server, insert the peer's
+//! `SocketAddr` into the extensions of each request.
+//!
+//! A proxy on the same machine must add a header such as `X-Forwarded-For`, unless you set a token. A proxy
+//! that passes on requests unchanged cannot be distinguished from a local client.
 
+mod access;
 mod guard;
 mod live;
+mod locality;
 mod queues;
+mod request;
 mod streams;
+mod token;
 
 pub use guard::{same_site, this_machine};
 
 use crate::compat::kv::redact::HIDDEN_PREFIX;
 use crate::{KvError, KvHandle};
+use access::Access;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path, State};
@@ -33,10 +48,10 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, put};
 use devts::{Cluster, NodeId};
-use guard::Token;
 use live::Changes;
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
+use token::Token;
 
 const HTML: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
@@ -53,7 +68,7 @@ pub struct Page {
     store: Option<KvHandle>,
     queues: Option<crate::queue::QueuesHandle>,
     streams: Option<crate::streams::Streams>,
-    token: Token,
+    token: Option<Token>,
     changes: Arc<Mutex<Changes>>,
 }
 
@@ -61,14 +76,7 @@ impl Page {
     /// Creates a page about the cluster that this node belongs to.
     pub fn new(cluster: &Cluster) -> Page {
         let changes = Arc::new(Mutex::new(Changes::new(cluster)));
-        Page {
-            cluster: cluster.clone(),
-            store: None,
-            queues: None,
-            streams: None,
-            token: Token::default(),
-            changes,
-        }
+        Page { cluster: cluster.clone(), store: None, queues: None, streams: None, token: None, changes }
     }
 
     /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them. A page shows one map,
@@ -78,13 +86,13 @@ impl Page {
         self
     }
 
-    /// Requires a token, and in return admits browsers on other machines: `http://host/cluster?token=...`.
+    /// Requires this token from every visitor: `https://host/cluster?token=...`. See [Access](self#access) for
+    /// a page without one.
     ///
-    /// The page does not encrypt the connection, so serve it behind a proxy with TLS. Always set a token
-    /// behind a proxy, because a proxy on the same machine makes all its visitors look local. An empty token
-    /// rejects every request.
+    /// The page does not encrypt the connection, so serve it behind a proxy with TLS. An empty token rejects
+    /// every request.
     pub fn token(mut self, token: impl Into<String>) -> Page {
-        self.token = Token::new(token.into());
+        self.token = Some(Token::new(&token.into()));
         self
     }
 
@@ -92,6 +100,7 @@ impl Page {
     /// `nest_service("/cluster", ..)` serves the page at `/cluster` and `/cluster/`, and `merge` serves it at
     /// `/`.
     pub fn router(self) -> Router {
+        let access = Arc::new(Access::new(&self.cluster, self.token.clone()));
         let changes = Router::new()
             .route("/page/store", put(put_value).delete(delete_value))
             .route("/page/store/{key}", put(put_value).delete(delete_value))
@@ -103,7 +112,7 @@ impl Page {
             .merge(changes)
             .merge(queues::routes())
             .merge(streams::routes())
-            .layer(from_fn_with_state(self.token.clone(), guard::authorize))
+            .layer(from_fn_with_state(access, access::authorize))
             .with_state(self)
     }
 }
@@ -177,7 +186,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Key {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Key, Response> {
-        let Some(key) = guard::parameter(&parts.uri, "key") else {
+        let Some(key) = request::parameter(&parts.uri, "key") else {
             let key = Path::from_request_parts(parts, state).await;
             return key.map(|Path(key)| Key(key)).map_err(IntoResponse::into_response);
         };

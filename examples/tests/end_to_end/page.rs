@@ -429,7 +429,9 @@ impl Instance {
     fn serve_page(&self) -> String {
         let listener = self.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
-        self.runtime.spawn(axum::serve(listener, Page::new(&self.node).router()).into_future());
+        let routes =
+            Page::new(&self.node).router().into_make_service_with_connect_info::<std::net::SocketAddr>();
+        self.runtime.spawn(axum::serve(listener, routes).into_future());
         url
     }
 }

@@ -19,6 +19,7 @@ use devts_nodes::rate_limit::TrustedProxies;
 use instance::Instance;
 use ports::{INSTANCES, Ports};
 use serde_json::Value;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, io, thread};
@@ -42,9 +43,10 @@ pub(crate) async fn run(ports: Ports) -> Result {
         (0..INSTANCES).map(|index| Instance::new(ports, index, directory.join(index.to_string())));
     let instances = Arc::new(Mutex::new(instances.collect()));
 
+    let routes = router(instances.clone()).into_make_service_with_connect_info::<SocketAddr>();
     say(format_args!("open http://{}", ports.page()));
     let result = tokio::select! {
-        served = axum::serve(listener, router(instances.clone())).into_future() => served,
+        served = axum::serve(listener, routes).into_future() => served,
         failed = supervise(&instances) => failed,
         () = stop => Ok(()),
     };

@@ -1,22 +1,17 @@
-//! Access control for the page: token authentication, and protection against cross-site request forgery
-//! (CSRF) and DNS rebinding.
+//! Middleware against cross-site request forgery (CSRF), DNS rebinding and visitors from other machines.
 //!
 //! Any web site can make a visitor's browser send a request, but the browser identifies that site in headers
 //! which scripts cannot forge.
 
-use axum::extract::{Request, State};
-use axum::http::uri::Authority;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use super::locality::{Locality, locality};
+use super::request::{header_text, host};
+use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use devts_store::internal::hash::hash_bytes;
-use std::fmt::Write;
-use std::net::IpAddr;
+use std::sync::Once;
 
-/// The name prefix of the cookie that stores the token after the first visit. A hash of the token is
-/// appended, because browsers send a host's cookies to all of its ports, and each port may serve a different
-/// page.
-const COOKIE: &str = "devts_page";
+pub(super) const LOG_TARGET: &str = "devts_nodes::page";
 
 /// Middleware that protects state-changing routes against cross-site request forgery (CSRF). Clients other
 /// than browsers are not affected.
@@ -45,23 +40,26 @@ pub async fn same_site(request: Request, next: Next) -> Response {
 
 /// Returns whether the request came from another site. `Sec-Fetch-Site` takes precedence if it is present.
 fn is_cross_site(request: &Request) -> bool {
-    let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
-    if let Some(site) = text("sec-fetch-site") {
+    if let Some(site) = header_text(request, "sec-fetch-site") {
         return !matches!(site, "same-origin" | "none");
     }
     if request.headers().contains_key("x-same-site") {
         return false;
     }
-    text("origin").is_some_and(|origin| match origin.split_once("://") {
+    header_text(request, "origin").is_some_and(|origin| match origin.split_once("://") {
         Some((_, origin)) => host(request) != Some(origin),
         None => true,
     })
 }
 
-/// Middleware that admits only requests addressed to `localhost` or a loopback address, for servers without a
-/// login. It prevents DNS rebinding, which [`same_site`] cannot detect.
+/// Middleware that admits only clients on this machine, for servers without a login.
 ///
-/// A proxy on the same machine may make requests from anywhere look local.
+/// It refuses a request that comes from an address other than loopback, or that shows a sign of a proxy. It
+/// also requires the host to be `localhost` or a loopback address. That prevents DNS rebinding, which
+/// [`same_site`] cannot detect.
+///
+/// The server must [provide the peer's address](super#access). Without it, the middleware can only check
+/// headers, which any client can forge, and logs a warning. Such a server must listen on loopback only.
 ///
 /// ```
 /// use axum::{Router, middleware::from_fn, routing::get};
@@ -71,134 +69,36 @@ fn is_cross_site(request: &Request) -> bool {
 ///     .layer(from_fn(devts_nodes::page::this_machine));
 /// ```
 pub async fn this_machine(request: Request, next: Next) -> Response {
-    // DNS rebinding only affects browsers, and browsers always send a host.
-    let names_none = request.headers().get(header::HOST).is_none() && request.uri().authority().is_none();
-    match names_none || host(&request).is_some_and(is_local_host) {
-        true => next.run(request).await,
-        false => refused(
-            "this page can only be opened as localhost: configure a token to allow access from other machines",
-        ),
+    match locality(&request) {
+        Locality::Local => {}
+        Locality::UnknownPeer => warn_of_unknown_peers(),
+        Locality::Foreign(reason) => {
+            return refused(&format!("this page can only be opened on its own machine, but {reason}"));
+        }
     }
+    next.run(request).await
 }
 
-/// Returns the host that a request is addressed to. HTTP/2 carries it in the URI instead of the `Host`
-/// header.
-fn host(request: &Request) -> Option<&str> {
-    match request.headers().get(header::HOST) {
-        Some(host) => host.to_str().ok(),
-        None => request.uri().authority().map(Authority::as_str),
-    }
+fn warn_of_unknown_peers() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        log::warn!(
+            target: LOG_TARGET,
+            "`this_machine` cannot keep out other machines, because the server does not provide the peer's \
+             address. Listen on loopback only, or enable the feature `axum` of devts-nodes and serve \
+             `router.into_make_service_with_connect_info::<SocketAddr>()`"
+        );
+    });
 }
 
-/// The token, hex-encoded so that it is valid in any header. With `None`, only local requests are admitted.
-#[derive(Clone, Default)]
-pub(super) struct Token(Option<String>);
-
-impl std::fmt::Debug for Token {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.0.is_some() { "a token" } else { "no token" })
-    }
-}
-
-impl Token {
-    pub(super) fn new(token: String) -> Token {
-        Token(Some(hex(token.as_bytes())))
-    }
-
-    /// Returns the cookie that authenticates later requests. `SameSite=Lax` keeps it working when a link on
-    /// another site leads here.
-    fn cookie(hex: &str) -> String {
-        let page = hash_bytes(hex.as_bytes());
-        format!("{COOKIE}_{page:x}={hex}; HttpOnly; SameSite=Lax; Path=/")
-    }
-
-    /// Compares the token in constant time, to avoid a timing side channel.
-    fn matches_token(&self, provided: &str) -> bool {
-        let same = |known: &String| {
-            let differences = known.bytes().zip(provided.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-            known.len() == provided.len() && differences == 0
-        };
-        !provided.is_empty() && self.0.as_ref().is_some_and(same)
-    }
-}
-
-/// Admits requests that carry the token. If no token is configured, admits only local requests.
-pub(super) async fn authorize(State(token): State<Token>, request: Request, next: Next) -> Response {
-    if token.0.is_none() {
-        return this_machine(request, next).await;
-    }
-    let provided = parameter(request.uri(), "token").map(|provided| hex(&provided));
-    if let Some(provided) = provided.filter(|provided| token.matches_token(provided)) {
-        return ([(header::SET_COOKIE, Token::cookie(&provided))], next.run(request).await).into_response();
-    }
-    let is_known = cookies(request.headers()).any(|known| token.matches_token(known));
-    match is_known {
-        true => next.run(request).await,
-        false => refused("this page needs its token: add ?token=... to the address"),
-    }
-}
-
-/// Returns the tokens in the request's cookies.
-fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.filter(|(name, _)| name.starts_with(COOKIE)).map(|(_, value)| value)
-}
-
-fn is_local_host(host: &str) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next(),
-        None => host.split(':').next(),
-    };
-    let name = name.unwrap_or("");
-    name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
-fn refused(why: &str) -> Response {
+pub(super) fn refused(why: &str) -> Response {
     (StatusCode::FORBIDDEN, format!("{why}\n")).into_response()
-}
-
-/// Hex-encodes a token. A plus sign is treated as a space, because that is what it means in a query string.
-fn hex(token: &[u8]) -> String {
-    token.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{:02x}", if *byte == b'+' { b' ' } else { *byte });
-        text
-    })
-}
-
-/// Returns the decoded value of a query parameter.
-pub(super) fn parameter(address: &Uri, name: &str) -> Option<Vec<u8>> {
-    let mut parts = address.query()?.split('&').filter_map(|part| part.split_once('='));
-    parts.find(|(known, _)| *known == name).map(|(_, value)| decoded(value))
-}
-
-/// Percent-decodes a value from a query string.
-fn decoded(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, more @ ..] = rest {
-        let hex = more.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        let byte = hex.filter(|_| *first == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        bytes.push(byte.unwrap_or(if *first == b'+' { b' ' } else { *first }));
-        rest = if byte.is_some() { &more[2..] } else { more };
-    }
-    bytes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use axum::body::Body;
-
-    #[test]
-    fn only_localhost_and_loopback_addresses_are_local() {
-        for host in ["localhost", "LOCALHOST:80", "127.0.0.1:8080", "127.1.2.3", "[::1]:1", "[::1]"] {
-            assert!(is_local_host(host), "{host}");
-        }
-        for host in ["", "localhost.example", "10.0.0.1", "[::2]:1", "127.0.0.1.example:80"] {
-            assert!(!is_local_host(host), "{host}");
-        }
-    }
 
     /// Builds a request with these headers.
     fn request(address: &str, headers: &[(&str, &str)]) -> Request {
@@ -221,20 +121,5 @@ mod tests {
         let from = |origin| is_cross_site(&request("https://a:80/", &[("origin", origin)]));
         assert!(!from("https://a:80"));
         assert!(from("https://b:80") && from("https://a") && from("null"));
-    }
-
-    #[test]
-    fn token_can_contain_any_character() {
-        let token = Token::new("a b;%ü".into());
-        assert!(token.matches_token(&hex(&decoded("a+b%3B%25%C3%BC"))));
-        assert!(!token.matches_token(&hex(b"a b")) && !token.matches_token(""));
-        assert!(!Token::default().matches_token(""));
-        assert!(!Token::new(String::new()).matches_token(""), "an empty token must reject every request");
-        let base64 = Token::new("x+/y==".into());
-        assert!(
-            ["x+/y==", "x%2B%2Fy%3D%3D"]
-                .iter()
-                .all(|provided| base64.matches_token(&hex(&decoded(provided))))
-        );
     }
 }

@@ -1,6 +1,6 @@
 //! The section about job queues: their depth, age and failures, and their dead letters.
 
-use super::{HttpError, Page, guard, unavailable};
+use super::{HttpError, Page, guard, request, unavailable};
 use crate::queue::{DeadJob, JobId, QueueStats, QueuesHandle, Selection};
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
@@ -93,7 +93,7 @@ async fn remove(
 
 /// The name is a query parameter, because browsers normalize `.` and `..` in a path.
 fn queue(address: &Uri) -> Result<String, HttpError> {
-    let name = guard::parameter(address, "queue").and_then(|name| String::from_utf8(name).ok());
+    let name = request::parameter(address, "queue").and_then(|name| String::from_utf8(name).ok());
     name.ok_or_else(|| {
         HttpError(StatusCode::BAD_REQUEST, "the parameter `queue` is missing or not UTF-8".into())
     })

@@ -35,6 +35,7 @@ mod layers;
 mod named_maps;
 mod old_names;
 mod on_disk;
+mod page_access;
 mod permissions;
 mod process;
 mod public_reports;

@@ -44,6 +44,12 @@ pub(crate) fn contain(text: &str) -> bool {
 
 /// Counts the lines that this thread has logged and that contain `text`.
 pub(crate) fn count(text: &str) -> usize {
+    lines(text).len()
+}
+
+/// Returns the lines that this thread has logged and that contain `text`.
+pub(crate) fn lines(text: &str) -> Vec<String> {
     let lines = LINES.lock().unwrap();
-    lines.iter().filter(|(thread, line)| *thread == this_thread() && line.contains(text)).count()
+    let matching = lines.iter().filter(|(thread, line)| *thread == this_thread() && line.contains(text));
+    matching.map(|(_, line)| line.clone()).collect()
 }

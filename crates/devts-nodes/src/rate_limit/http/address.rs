@@ -1,10 +1,11 @@
 //! [`ClientAddress`], and how it is found for a request.
 
 use super::proxies::TrustedProxies;
+use crate::peer_address::peer_address;
 use http::StatusCode;
 use http::request::Parts;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 /// The status and the body of a response.
@@ -58,21 +59,8 @@ impl ClientAddress {
             return Some(*address);
         }
         let proxies = proxies.or_else(|| request.extensions.get()).unwrap_or(&NO_PROXIES);
-        Some(proxies.client(peer(request)?.ip(), &request.headers).into())
+        Some(proxies.client(peer_address(&request.extensions)?.ip(), &request.headers).into())
     }
-}
-
-fn peer(request: &Parts) -> Option<SocketAddr> {
-    #[cfg(feature = "axum")]
-    {
-        use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
-        let connected = request.extensions.get().map(|ConnectInfo::<SocketAddr>(peer)| *peer);
-        let mocked = || request.extensions.get().map(|MockConnectInfo::<SocketAddr>(peer)| *peer);
-        if let Some(peer) = connected.or_else(mocked) {
-            return Some(peer);
-        }
-    }
-    request.extensions.get().copied()
 }
 
 impl From<IpAddr> for ClientAddress {
