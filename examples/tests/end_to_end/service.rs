@@ -218,3 +218,68 @@ fn sigterm_lets_a_request_in_flight_use_the_store_and_exits_with_success() {
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     assert_eq!(site.process.wait_exit().code(), Some(0));
 }
+
+#[test]
+fn unknown_variables_are_logged() {
+    let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
+    command.envs([("DEVTS_ADVERTIZE", "a"), ("DEVTS_DATA_DIR", "data")]);
+    let process = Process::run(Runtime::Tokio, command, "with unknown variables");
+    process.wait_log("\"DEVTS_ADVERTIZE\": did you mean DEVTS_ADVERTISE?");
+    process.wait_log("unknown variable \"DEVTS_DATA_DIR\"");
+}
+
+/// 0.1.1 did not expand `~`, and created such a directory.
+#[test]
+fn data_in_a_directory_named_tilde_stays_in_use() {
+    let directory = Directory::new("tilde");
+    let start = |data| {
+        let mut command = Command::new(program("service"));
+        command.env("HOME", directory.path()).env("DEVTS_DATA", data);
+        let site = start_in(&directory, command);
+        wait_for(&site, "/ready/store", 200, READY);
+        site
+    };
+    let mut site = start("./~/shop");
+    assert_eq!(put(&site, "/unique/ada", "Lovelace"), 200);
+    site.process.kill();
+
+    let site = start("~/shop");
+    site.process.wait_log("is not expanded because");
+    wait_for(&site, "/unique/ada", 200, "Lovelace");
+}
+
+/// The service sees plain files in place of its cgroup, so that the test controls the usage.
+#[test]
+#[ignore = "needs namespaces"]
+fn service_warns_near_its_memory_limit() {
+    let directory = Directory::new("memory-limit");
+    let in_container = |program: &std::path::Path| {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--map-root-user",
+            "--mount",
+            "sh",
+            "-c",
+            r#"mount --bind "$0" /sys/fs/cgroup && exec "$1""#,
+        ]);
+        command.arg(directory.path()).arg(program);
+        command
+    };
+    if !in_container("true".as_ref()).status().is_ok_and(|status| status.success()) {
+        return crate::partition::skipped("the memory warning", "cannot create a mount namespace");
+    }
+    std::fs::create_dir(directory.path().join("memory")).unwrap();
+    let write = |files: [&str; 2], mebibytes: u64| {
+        for file in files {
+            std::fs::write(directory.path().join(file), (mebibytes << 20).to_string()).unwrap();
+        }
+    };
+    let usage = ["memory.current", "memory/memory.usage_in_bytes"];
+    write(["memory.max", "memory/memory.limit_in_bytes"], 1000);
+    write(usage, 790);
+    let site = start_in(&directory, in_container(&program("service")));
+    wait_for(&site, "/ready/store", 200, READY);
+    write(usage, 810);
+    let warning = site.process.wait_log("of the memory limit");
+    assert!(warning.contains("81 %"), "{warning}");
+}

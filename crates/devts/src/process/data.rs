@@ -15,10 +15,10 @@ const LOCAL_DATA: &str = "devts-data";
 
 /// A directory that is removed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct TemporaryDirectory(PathBuf);
+pub(crate) struct TemporaryDirectory(pub(super) PathBuf);
 
 impl TemporaryDirectory {
-    fn create() -> io::Result<TemporaryDirectory> {
+    pub(super) fn create() -> io::Result<TemporaryDirectory> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         #[cfg_attr(not(unix), expect(unused_mut, reason = "only Unix has modes"))]
         let mut builder = std::fs::DirBuilder::new();

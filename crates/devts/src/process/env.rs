@@ -1,6 +1,8 @@
 //! Reads environment variables as people write them, and the security settings among them.
 
+use super::shell_path;
 use crate::secure::Protection;
+use crate::text::secret::{HIDDEN, looks_secret};
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::ffi::{OsStr, OsString};
@@ -15,8 +17,8 @@ pub(super) const BIND: &str = "DEVTS_BIND";
 pub(super) const ADVERTISE: &str = "DEVTS_ADVERTISE";
 pub(super) const DATA: &str = "DEVTS_DATA";
 pub(super) const KEY_FILE: &str = "DEVTS_KEY_FILE";
-const KEYS: &str = "DEVTS_KEYS";
-const CERTIFICATE_FILES: [&str; 3] = ["DEVTS_CA_FILE", "DEVTS_CERT_FILE", "DEVTS_CERT_KEY_FILE"];
+pub(super) const KEYS: &str = "DEVTS_KEYS";
+pub(super) const CERTIFICATE_FILES: [&str; 3] = ["DEVTS_CA_FILE", "DEVTS_CERT_FILE", "DEVTS_CERT_KEY_FILE"];
 
 /// An environment variable is missing or invalid.
 #[derive(Debug)]
@@ -28,7 +30,13 @@ pub struct EnvError {
 
 impl EnvError {
     pub(super) fn new(variable: &str, problem: impl Into<String>) -> EnvError {
-        EnvError { variable: variable.into(), problem: problem.into(), source: None }
+        let mut problem = problem.into();
+        // Most problems quote the value.
+        if looks_secret(&problem) {
+            problem =
+                format!("is {HIDDEN}, which looks like a key: check that the value is in the right variable");
+        }
+        EnvError { variable: variable.into(), problem, source: None }
     }
 
     /// Returns the name of the variable.
@@ -52,11 +60,12 @@ impl StdError for EnvError {
 /// Reads an environment variable the way [`Process::from_env`](crate::Process::from_env) does.
 ///
 /// Removes surrounding whitespace, a carriage return, and the quotes that `docker run --env-file` leaves in
-/// the value. Returns `None` if the variable is unset or nothing remains.
+/// the value. Returns `None` if the variable is unset or nothing remains. In the `DEVTS_*` variables that
+/// hold a path, a leading `~` becomes the home directory.
 ///
 /// # Errors
 ///
-/// Fails if the value is not UTF-8.
+/// Fails if the value is not UTF-8, or is such a path and cannot be expanded.
 pub fn variable(name: &str) -> Result<Option<String>, EnvError> {
     Variables::of_process().get(name)
 }
@@ -91,7 +100,21 @@ impl Variables {
     pub(super) fn get(&self, name: &str) -> Result<Option<String>, EnvError> {
         let Some(value) = self.0.get(OsStr::new(name)) else { return Ok(None) };
         let value = value.to_str().ok_or_else(|| EnvError::new(name, "is not valid UTF-8"))?;
-        Ok(Some(unquote(value).to_owned()).filter(|value| !value.is_empty()))
+        let value = unquote(value);
+        if value.is_empty() {
+            Ok(None)
+        } else if [DATA, KEY_FILE].contains(&name) || CERTIFICATE_FILES.contains(&name) {
+            let home = ["HOME", "USERPROFILE"].into_iter().find_map(|name| self.get(name).ok()?);
+            shell_path::expand(name, value, home).map(Some).map_err(|problem| EnvError::new(name, problem))
+        } else {
+            Ok(Some(value.into()))
+        }
+    }
+
+    /// Returns the names of the variables that are not empty.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let set = self.0.iter().filter(|(_, value)| !unquote(&value.to_string_lossy()).is_empty());
+        set.filter_map(|(name, _)| name.to_str())
     }
 
     /// See [`security_from_env`].

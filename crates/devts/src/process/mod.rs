@@ -6,10 +6,13 @@
 mod data;
 mod env;
 mod guest;
+mod memory;
 mod nodes;
 mod readiness;
 mod running;
 mod settings;
+mod shell_path;
+mod spelling;
 mod supervisor;
 mod systemd;
 
@@ -127,10 +130,12 @@ impl Process {
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
-    /// port means port 2233.
+    /// port means port 2233, and a leading `~` in a path means the home directory. An unknown `DEVTS_*`
+    /// variable is logged as a warning.
     ///
     /// A process created this way also integrates with its supervisor: [`Process::run_until`] handles
-    /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set.
+    /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set. It logs a warning from 80 % of
+    /// its container's memory limit on.
     ///
     /// No signal is lost before `run_until`. It normally terminates the program at once. In process 1 of a
     /// container, which the kernel protects from that, it makes the joins fail with
@@ -139,8 +144,8 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Returns an error that names the variable if a value is invalid, or if two variables contradict each
-    /// other.
+    /// Returns an error that names the variable if a value is invalid, if two variables contradict each
+    /// other, or if the name `DEVTS_BOOTSTRAP` is misspelled.
     pub fn from_env() -> Result<Process, EnvError> {
         let settings = Settings::read(&Variables::of_process())?;
         systemd::limit_startup();

@@ -1,7 +1,7 @@
 //! Adds nodes to a process, one at a time. [`start`](mod@crate::start) does the work of starting each node.
 
-use super::Process;
 use super::env::SEEDS;
+use super::{Process, memory};
 use crate::dispatch::any_node::NewNode;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::seed_fault::SeedFault;
@@ -98,6 +98,9 @@ impl Process {
         let core = start(options, node).await.map_err(|error| settings.name_variable(error))?;
         if settings.has_variables {
             warn_if_seeds_lead_nowhere(&core, &settings.seeds);
+        }
+        if settings.is_supervised {
+            memory::watch(&core);
         }
         lock(&self.0.state).inherited = Some(Inherited::new(&core, security, rule));
         Ok(core)

@@ -4,6 +4,7 @@ use super::data::TemporaryDirectory;
 use super::env::{
     ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, Variables,
 };
+use super::spelling::check_names;
 use crate::config::ConfigError;
 use crate::driver::auto_address;
 use crate::node_core::join_error::JoinError;
@@ -65,6 +66,7 @@ impl Settings {
     }
 
     pub(super) fn read(variables: &Variables) -> Result<Settings, EnvError> {
+        check_names(variables)?;
         let seeds = read_seeds(variables)?;
         let expect = variables.get(EXPECT)?.map(|count| parse_expect(&count)).transpose()?;
         if let Some(count @ 2..) = expect.filter(|_| seeds.is_empty()) {

@@ -6,6 +6,7 @@ use super::verify::Credentials;
 use crate::sync::lock;
 use crate::text;
 use crate::text::date::format_utc;
+use crate::text::secret::{HIDDEN, looks_secret};
 use devts_proto::NodeId;
 use devts_proto::id::{NODE_URN, bound_ids, covers};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -280,9 +281,13 @@ impl Files {
 
 /// Reads a file, converts it from UTF-16 if necessary, and trims the whitespace around each line.
 fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
-    let bytes = std::fs::read(path).map_err(|source| CertificateError {
-        source: Some(source),
-        ..CertificateError::new(path, "it cannot be read")
+    let bytes = std::fs::read(path).map_err(|source| {
+        if looks_secret(&path.to_string_lossy()) {
+            let why =
+                "the path looks like a key or certificate: save it in a file, and give that file's path";
+            return CertificateError::new(Path::new(HIDDEN), why);
+        }
+        CertificateError { source: Some(source), ..CertificateError::new(path, "it cannot be read") }
     })?;
     let bytes = text::file::decode(&bytes).map_or(bytes, String::into_bytes);
     Ok(bytes.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n'))

@@ -3,6 +3,7 @@
 use crate::sync::lock;
 use crate::text;
 use crate::text::address;
+use crate::text::secret::{HIDDEN, looks_secret};
 use rustls::crypto::aws_lc_rs::default_provider;
 use std::fmt;
 use std::io;
@@ -132,7 +133,8 @@ impl Keyring {
     ///
     /// Fails if the variable is not set, contains no key, or contains a malformed key.
     pub fn from_env(variable: &str) -> Result<Keyring, KeyError> {
-        let from = || format!("the environment variable {variable}");
+        let name = if looks_secret(variable) { HIDDEN } else { variable };
+        let from = || format!("the environment variable {name}");
         let value = std::env::var_os(variable).ok_or_else(|| KeyError::new(from(), "it is not set"))?;
         let value = value.to_str().ok_or_else(|| KeyError::new(from(), "it is not UTF-8"))?;
         Ok(Keyring::new(parse(value, from)?, None))
@@ -210,8 +212,13 @@ impl FromStr for Keyring {
 
 fn read(path: &Path) -> Result<Vec<Key>, KeyError> {
     let from = || format!("the key file {}", path.display());
-    let bytes = std::fs::read(path)
-        .map_err(|source| KeyError { source: Some(source), ..KeyError::new(from(), "it cannot be read") })?;
+    let bytes = std::fs::read(path).map_err(|source| {
+        if looks_secret(&path.to_string_lossy()) {
+            let why = "the path looks like a key: save the key in a file, or put it in DEVTS_KEYS";
+            return KeyError::new(format!("the key file {HIDDEN}"), why);
+        }
+        KeyError { source: Some(source), ..KeyError::new(from(), "it cannot be read") }
+    })?;
     let text = text::file::decode(&bytes).ok_or_else(|| KeyError::new(from(), "save it as UTF-8"))?;
     parse(&text, from)
 }

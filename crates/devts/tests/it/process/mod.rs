@@ -2,6 +2,7 @@
 
 mod environment;
 mod faults;
+mod mistakes;
 mod shared_port;
 mod shutdown;
 mod simulator;

@@ -1,0 +1,29 @@
+//! Paths that are written for a shell, but come from a unit file, a manifest or a `.env` file.
+
+use std::path::{Path, is_separator};
+
+/// Replaces a leading `~` in the value of `variable` by `home`.
+///
+/// Refuses other shell syntax, which would create a directory with that literal name, often outside of the
+/// volume that was meant.
+pub(super) fn expand(variable: &str, path: &str, home: Option<String>) -> Result<String, String> {
+    let has_variable = path.starts_with('$') || ["/$", "${", "$("].iter().any(|start| path.contains(start));
+    if !path.starts_with('~') && !has_variable {
+        return Ok(path.into());
+    }
+    // 0.1.1 took such a path literally, and any other path would be an empty disk.
+    if let Ok(literal) = Path::new(path).canonicalize() {
+        log::warn!(
+            target: "devts",
+            "{variable} is {path:?}, and is not expanded because {} exists: set it to an absolute path",
+            literal.display()
+        );
+        return Ok(path.into());
+    }
+    let below_home = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(is_separator));
+    match (below_home.filter(|_| !has_variable), home) {
+        (Some(rest), Some(home)) => Ok(home + rest),
+        (Some(_), None) => Err(format!("is {path:?}, but HOME is not set: use an absolute path")),
+        (None, _) => Err(format!("is {path:?}, which only a shell can expand: set it to an absolute path")),
+    }
+}

@@ -1,0 +1,88 @@
+//! Reports environment variables that are meant for devts, but that it does not read.
+
+use super::env::{
+    ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, KEYS, SEEDS,
+    START_ALONE, Variables,
+};
+
+const PREFIX: &str = "DEVTS_";
+
+/// The variables of the simulator and the examples. `DEVTS_SEED` is absent, because outside of a simulation it
+/// is usually a misspelling.
+const OTHER_USES: [&str; 3] = ["DEVTS_HOST", "DEVTS_RUNTIME", "DEVTS_SIM_RUNS"];
+
+/// Logs a warning for each unknown variable. That is no error, because the program itself may read it.
+///
+/// A misspelled [`BOOTSTRAP`] is an error, because its absence has no symptom until all disks are lost.
+pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
+    let is_known = |name: &str| settings().chain(OTHER_USES).any(|known| known == name);
+    for name in variables.names().filter(|name| !is_known(name)) {
+        match intended_setting(name) {
+            Some(BOOTSTRAP) if variables.get(BOOTSTRAP)?.is_none() => {
+                return Err(EnvError::new(
+                    name,
+                    format!("is not a setting of devts: rename it to {BOOTSTRAP}"),
+                ));
+            }
+            Some(intended) => {
+                log::warn!(target: "devts", "ignoring the unknown variable {name:?}: did you mean {intended}?");
+            }
+            None if name.starts_with(PREFIX) => {
+                log::warn!(target: "devts", "ignoring the unknown variable {name:?}");
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn settings() -> impl Iterator<Item = &'static str> {
+    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
+        .into_iter()
+        .chain(CERTIFICATE_FILES)
+}
+
+/// Returns the setting of which `name` is probably a misspelling.
+fn intended_setting(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_uppercase();
+    // Without the prefix, two edits would match the variables of other programs, such as `DEV_DATA`.
+    let most_edits = if name.starts_with(PREFIX) { 2 } else { 1 };
+    let letters = |text: &str| text.chars().collect::<Vec<_>>();
+    let name = letters(&name);
+    (0..=most_edits).find_map(|edits| settings().find(|setting| is_within(edits, &name, &letters(setting))))
+}
+
+/// Returns whether at most `edits` deletions, insertions, substitutions or swaps turn `from` into `to`.
+fn is_within(edits: usize, from: &[char], to: &[char]) -> bool {
+    match (from, to) {
+        ([], rest) | (rest, []) => rest.len() <= edits,
+        ([a, from @ ..], [b, to @ ..]) if a == b => is_within(edits, from, to),
+        _ if edits == 0 => false,
+        ([a, b, from @ ..], [c, d, to @ ..]) if (a, b) == (d, c) && is_within(edits - 1, from, to) => true,
+        ([_, from_rest @ ..], [_, to_rest @ ..]) => {
+            is_within(edits - 1, from_rest, to)
+                || is_within(edits - 1, from, to_rest)
+                || is_within(edits - 1, from_rest, to_rest)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_near_misses_have_an_intended_setting() {
+        for (name, intended) in [
+            ("DEVTS_SEED", SEEDS),
+            ("DEVTS_KEYFILE", KEY_FILE),
+            ("DEVTS_EXPECTED", EXPECT),
+            ("DEVST_DATA", DATA),
+        ] {
+            assert_eq!(intended_setting(name), Some(intended), "{name}");
+        }
+        for name in ["DEV_DATA", "DEV_BOOTSTRAP", "DEVTS_PORT", "PATH", ""] {
+            assert_eq!(intended_setting(name), None, "{name}");
+        }
+    }
+}
