@@ -63,6 +63,8 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule # a host that fails takes the disks of its pods with it
+          nodeTaintsPolicy: Honor # a tainted host, such as the control plane, would count as empty and stall a rollout
+          matchLabelKeys: [pod-template-hash] # ignores the old pods of a rollout, which are about to stop
           labelSelector:
             matchLabels:
               app: store
@@ -76,10 +78,10 @@ spec:
           resources: # required in namespaces with a resource quota
             requests:
               cpu: 250m
-              memory: 1Gi # the map (up to 256 MiB by default), plus a snapshot of it while a node joins
+              memory: 2Gi # a map or sessions at the default capacity, during a restart: see docs/deployment.md
             limits:
               cpu: "2" # a node that is throttled for seconds looks dead to its peers
-              memory: 1Gi
+              memory: 2Gi
           env:
             - name: DEVTS_SEEDS
               value: store

@@ -72,10 +72,10 @@ spec:
           resources: # required in namespaces with a resource quota
             requests:
               cpu: 250m
-              memory: 1Gi # the map (up to 256 MiB by default), plus a snapshot of it while a node joins
+              memory: 2Gi # a map or sessions at the default capacity, during a restart: see docs/deployment.md
             limits:
               cpu: "2" # a node that is throttled for seconds looks dead to its peers
-              memory: 1Gi
+              memory: 2Gi
           env:
             - name: DEVTS_SEEDS
               value: store-0.store:2233,store-1.store:2233,store-2.store:2233

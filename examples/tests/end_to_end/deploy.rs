@@ -105,6 +105,30 @@ fn the_ephemeral_pods_match_the_persistent_ones() {
     assert_eq!(deployment["strategy"]["rollingUpdate"]["maxUnavailable"].as_i64(), Some(0));
 }
 
+#[test]
+fn rollouts_spread_the_new_pods_over_the_usable_hosts() {
+    let deployment = &of_kind_in(EPHEMERAL, "Deployment")[0];
+    let spread = &deployment["spec"]["template"]["spec"]["topologySpreadConstraints"][0];
+    assert_eq!(spread["whenUnsatisfiable"].as_str(), Some("DoNotSchedule"));
+    assert_eq!(spread["matchLabelKeys"][0].as_str(), Some("pod-template-hash"));
+    assert_eq!(spread["nodeTaintsPolicy"].as_str(), Some("Honor"));
+}
+
+/// A process warns at 80 % of its limit.
+#[test]
+fn measured_memory_peak_stays_below_the_warning() {
+    let benchmarks = include_str!("../../../docs/reference/benchmarks.md");
+    let restarts = benchmarks.lines().filter(|row| row.starts_with("| Restart of instance"));
+    let peaks =
+        restarts.map(|row| row.trim_end_matches("MiB |").rsplit('|').next().unwrap().replace(' ', ""));
+    let peak: u64 = peaks.map(|mebibytes| mebibytes.parse().unwrap()).max().unwrap();
+
+    let resources = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"]["containers"][0]["resources"];
+    let gibibytes: u64 = text(&resources["limits"]["memory"]).trim_end_matches("Gi").parse().unwrap();
+    assert!(peak < gibibytes * 1024 * 80 / 100, "{peak} MiB of {gibibytes} GiB");
+    assert_eq!(resources["requests"]["memory"], resources["limits"]["memory"]);
+}
+
 /// With the default grace period of a job, a stop takes up to 30 s.
 #[test]
 fn stop_timeouts_allow_for_a_scheduled_run() {
