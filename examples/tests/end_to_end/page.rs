@@ -183,21 +183,22 @@ fn live_page_marks_a_restarted_process_as_replaced() {
 }
 
 /// Starts a round-robin load balancer for `ports`, without sticky sessions, and returns its port.
+///
+/// Requests pass unchanged, so that the page needs no token. Each response tells the browser to close its connection.
 fn balance(ports: [u16; 2]) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     let pass = |client: TcpStream, port: u16| {
         let mut client = BufReader::new(client);
         let mut backend = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        let mut line = String::new();
-        while client.read_line(&mut line)? > 2 {
-            if !line.to_lowercase().starts_with("connection:") {
-                backend.write_all(line.as_bytes())?;
-            }
-            line.clear();
-        }
-        backend.write_all(b"connection: close\r\n\r\n")?;
-        std::io::copy(&mut backend, client.get_mut())
+        let mut request = String::new();
+        while client.read_line(&mut request)? > 2 {}
+        backend.write_all(request.as_bytes())?;
+        let mut response = BufReader::new(backend);
+        let mut status_line = String::new();
+        response.read_line(&mut status_line)?;
+        write!(client.get_mut(), "{status_line}connection: close\r\n")?;
+        std::io::copy(&mut response, client.get_mut())
     };
     std::thread::spawn(move || {
         for (client, port) in listener.incoming().zip(ports.into_iter().cycle()) {

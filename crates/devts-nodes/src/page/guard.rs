@@ -79,6 +79,7 @@ pub async fn this_machine(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
+#[expect(clippy::disallowed_macros, reason = "the middleware has no node, and logs only once")]
 fn warn_of_unknown_peers() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
