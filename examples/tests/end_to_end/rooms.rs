@@ -8,8 +8,8 @@ mod machine;
 use crate::browser::Browser;
 use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port, program};
 use serde_json::json;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -27,9 +27,16 @@ fn put_or_get(port: u16, line: &str, body: &str) -> bool {
 }
 
 fn retry(port: u16, line: &str, body: &str) {
+    wait_for(line, || put_or_get(port, line, body).then_some(()));
+}
+
+fn wait_for<T>(what: &str, attempt: impl Fn() -> Option<T>) -> T {
     let end = Instant::now() + TIMEOUT;
-    while !put_or_get(port, line, body) {
-        assert!(Instant::now() < end, "timed out: {line}");
+    loop {
+        if let Some(value) = attempt() {
+            return value;
+        }
+        assert!(Instant::now() < end, "timed out: {what}");
         sleep(Duration::from_millis(50));
     }
 }
@@ -67,25 +74,56 @@ impl House {
         self.instances[instance] = self.spawn(instance);
         retry(self.http_ports[instance], "GET /ready", "");
     }
+}
 
-    /// Starts nginx with the example's own configuration. Returns `None` if it is not installed.
-    fn start_proxy(&self, port: u16) -> Option<Process> {
-        if Command::new("nginx").arg("-v").output().is_err() {
-            _ = writeln!(std::io::stderr(), "SKIPPED: streams behind a proxy: there is no nginx");
-            return None;
-        }
-        let [first, second, third] = self.http_ports;
-        let ports = [(8080, port), (8081, first), (8082, second), (8083, third)];
-        let config =
-            ports.iter().fold(include_str!("../../rooms/nginx.conf").to_owned(), |config, (from, to)| {
-                config.replace(&format!(":{from}"), &format!(":{to}"))
-            });
-        std::fs::write(self.directory.path().join("nginx.conf"), config).unwrap();
-        let mut command = Command::new("nginx");
-        // As one process, because killing a master would leave its workers running.
-        command.arg("-p").arg(self.directory.path()).args(["-c", "nginx.conf", "-g", "master_process off;"]);
-        Some(Process::run(Runtime::Tokio, command, "nginx"))
+/// Starts nginx with the example's own configuration. Returns `None` if it is not installed.
+fn start_proxy(directory: &Directory, port: u16, upstreams: [u16; 3]) -> Option<Process> {
+    if Command::new("nginx").arg("-v").output().is_err() {
+        _ = writeln!(std::io::stderr(), "SKIPPED: a test behind a proxy: there is no nginx");
+        return None;
     }
+    let [first, second, third] = upstreams;
+    let ports = [(8080, port), (8081, first), (8082, second), (8083, third)];
+    let config =
+        ports.iter().fold(include_str!("../../rooms/nginx.conf").to_owned(), |config, (from, to)| {
+            config.replace(&format!(":{from}"), &format!(":{to}"))
+        });
+    std::fs::write(directory.path().join("nginx.conf"), config).unwrap();
+    let mut command = Command::new("nginx");
+    // As one process, because killing a master would leave its workers running.
+    command.arg("-p").arg(directory.path()).args(["-c", "nginx.conf", "-g", "master_process off;"]);
+    Some(Process::run(Runtime::Tokio, command, "nginx"))
+}
+
+#[test]
+fn proxy_overwrites_the_forwarding_headers_of_a_client() {
+    let directory = Directory::new("rooms-headers");
+    let backend = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    backend.set_nonblocking(true).unwrap();
+    let port = free_port();
+    let Some(_proxy) = start_proxy(&directory, port, [backend.local_addr().unwrap().port(); 3]) else {
+        return;
+    };
+
+    let names = [
+        "forwarded",
+        "x-forwarded-for",
+        "x-forwarded-host",
+        "x-forwarded-port",
+        "x-forwarded-proto",
+        "x-real-ip",
+    ];
+    let headers = names.map(|name| format!("{name}: forged\r\n")).concat();
+    let mut client = wait_for("nginx", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok());
+    write!(client, "GET / HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n").unwrap();
+
+    let (request, _) = wait_for("the request", || backend.accept().ok());
+    request.set_nonblocking(false).unwrap();
+    request.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let lines = BufReader::new(request).lines().map(|line| line.unwrap().to_lowercase());
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    assert!(head.iter().all(|line| !line.contains("forged")), "{head:?}");
+    assert!(head.iter().any(|line| line == "x-forwarded-for: 127.0.0.1"), "{head:?}");
 }
 
 /// Follows the room with a plain `EventSource`, and keeps bidding. A bid is repeated until it is
@@ -112,7 +150,8 @@ const CLIENT: &str = "
 fn browser_receives_every_bid_once_and_in_order_through_kills_and_a_rolling_restart() {
     let mut house = House::start("rooms-resume");
     let port = free_port();
-    let Some((_proxy, browser)) = house.start_proxy(port).zip(Browser::start()) else { return };
+    let proxy = start_proxy(&house.directory, port, house.http_ports);
+    let Some((_proxy, browser)) = proxy.zip(Browser::start()) else { return };
     retry(port, "PUT /rooms/vase", r#"{"seconds": 3600}"#);
     browser.open(&format!("http://127.0.0.1:{port}/?room=vase"));
     browser.run(CLIENT);

@@ -26,7 +26,7 @@ impl Settings {
     /// |---|---|---|
     /// | `HTTP_ADDRESS` | the address to listen on | `127.0.0.1:8080` |
     /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
-    /// | `PROXIES` | the number of reverse proxies before the service, or their addresses, such as `10.0.0.0/8` | 1 if `ORIGIN` is `https`, or 0 |
+    /// | `PROXIES` | the number of reverse proxies before the service (2 on Fly.io), or their addresses, such as `10.0.0.0/8` | 1 if `ORIGIN` is `https`, or 0 |
     /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
     /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
     pub(crate) fn from_env() -> Result<Settings> {

@@ -5,8 +5,15 @@ use crate::peer_address::peer_address;
 use http::StatusCode;
 use http::request::Parts;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
+
+type Key = [u8; 10];
+
+// The tags that say which kind of address a key contains.
+const IPV4: u8 = 4;
+const LOCAL_NAT64: u8 = 5;
+const IPV6: u8 = 6;
 
 /// The status and the body of a response.
 pub(super) type Rejection = (StatusCode, &'static str);
@@ -22,8 +29,8 @@ pub(super) const NO_PEER: Rejection = (
 /// The IP address of a request's client, also behind [trusted proxies](TrustedProxies).
 ///
 /// Pass it to a [`RateLimiter`](crate::rate_limit::RateLimiter) as the key. All IPv6 addresses of a /64
-/// network are one key, because a client can choose the rest of its address. The key differs from every
-/// string.
+/// network are one key, because a client can choose the rest of its address. NAT64, Teredo and 6to4
+/// addresses have a key for each IPv4 address that they embed. The key differs from every string.
 ///
 /// [`RateLimitLayer`](crate::rate_limit::RateLimitLayer) inserts it into the extensions of the request. With
 /// the feature `axum` it is an extractor, which also works without that layer. It then takes the
@@ -43,7 +50,7 @@ pub(super) const NO_PEER: Rejection = (
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClientAddress {
     ip: IpAddr,
-    key: [u8; 10],
+    key: Key,
 }
 
 impl ClientAddress {
@@ -66,15 +73,40 @@ impl ClientAddress {
 impl From<IpAddr> for ClientAddress {
     fn from(ip: IpAddr) -> ClientAddress {
         let ip = ip.to_canonical();
-        // UTF-8 never contains 0xff, and a header value never contains 4 or 6. A client that chooses its own
-        // key therefore cannot use up the limit of an address. All releases must produce the same bytes.
-        let mut key = [0xff, if ip.is_ipv4() { 4 } else { 6 }, 0, 0, 0, 0, 0, 0, 0, 0];
-        match ip {
-            IpAddr::V4(ip) => key[2..6].copy_from_slice(&ip.octets()),
-            IpAddr::V6(ip) => key[2..].copy_from_slice(&ip.octets()[..8]),
-        }
+        let key = match ip {
+            IpAddr::V4(ip) => key(IPV4, &ip.octets()),
+            IpAddr::V6(ip) => ipv6_key(ip),
+        };
         ClientAddress { ip, key }
     }
+}
+
+/// Where an address embeds an IPv4 address, its /64 network does not identify a client: all clients of a
+/// translator or a Teredo server share one network, and a 6to4 client has 65 536 of them.
+fn ipv6_key(ip: Ipv6Addr) -> Key {
+    let octets = ip.octets();
+    match ip.segments() {
+        // NAT64 with the well-known prefix (RFC 6052).
+        [0x64, 0xff9b, 0, 0, 0, 0, ..] => key(IPV4, &octets[12..]),
+        // NAT64 with a local-use prefix (RFC 8215). Under a prefix of less than 96 bits, the address ends in
+        // zeros and the position of the IPv4 address is unknown, so the key covers all positions.
+        [0x64, 0xff9b, 1, ..] if octets[13..] == [0; 3] => key(LOCAL_NAT64, &octets[6..13]),
+        [0x64, 0xff9b, 1, ..] => key(IPV4, &octets[12..]),
+        // Teredo (RFC 4380) inverts the client's address.
+        [0x2001, 0, ..] => key(IPV4, &(!ip).octets()[12..]),
+        // 6to4 (RFC 3056).
+        [0x2002, ..] => key(IPV4, &octets[2..6]),
+        _ => key(IPV6, &octets[..8]),
+    }
+}
+
+/// UTF-8 never contains 0xff, and a header value never contains a tag. A client that chooses its own key
+/// therefore cannot use up the limit of an address. If two releases produce different bytes for a client, it
+/// has two limits during the upgrade.
+fn key(tag: u8, address: &[u8]) -> Key {
+    let mut key = [0xff, tag, 0, 0, 0, 0, 0, 0, 0, 0];
+    key[2..][..address.len()].copy_from_slice(address);
+    key
 }
 
 impl AsRef<[u8]> for ClientAddress {

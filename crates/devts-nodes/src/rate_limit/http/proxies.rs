@@ -41,6 +41,7 @@ impl TrustedProxies {
     /// Trusts the last `count` proxies of each request, whatever their addresses are.
     ///
     /// Every request must pass through that many proxies. A client that bypasses one can claim any address.
+    /// A load balancer that appends its own address after the client's, as that of Fly.io does, counts twice.
     ///
     /// ```
     /// let proxies = devts_nodes::rate_limit::TrustedProxies::hops(2);
@@ -67,10 +68,18 @@ impl TrustedProxies {
         let entries = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
         let mut entries = entries.map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty()).rev().peekable();
         let mut client = peer.to_canonical();
+        let untrusted = |entry: Option<&[u8]>| Suspicion::Untrusted {
+            forwards_for: entry.and_then(parse_entry),
+            hops: self.hops,
+        };
         if let Some(inner_proxies) = self.hops.checked_sub(1) {
-            let named = entries.nth(inner_proxies).and_then(parse_entry);
-            self.suspicions.record(client, named.is_none().then_some(Suspicion::NoClient));
-            return named.map_or(client, |named| named.to_canonical());
+            let Some(named) = entries.nth(inner_proxies).and_then(parse_entry) else {
+                self.suspicions.record(client, Some(Suspicion::NoClient));
+                return client;
+            };
+            client = named.to_canonical();
+            self.suspicions.record(client, entries.next().map(|entry| untrusted(Some(entry))));
+            return client;
         }
         let mut has_hop = false;
         let suspicion = loop {
@@ -78,7 +87,7 @@ impl TrustedProxies {
                 let has_other_header =
                     ["forwarded", "x-real-ip"].iter().any(|name| headers.contains_key(*name));
                 let is_forwarding = entries.peek().is_some() || (has_other_header && !has_hop);
-                break is_forwarding.then_some(Suspicion::Untrusted);
+                break is_forwarding.then(|| untrusted(entries.next()));
             }
             match entries.next().map(parse_entry) {
                 Some(Some(hop)) => client = hop.to_canonical(),

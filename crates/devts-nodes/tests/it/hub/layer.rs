@@ -127,6 +127,70 @@ fn proxy_that_is_untrusted_or_names_no_client_is_logged() {
 }
 
 #[test]
+fn balancer_that_appends_its_own_address_is_logged_after_a_few_clients() {
+    logs::capture();
+    let cases = [("2", "share one", 0), ("1", "`TrustedProxies::hops(2)`", 1), ("private", "add it to", 1)];
+    for (setting, warning, expected) in cases {
+        let proxies: TrustedProxies = setting.parse().unwrap();
+        for number in 0..5 {
+            let balancer = ["198.51.100.1", "2001:db8::1"][number % 2];
+            let visitor = format!("203.0.113.{number}");
+            let found = client(&proxies, "172.16.0.2", &[visitor.as_bytes(), balancer.as_bytes()]);
+            assert_eq!(found, if expected == 0 { &visitor } else { balancer });
+            // A health check.
+            client(&proxies, "172.16.0.2", &[]);
+        }
+        assert_eq!(logs::count(warning), expected, "{setting}");
+    }
+}
+
+#[test]
+fn warnings_about_health_checks_do_not_hide_an_untrusted_proxy() {
+    logs::capture();
+    let proxies = proxies();
+    (0..1000).for_each(|_| _ = client(&proxies, "10.0.0.1", &[]));
+    for number in 0..5 {
+        client(&proxies, "10.0.0.1", &[format!("203.0.113.{number}, 198.51.100.1").as_bytes()]);
+    }
+    assert_eq!(logs::count("behind 198.51.100.1"), 1);
+}
+
+#[test]
+fn forged_entries_among_ordinary_requests_are_ignored_without_a_warning() {
+    logs::capture();
+    let proxies = TrustedProxies::hops(1);
+    for number in 0..200 {
+        let line = format!("192.0.2.{number}, 203.0.113.7");
+        assert_eq!(client(&proxies, "10.0.0.1", &[line.as_bytes()]), "203.0.113.7");
+        client(&proxies, "10.0.0.1", &[b"203.0.113.8"]);
+    }
+    assert_eq!(logs::count("share one"), 0);
+}
+
+#[test]
+fn translated_and_tunneled_clients_have_one_key_for_each_ipv4_address() {
+    let key = |text: &str| {
+        let address = ClientAddress::from(text.parse::<std::net::IpAddr>().unwrap());
+        assert_eq!(Ok(address.ip()), text.parse());
+        address.as_ref().to_vec()
+    };
+    let nat64 = ["64:ff9b::192.0.2.33", "64:ff9b:1::192.0.2.33", "64:ff9b:1:fffe::192.0.2.33"];
+    let tunnels = ["2001:0:c633:6401:8000:63bf:3fff:fdde", "2002:c000:221::1", "2002:c000:221:7::1"];
+    for address in nat64.into_iter().chain(tunnels) {
+        assert_eq!(key(address), key("192.0.2.33"), "{address}");
+    }
+    // 192.0.2.33 and 192.0.2.34, under NAT64 prefixes of 48, 56 and 64 bits.
+    assert_ne!(key("64:ff9b:1:c000:2:2100::"), key("64:ff9b:1:c000:2:2200::"));
+    assert_ne!(key("64:ff9b:1:c0:0:221::"), key("64:ff9b:1:c0:0:222::"));
+    assert_ne!(key("64:ff9b:1:0:c0:2:2100:0"), key("64:ff9b:1:0:c0:2:2200:0"));
+
+    assert_eq!(key("192.0.2.33"), [0xff, 4, 192, 0, 2, 33, 0, 0, 0, 0]);
+    assert_eq!(key("2001:db8:1:2::192.0.2.33"), [0xff, 6, 0x20, 1, 0xd, 0xb8, 0, 1, 0, 2]);
+    let translated = client(&proxies(), "64:ff9b::10.0.0.1", &[b"203.0.113.7"]);
+    assert_eq!(translated, "64:ff9b::a00:1", "an embedded address does not make a sender trusted");
+}
+
+#[test]
 fn instances_share_the_limit_of_an_address_and_round_retry_after_up() {
     fleet(1, 2, async |fleet| {
         let first = echo_address().layer(layer(fleet, 0, 1).trusted_proxies(proxies()));
