@@ -126,6 +126,8 @@ impl Hub {
 
     fn tick(&mut self, cx: &mut Context<Self>) {
         self.rate_limits().tick(cx);
+        #[cfg(feature = "tower")]
+        lock(&Shared::of(cx).fallback).tick(cx);
         let presence = self.topics.owned.stats();
         let messages = self.topics.broadcast.stats();
         let undecodable = presence.undecodable + messages.undecodable;

@@ -10,6 +10,8 @@ use std::sync::{Arc, OnceLock};
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) shortcut: Shortcut,
+    #[cfg(feature = "tower")]
+    pub(crate) fallback: std::sync::Mutex<super::rate_limit::fallback::Fallback>,
     /// Lets a subscription take effect at once.
     pub(super) subscriptions: OnceLock<Subscriptions<Encoded>>,
 }

@@ -1,5 +1,8 @@
 //! [`RateLimiter`], which runs in the caller's task and sends each check to the key's owner.
 
+#[cfg(feature = "tower")]
+mod local;
+
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Operation, Verdict};
@@ -152,10 +155,7 @@ impl RateLimiter {
     ///
     /// If the future is dropped, the check may still use its permits.
     pub async fn check_n(&self, key: impl AsRef<[u8]>, cost: u32) -> Result<Decision, HubError> {
-        let bucket = self.bucket(key.as_ref())?;
-        if cost > self.limit {
-            return Err(HubError::CostExceedsLimit { cost, limit: self.limit });
-        }
+        let bucket = self.bucket_for_cost(key.as_ref(), cost)?;
         self.apply(bucket, Operation::Take(cost)).await
     }
 
@@ -234,6 +234,14 @@ impl RateLimiter {
         })
     }
 
+    fn bucket_for_cost(&self, key: &[u8], cost: u32) -> Result<Check, HubError> {
+        let bucket = self.bucket(key)?;
+        if cost > self.limit {
+            return Err(HubError::CostExceedsLimit { cost, limit: self.limit });
+        }
+        Ok(bucket)
+    }
+
     async fn apply(&self, bucket: Check, operation: Operation) -> Result<Decision, HubError> {
         let error = match self.send(bucket, operation).await {
             Ok(Verdict::Allowed { remaining }) => return Ok(Decision::Allowed { remaining }),
@@ -251,13 +259,18 @@ impl RateLimiter {
         warn_throttled(&self.cluster, "devts::hub", kind, format_args!("{:?}: {error}", self.name));
     }
 
+    /// Returns the kind of the hubs that own the keys.
+    fn kind(&self) -> &str {
+        // A guest has no name, and owns no keys.
+        Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind())
+    }
+
     fn send(
         &self,
         bucket: Check,
         operation: Operation,
     ) -> impl Future<Output = Result<Verdict, RequestError>> + Sync {
-        // A guest has no name, and owns no keys.
-        let kind = Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind());
+        let kind = self.kind();
         let apply = async move {
             Shared::of(&self.cluster)
                 .shortcut

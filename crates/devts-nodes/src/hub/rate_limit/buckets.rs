@@ -17,7 +17,7 @@ use std::time::Duration;
 /// up with any load.
 const EXPIRED_PER_CHECK: usize = 2;
 /// How many full buckets each tick removes. It bounds the duration of that turn.
-const EXPIRED_PER_TICK: usize = 20_000;
+pub(super) const EXPIRED_PER_TICK: usize = 20_000;
 /// How many times the capacity the inherited buckets may use.
 const INHERITED_FACTOR: usize = 2;
 
@@ -246,7 +246,7 @@ impl Buckets {
     }
 
     /// Removes up to `max` buckets of each role that are full again.
-    fn expire(&mut self, now: Nanos, max: usize) {
+    pub(super) fn expire(&mut self, now: Nanos, max: usize) {
         for role in [Role::Created, Role::Inherited, Role::Copy] {
             for _ in 0..max {
                 match self.expiry(role).first() {

@@ -20,6 +20,8 @@ mod batches;
 mod bucket;
 mod buckets;
 pub(crate) mod events;
+#[cfg(feature = "tower")]
+pub(crate) mod fallback;
 mod hand_over;
 mod requests;
 mod roster;

@@ -20,8 +20,14 @@ impl Bypassed {
         *lock(&self.0) = hubs;
     }
 
-    fn get(&self) -> Vec<NodeId> {
-        lock(&self.0).clone()
+    /// Returns the likely owner. Only a guest can find none, because a hub is a candidate itself.
+    pub(super) fn owner(&self, cluster: &Cluster, kind: &str, bucket: &Check) -> Option<NodeId> {
+        let bypassed = lock(&self.0).clone();
+        let view = cluster.view();
+        let mut hubs = view.owners(kind, bucket.placement()).map(|hub| hub.id);
+        let owner = hubs.find(|hub| !bypassed.contains(hub));
+        // A hub that has just joined may not be ready in its own view yet.
+        owner.or_else(|| (cluster.kind() != GUEST).then(|| cluster.id()))
     }
 }
 
@@ -52,10 +58,11 @@ impl Route {
     pub(super) async fn send(self, started: Duration) -> Result<Verdict, RequestError> {
         use RequestError::{Busy, NoMemberOfKind};
         let elapsed = || self.cluster.now().saturating_sub(started);
+        let owner = || self.bypassed.owner(&self.cluster, &self.kind, &self.bucket);
         let mut backoff = BACKOFF;
         let mut redirect = None;
         loop {
-            let error = match redirect.take().or_else(|| self.owner()) {
+            let error = match redirect.take().or_else(owner) {
                 Some(hub) => match self.request(hub, elapsed()).await {
                     Ok(Outcome::Decided(verdict)) => return Ok(verdict),
                     Ok(Outcome::Redirected(owner)) => {
@@ -73,16 +80,6 @@ impl Route {
             }
             self.cluster.sleep(delay).await;
         }
-    }
-
-    /// Returns the likely owner. Only a guest can find none, because a hub is a candidate itself.
-    fn owner(&self) -> Option<NodeId> {
-        let bypassed = self.bypassed.get();
-        let view = self.cluster.view();
-        let mut hubs = view.owners(&self.kind, self.bucket.placement()).map(|hub| hub.id);
-        let owner = hubs.find(|hub| !bypassed.contains(hub));
-        // A hub that has just joined may not be ready in its own view yet.
-        owner.or_else(|| (self.cluster.kind() != GUEST).then(|| self.cluster.id()))
     }
 
     async fn request(&self, hub: NodeId, elapsed: Duration) -> Result<Outcome, RequestError> {

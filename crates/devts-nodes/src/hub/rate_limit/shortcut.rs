@@ -86,6 +86,13 @@ impl Shortcut {
         Box::pin(route.send(started)).await
     }
 
+    /// Returns the hub to which an operation on `bucket` is sent first.
+    #[cfg(feature = "tower")]
+    pub(crate) fn owner(&self, cluster: &Cluster, kind: &str, bucket: &Check) -> Option<NodeId> {
+        let bypassed = lock(&self.hub).bypassed.clone();
+        bypassed.owner(cluster, kind, bucket)
+    }
+
     fn first_step(&self, cluster: &Cluster, bucket: &Check, operation: Operation) -> Option<Step> {
         if cluster.is_stopping() {
             return None;

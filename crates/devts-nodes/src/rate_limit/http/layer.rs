@@ -26,11 +26,16 @@ const MISCONFIGURED: Rejection = (StatusCode::INTERNAL_SERVER_ERROR, "The rate l
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenUnavailable {
-    /// Responds with 503. Use it if the limit protects something, as for logins.
-    #[default]
+    /// Responds with 503. Use it if refusing a client is better than allowing it an extra burst.
     Reject,
     /// Serves the request. Use it if the limit only ensures fairness.
     Allow,
+    /// Decides from a bucket on this instance while the owner does not respond, so that each instance allows
+    /// the limit. Once a check has timed out, only one request per timeout waits for that owner.
+    ///
+    /// Responds with 503 if there is no capacity for a new key, or if the local hub has stopped.
+    #[default]
+    Local,
 }
 
 type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
@@ -42,7 +47,8 @@ type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 /// |---|---|
 /// | the limit is exceeded | 429, with `Retry-After` in seconds, rounded up |
 /// | the [cost](RateLimitLayer::cost) of the request is above the limit | 429, without `Retry-After` |
-/// | there is no decision | 503, unless [`when_unavailable`](RateLimitLayer::when_unavailable) allows it |
+/// | the key's owner does not respond | [by default](WhenUnavailable), a bucket on this instance decides |
+/// | there is no capacity for a new key, or the local hub has stopped | [by default](WhenUnavailable), 503 |
 /// | the key exceeds 1 KiB | 400 |
 /// | the address of the connection is unknown, or the limiter is invalid | 500, which is logged |
 ///
@@ -129,7 +135,7 @@ impl RateLimitLayer {
         RateLimitLayer { cost: Arc::new(cost), ..self }
     }
 
-    /// Sets what happens to a request without a decision. The default is [`WhenUnavailable::Reject`].
+    /// Sets what happens if the key's owner does not decide. The default is [`WhenUnavailable::Local`].
     pub fn when_unavailable(self, when_unavailable: WhenUnavailable) -> RateLimitLayer {
         RateLimitLayer { when_unavailable, ..self }
     }
@@ -148,15 +154,21 @@ impl RateLimitLayer {
             self.limiter.warn("rate limit peer", NO_PEER.1);
             return Some(response(NO_PEER, None));
         };
+        let decision = match self.when_unavailable {
+            WhenUnavailable::Local => self.limiter.check_with_fallback(&key, cost).await,
+            WhenUnavailable::Reject | WhenUnavailable::Allow => self.limiter.check_n(key, cost).await,
+        };
         // Only errors that no single request can cause may let a request pass.
-        Some(match self.limiter.check_n(key, cost).await {
+        Some(match decision {
             Ok(Decision::Allowed { .. }) => return None,
             Ok(Decision::Denied { retry_after }) => response(DENIED, Some(retry_after)),
             Err(HubError::CostExceedsLimit { .. }) => response(TOO_COSTLY, None),
             Err(HubError::TooLarge { what: "key", .. }) => response(KEY_TOO_LONG, None),
             Err(HubError::Unavailable(_) | HubError::TooManyKeys | HubError::Turn(_)) => {
                 match self.when_unavailable {
-                    WhenUnavailable::Reject => response(UNAVAILABLE, Some(Duration::from_secs(1))),
+                    WhenUnavailable::Reject | WhenUnavailable::Local => {
+                        response(UNAVAILABLE, Some(Duration::from_secs(1)))
+                    }
                     WhenUnavailable::Allow => return None,
                 }
             }

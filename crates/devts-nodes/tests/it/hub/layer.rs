@@ -1,5 +1,7 @@
 //! Tests of `RateLimitLayer` and of client addresses, on axum routers without a server.
 
+mod outages;
+
 use super::fleet::{DAY, Fleet, fleet};
 use super::{MILLISECOND, SECOND};
 use crate::logs;
