@@ -1,7 +1,7 @@
 //! Decides checks from local buckets while the owner of their key does not respond.
 //!
-//! These buckets are separate from the hub's own and are never handed over, so they do not affect callers that
-//! accept only an owner's decision. They outlive an outage, so a flapping owner grants no further bursts.
+//! These buckets are separate from the hub's own and are never handed over, so they do not affect callers
+//! that accept only an owner's decision. They outlive an outage, so a flapping owner grants no more bursts.
 
 use super::bucket::nanos;
 use super::buckets::{Buckets, EXPIRED_PER_TICK};

@@ -52,7 +52,10 @@ impl Suspicions {
             Suspicion::NoClient => is_long_streak && is_due(&self.no_client_alarms),
         };
         if should_warn {
-            log::warn!(target: "devts::hub", "all clients behind {address} share one rate limit: it {suspicion}");
+            log::warn!(
+                target: "devts::hub",
+                "all clients behind {address} share one rate limit: it {suspicion}"
+            );
         }
     }
 

@@ -6,8 +6,8 @@ use crate::hub::rate_limit::events::{Check, Operation, Verdict};
 use crate::hub::shared::Shared;
 use devts_store::internal::sync::lock;
 
-const DECIDED: &str = "decided a request from a local bucket, because the key's owner does not respond. Until \
-                       it responds or is removed, each instance allows the limit for its keys";
+const DECIDED: &str = "decided a request from a local bucket, because the key's owner does not respond. \
+                       Until it responds or is removed, each instance allows the limit for its keys";
 const OVERFLOW: &str = "cannot check the rate limit: the key's owner does not respond, and this instance has \
                         no capacity for another local bucket; look for a flood of keys";
 
