@@ -43,8 +43,10 @@ impl Kv {
         Ok(writes)
     }
 
-    /// Moves a value and its remaining TTL to another key, from within a turn. Returns `false`, and writes
-    /// nothing, if `from` has no value or no TTL.
+    /// Moves a value and its remaining TTL to another key, from within a turn. Returns whether it has moved.
+    ///
+    /// The result is `false`, and nothing is written, if `from` has no value or no TTL, or if `to` has a value
+    /// or a delete that comes later in the order of writes. To replace those, use [`Kv::put_with_ttl`].
     ///
     /// The value keeps its place in the [order](Entry::order) of writes. Several nodes can therefore rename a
     /// key concurrently, and a later write or a delete of `to` wins, whichever node made it. A concurrent
@@ -66,14 +68,31 @@ impl Kv {
         let Some((entry, Some(remaining))) = self.map.entry_with_ttl(from, cx) else {
             return Ok(false);
         };
+        if remaining.is_zero() {
+            return Ok(false);
+        }
         if from == to {
             return Ok(true);
         }
+        let Some(moved) = moved_entry(entry, self.map.entry(to), remaining, cx.wall()) else {
+            return Ok(false);
+        };
         self.map.check_limits([(from, None), (to, entry.value.as_ref())])?;
         let mut tombstone = entry.expiry_tombstone();
         tombstone.set_retention(UNTIL_RECEIVED);
-        let moved = Write { key: to.to_owned(), entry: entry.renewed(remaining, cx.wall()) };
+        let moved = Write { key: to.to_owned(), entry: moved };
         self.commit(vec![Write { key: from.to_owned(), entry: tombstone }, moved], cx)?;
         Ok(true)
+    }
+}
+
+/// Returns the write that puts the value of `source` in the place of `target`, or `None` if `target` wins.
+fn moved_entry(source: &Entry, target: Option<&Entry>, ttl: Duration, wall: Duration) -> Option<Entry> {
+    let moved = source.renewed(ttl, wall);
+    match target.filter(|target| target.compare(&moved).is_gt()) {
+        None => Some(moved),
+        Some(target) if target.value.is_some() || target.is_delete() => None,
+        // An expiry or a rename has vacated the key. An update outranks that tombstone, but no delete.
+        Some(vacated) => vacated.updated(moved.value?, Some(ttl), wall),
     }
 }

@@ -49,12 +49,20 @@ fn migrate_page(
         keys.take_while(|key| !key.starts_with(HASHED_PREFIX)).take(KEYS_PER_TURN).map(Into::into).collect();
     let mut has_found = false;
     for keys in page.iter().filter_map(|key| Keys::of_plain(key)) {
-        if kv.store().get(&keys.plain).is_none() {
+        let Some(plain) = kv.store().entry(&keys.plain).filter(|plain| plain.value.is_some()) else {
             continue;
-        }
+        };
         has_found = true;
-        if kv.store().entry(&keys.hashed).is_some_and(Entry::is_delete) {
+        let hashed = kv.store().entry(&keys.hashed);
+        if hashed.is_some_and(Entry::is_delete) {
             kv.delete(&keys.plain, cx)?;
+        } else if hashed.is_some_and(|hashed| hashed.version > plain.version) {
+            // The session has moved already, and this value is stale. A delete of the plain key would count
+            // as a logout and keep the id in its tombstone, so the value is deleted under an unused name.
+            let unused = format!("{}/{}/{}", keys.hashed, plain.version.stamp, plain.version.boot);
+            if kv.rename(&keys.plain, &unused, cx)? {
+                kv.delete(&unused, cx)?;
+            }
         } else {
             kv.rename(&keys.plain, &keys.hashed, cx)?;
         }

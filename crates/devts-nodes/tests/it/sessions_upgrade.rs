@@ -250,3 +250,20 @@ fn logout_after_a_migration_wins_over_saves_of_the_plain_key() {
         three.assert_user(OLD, None).await
     });
 }
+
+#[test]
+fn plain_key_disappears_if_its_session_has_a_later_save_under_the_hashed_key() {
+    Three::run(async |three| {
+        three.old_login(OLD).await?;
+        three.isolate(BEHIND)?;
+        _ = three.store(EXACT);
+        three.world.sleep(10 * SECOND).await;
+        three.kv(BEHIND).touch(&plain_key(OLD), LONG_TTL).await?;
+        three.change(EXACT, OLD, "Grace").await?;
+        three.heal().await?;
+        three.world.sleep(5 * MINUTE).await;
+        assert!(!three.reveals(OLD).await?);
+        assert_eq!(three.kv(EXACT).scan("session/").await?.len(), 1);
+        three.assert_user(OLD, Some("Grace")).await
+    });
+}

@@ -1,5 +1,7 @@
 //! Tests of `create` and `update`, which lose against a concurrent delete, and of the gauges of a `Kv`.
 
+mod rename;
+
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Result};
 use devts_nodes::{Change, FeedItem, Kv, KvError, KvHandle, VALUE_MAX, WriteError};
