@@ -43,6 +43,9 @@ impl Kv {
     /// # Ok(kv.node().stop().await?) }) }
     /// ```
     pub fn set_quota(&mut self, quota: Quota) {
+        if let Some(copy) = &mut self.staging.copy {
+            copy.set_quota(quota.clone());
+        }
         self.map.set_quota(quota);
     }
 

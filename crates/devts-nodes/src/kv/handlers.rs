@@ -9,6 +9,7 @@ use super::name::map_name;
 use super::node::{Kv, KvInfo};
 use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
+use super::transfer::Mode;
 use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
 use crate::limits::WriteError;
@@ -125,12 +126,12 @@ impl Node for Kv {
 
     #[restore(in_steps)]
     fn restore(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
-        self.restore_step(snapshot)
+        self.transfer_step(snapshot, Mode::Restore)
     }
 
     #[merge(in_steps)]
     fn merge(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
-        self.merge_step(snapshot)
+        self.transfer_step(snapshot, Mode::Merge)
     }
 }
 

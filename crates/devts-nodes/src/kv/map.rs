@@ -2,6 +2,7 @@
 //! regardless of order.
 
 mod chunks;
+mod copy;
 pub(crate) mod deadlines;
 mod policy;
 mod positions;
@@ -395,7 +396,8 @@ impl KvMap {
         }
     }
 
-    fn remove(&mut self, key: &str) -> Option<Entry> {
+    /// Removes a key without leaving a tombstone.
+    pub(super) fn remove(&mut self, key: &str) -> Option<Entry> {
         let row = self.table.remove(key)?;
         self.policies.unindex_row(&row);
         let entry = row.1.into_entry();

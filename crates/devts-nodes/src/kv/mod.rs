@@ -12,7 +12,7 @@
 //! | [`map`], [`snapshot`] | the CRDT as plain data, its policies by prefix, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
-//! | [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
+//! | [`staging`], [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
 //! | [`transfer`] | taking, restoring and merging snapshots |
@@ -44,6 +44,7 @@ pub(crate) mod remote;
 mod retention;
 mod revocation;
 pub(crate) mod snapshot;
+mod staging;
 mod transfer;
 pub(crate) mod ttl;
 pub(crate) mod version;

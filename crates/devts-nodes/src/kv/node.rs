@@ -9,6 +9,7 @@ use super::map::{Change, KvMap, Write};
 use super::notice::{Notice, Notifier};
 use super::operation::Operation;
 use super::snapshot::Countdowns;
+use super::staging::Staging;
 use super::version::Version;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
@@ -79,6 +80,10 @@ pub struct KvInfo {
 /// If the node has to merge the snapshot, they continue. Either way, it confirms the writes of other nodes
 /// only afterwards.
 ///
+/// All changes of a snapshot become visible at once. If it changes more than a few thousand keys, the node
+/// builds a second map for that, which shares the keys and values of the first. Watchers are notified after
+/// the switch, and can receive the current value of a key twice.
+///
 /// To check whether replicas have converged, compare the digests in their `KvInfo`.
 ///
 /// # Limits and persistence
@@ -104,6 +109,7 @@ pub struct KvInfo {
 #[derive(Debug)]
 pub struct Kv {
     pub(super) map: SharedState<KvMap>,
+    pub(super) staging: Staging,
     pub(super) notifier: Notifier,
     pub(super) expiry: ExpiryState,
     pub(super) retention: RetentionState,
@@ -148,6 +154,7 @@ impl Kv {
     pub fn new(config: KvConfig) -> Kv {
         Kv {
             map: SharedState::new(KvMap::new(config.limits)),
+            staging: Staging::default(),
             notifier: Notifier::new(config.watch_bound),
             expiry: ExpiryState::default(),
             retention: RetentionState::default(),
@@ -272,6 +279,9 @@ impl Kv {
     /// # Ok(()) }
     /// ```
     pub fn set_deferred_fsync(&mut self, prefix: &str, is_deferred: bool) {
+        if let Some(copy) = &mut self.staging.copy {
+            copy.set_deferred_fsync(prefix, is_deferred);
+        }
         self.map.set_deferred_fsync(prefix, is_deferred);
     }
 
@@ -287,6 +297,9 @@ impl Kv {
 
     /// Applies a write from an event, and starts its TTL countdown.
     pub(super) fn apply(&mut self, write: Write, source: DeadlineSource) {
+        if self.staging.copy.is_some() {
+            self.staging.mirror(&write, source, &self.notifier);
+        }
         let version = write.entry.version;
         let key = self.apply_to_map(write);
         // During replay the node has no clock yet, and `joined` estimates the deadline instead.

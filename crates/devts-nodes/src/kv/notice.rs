@@ -87,18 +87,28 @@ impl Notifier {
 
     /// Reports a write of `key` that has just been applied to `map`.
     pub(crate) fn applied(&self, map: &KvMap, key: &str, Outcome { is_change, lost }: Outcome) {
-        if is_change && self.changes.is_watched(key) {
-            self.changed(&Change { key: key.to_owned(), value: map.get(key).cloned() });
+        if is_change {
+            self.changed(map, key);
         }
+        self.lost(lost);
+    }
+
+    /// Reports the current value of a key to its watchers.
+    #[inline]
+    pub(crate) fn changed(&self, map: &KvMap, key: &str) {
+        if self.changes.is_watched(key) {
+            let change = Change { key: key.to_owned(), value: map.get(key).cloned() };
+            let bytes = ITEM_BYTES + key.len() + change.value.as_ref().map_or(0, Bytes::len);
+            self.changes.notify(key, &change, bytes);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn lost(&self, lost: Option<Box<Overwrote>>) {
         if let Some(lost) = lost {
             let bytes = ITEM_BYTES + lost.key.len() + lost.winner.len() + lost.loser.len();
             self.notice("lost", &Notice::Overwrote(*lost), bytes);
         }
-    }
-
-    pub(crate) fn changed(&self, change: &Change) {
-        let bytes = ITEM_BYTES + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
-        self.changes.notify(&change.key, change, bytes);
     }
 
     pub(crate) fn refused(&self, key: String, version: Version, error: WriteError) {

@@ -24,8 +24,23 @@ pub(crate) struct NodeSnapshot {
     pub(crate) extra_writes: Vec<Write>,
     /// Set if a key or a value is too long. Nothing is merged then.
     pub(crate) error: Option<WriteError>,
-    /// The key from which a restore has yet to remove the keys that are not in the snapshot.
-    pub(crate) retain_from: Option<Arc<str>>,
+    pub(crate) phase: Phase,
+}
+
+/// The next step of applying a snapshot: see `kv::transfer`.
+#[derive(Clone, Debug)]
+pub(crate) enum Phase {
+    Start,
+    /// Finds the keys that are not in the snapshot, starting at this one.
+    FindRemovals(Arc<str>),
+    /// Sets aside the rows that change the map.
+    Compare,
+    /// Copies the map, starting at this key.
+    Copy(Arc<str>),
+    /// Applies the changes to the copy, and swaps it in.
+    Apply,
+    /// Notifies the watchers.
+    Announce,
 }
 
 impl NodeSnapshot {
@@ -36,7 +51,7 @@ impl NodeSnapshot {
             clocks,
             extra_writes: Vec::new(),
             error: None,
-            retain_from: Some("".into()),
+            phase: Phase::Start,
         }
     }
 }

@@ -3,6 +3,7 @@
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Result};
 use devts_nodes::{Kv, KvHandle, Limits, Quota};
+use futures_util::FutureExt;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -42,46 +43,88 @@ fn heal(cluster: &SimCluster<Kv>) -> Result {
     Ok(cluster.apply(&Fault::Starve { node: MachineId(0), delay: SECOND / 1000, time: 60 * SECOND })?)
 }
 
+/// Writes the first and the last key of the map atomically.
+async fn put_pair(kv: &KvHandle, value: &'static str) -> Result {
+    Ok(kv.put_all([("a", value), ("z", value)]).await?)
+}
+
+/// Returns whether the new pair has arrived, and checks that its halves agree.
+async fn has_new_pair(kv: &KvHandle) -> Result<bool> {
+    let [first, last] = kv.inspect(|map, _| ["a", "z"].map(|key| map.get(key).cloned())).await?;
+    assert_eq!(first, last, "half of a batch is visible");
+    Ok(first.is_some_and(|value| value == "new"))
+}
+
+async fn summary(kv: &KvHandle) -> Result<(usize, u64)> {
+    Ok(kv.inspect(|map, _| (map.entries(), map.digest())).await?)
+}
+
 #[test]
 #[ignore = "slow"]
-fn reads_and_writes_complete_in_the_middle_of_a_merge() {
+fn merge_is_atomic_and_keeps_the_writes_between_its_steps() {
     run(async |world, cluster, [left, right]| {
+        put_pair(&right, "old").await?;
+        world.sleep(SECOND).await;
         cluster.apply(&Fault::isolate(MachineId(1), 2))?;
         world.sleep(20 * SECOND).await;
+        put_pair(&right, "new").await?;
         fill(&left, "left/").await?;
         fill(&right, "right/").await?;
         world.sleep(100 * SECOND).await;
+        let quota = Quota::new("left/", Limits { entries: KEYS, bytes: 1 << 30 });
+        left.node().with(|kv, _| kv.set_quota(quota)).await?;
         let (_, mut changes) = left.watch("right/").await?;
         heal(cluster)?;
-        changes.next().await;
-        left.put("meanwhile", "written").await?;
-        let entries = left.inspect(|map, _| map.entries()).await?;
-        assert!((KEYS + 2..2 * KEYS).contains(&entries), "{entries}");
+        let mut written = 0;
+        while !has_new_pair(&left).await? {
+            left.put(format!("during/{written}"), "").ttl(TTL).await?;
+            written += 1;
+            assert!(written < 60_000, "the snapshot has not arrived");
+        }
 
         world.sleep(20 * SECOND).await;
-        let summary = async |kv: &KvHandle| kv.inspect(|map, _| (map.entries(), map.digest())).await;
-        assert_eq!(summary(&left).await?, (2 * KEYS + 1, summary(&right).await?.1));
-        let (_, remaining) = left.get_with_ttl("right/089/00").await?.unwrap();
-        assert!(remaining.unwrap() < TTL - 120 * SECOND, "{remaining:?}");
+        assert_eq!(summary(&left).await?, (2 * KEYS + 2 + written, summary(&right).await?.1));
+        let last = format!("during/{}", written - 2);
+        for (key, age) in [("right/089/00", 120), ("left/089/00", 120), (&last, 19)] {
+            let (_, remaining) = left.get_with_ttl(key).await?.unwrap();
+            assert!(remaining.unwrap() < TTL - age * SECOND, "{key}: {remaining:?}");
+        }
+        assert_eq!(std::iter::from_fn(|| changes.next().now_or_never()).count(), KEYS);
+        assert_eq!(left.inspect(|map, _| map.quota_usage("left/")).await?.unwrap().used.entries, KEYS);
         Ok(())
     });
 }
 
 #[test]
 #[ignore = "slow"]
-fn reads_complete_in_the_middle_of_a_restore() {
-    run(async |world, cluster, [stale, writer]| {
-        cluster.apply(&Fault::isolate(MachineId(1), 2))?;
-        world.sleep(20 * SECOND).await;
-        fill(&writer, "").await?;
-        let (_, mut changes) = stale.watch("").await?;
-        heal(cluster)?;
-        changes.next().await;
-        let entries = stale.inspect(|map, _| map.entries()).await?;
-        assert!((1..KEYS).contains(&entries), "{entries}");
-        assert_eq!(stale.scan("").await?.len(), KEYS);
-        Ok(())
-    });
+fn restore_is_atomic_whether_few_or_many_keys_differ() {
+    for do_many_differ in [false, true] {
+        run(async |world, cluster, [stale, writer]| {
+            put_pair(&writer, "old").await?;
+            fill(&writer, "key/").await?;
+            world.sleep(SECOND).await;
+            cluster.apply(&Fault::isolate(MachineId(1), 2))?;
+            world.sleep(20 * SECOND).await;
+            put_pair(&writer, "new").await?;
+            if do_many_differ {
+                fill(&writer, "key/").await?;
+            }
+            for _ in 0..20 {
+                writer.put("overflow", vec![0; 100_000]).await?;
+            }
+            let (_, mut changes) = stale.watch("a").await?;
+            heal(cluster)?;
+            let deadline = world.now() + 60 * SECOND;
+            while changes.next().now_or_never().is_none() {
+                has_new_pair(&stale).await?;
+                world.sleep(SECOND / 2000).await;
+                assert!(world.now() < deadline, "the snapshot has not arrived");
+            }
+            assert!(has_new_pair(&stale).await?, "the watcher is ahead of the map");
+            assert_eq!(summary(&stale).await?, summary(&writer).await?);
+            Ok(())
+        });
+    }
 }
 
 #[test]

@@ -40,6 +40,16 @@ impl Policies {
         }
     }
 
+    /// Returns the same settings, for a map without keys.
+    pub(super) fn empty_copy(&self) -> Policies {
+        let copy = |policy: &Policy| Policy {
+            prefix: policy.prefix.clone(),
+            quota: policy.quota.as_ref().map(Index::empty_copy),
+            defers_fsync: policy.defers_fsync,
+        };
+        Policies(self.0.iter().map(copy).collect())
+    }
+
     pub(super) fn quotas(&self) -> impl Iterator<Item = &Index> {
         self.0.iter().filter_map(|policy| policy.quota.as_ref())
     }

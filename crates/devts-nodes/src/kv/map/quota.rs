@@ -102,6 +102,10 @@ impl Index {
         Index { quota, groups: BTreeMap::new(), arrivals: FIRST_ARRIVAL, used, next_step: None }
     }
 
+    pub(super) fn empty_copy(&self) -> Index {
+        Index::new(self.quota.clone())
+    }
+
     pub(super) fn covers(&self, key: &str) -> bool {
         key.starts_with(&self.quota.prefix)
     }

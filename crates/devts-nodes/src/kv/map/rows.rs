@@ -3,7 +3,8 @@
 
 use super::chunks::Chunks;
 use super::table::Row;
-use super::{Change, KeyState, KvMap, Outcome};
+use super::{KeyState, KvMap, Outcome};
+use devts_store::Stamp;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 /// How many keys one turn of a long job visits, which takes a few milliseconds.
 pub(crate) const KEYS_PER_STEP: usize = 4096;
 /// A step also ends after values of this size, because it hashes them.
-const BYTES_PER_STEP: usize = 4 << 20;
+pub(crate) const BYTES_PER_STEP: usize = 4 << 20;
 
 /// The rows of a snapshot.
 #[derive(Debug)]
@@ -62,6 +63,9 @@ impl Rows {
             bytes += slot.entry().len();
             step.push((key, slot));
         }
+        if rows.is_empty() {
+            rows.shrink_to_fit(); // a copy of the map may need the memory next
+        }
         (step, !rows.is_empty())
     }
 }
@@ -77,24 +81,27 @@ impl KvMap {
         self.merge_key(key, KeyState { context: slot.context(), entry: slot.into_entry() })
     }
 
-    /// One step of [`KvMap::retain`], which starts at the key `first`. Returns the first key of the next
-    /// step.
-    pub(crate) fn retain_step(
-        &mut self,
-        rows: &mut Rows,
-        first: &str,
-        mut removed: impl FnMut(Change),
-    ) -> Option<Arc<str>> {
+    /// Returns whether merging a row would add its key, or could replace the key's entry.
+    pub(crate) fn is_changed_by(&self, (key, slot): &Row) -> bool {
+        let new = slot.entry();
+        self.entry(key).is_none_or(|current| {
+            new.version > current.version || (new.version == current.version && new.value != current.value)
+        })
+    }
+
+    /// Returns whether a row is the value of an unknown key, and older than a discarded tombstone.
+    pub(crate) fn may_have_deleted(&self, (key, slot): &Row) -> bool {
+        let is_old = self.newest_evicted >= Some(Stamp::at(slot.entry().ttl_start()));
+        is_old && slot.entry().value.is_some() && self.entry(key).is_none()
+    }
+
+    /// Visits the keys of one step, starting at `first`. Returns those that are not in `rows`, and the first
+    /// key of the next step.
+    pub(crate) fn missing_from(&self, rows: &mut Rows, first: &str) -> (Vec<Arc<str>>, Option<Arc<str>>) {
         let rows = rows.make_sorted();
         let mut keys = self.table.keys(Bound::Included(first));
         let is_missing = |key: &&Arc<str>| rows.binary_search_by_key(key, |(key, _)| key).is_err();
-        let missing: Vec<_> = keys.by_ref().take(KEYS_PER_STEP).filter(is_missing).cloned().collect();
-        let next = keys.next().cloned();
-        for key in missing {
-            if self.remove(&key).is_some_and(|entry| entry.value.is_some()) {
-                removed(Change { key: key.to_string(), value: None });
-            }
-        }
-        next
+        let missing = keys.by_ref().take(KEYS_PER_STEP).filter(is_missing).cloned().collect();
+        (missing, keys.next().cloned())
     }
 }

@@ -57,7 +57,7 @@ impl Cause {
 pub(super) struct Tombstones {
     by_cause: [BTreeSet<(Version, String)>; 5],
     /// How many tombstones were discarded at the maximum, and are not reported yet.
-    overflowed: u64,
+    pub(super) overflowed: u64,
 }
 
 /// Ignores the count, which is local to a node.

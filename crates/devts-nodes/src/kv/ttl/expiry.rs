@@ -121,10 +121,11 @@ impl Kv {
         let is_from_disk = clocks.node == cluster.id().get();
         let downtime = if is_from_disk { cluster.wall().saturating_sub(clocks.wall) } else { Duration::ZERO };
         let now = cluster.now();
+        let map = self.staging.target(&mut self.map);
         for Countdown { key, version, remaining: RemainingTtl { time, source } } in entries {
             let source = if is_from_disk { source.max(DeadlineSource::Estimated) } else { source };
             let at = now.saturating_add(time.saturating_sub(downtime));
-            self.map.offer_deadline(&key, version, Deadline::new(source, at));
+            map.offer_deadline(&key, version, Deadline::new(source, at));
         }
     }
 
@@ -135,9 +136,10 @@ impl Kv {
     /// `is_first_node`: this node has just started as the longest-running one, so no member can know better.
     pub(crate) fn estimate_deadline(&mut self, key: &str, is_first_node: bool) {
         let Some(cluster) = &self.notifier.cluster else { return };
-        let Some(entry) = self.map.entry(key) else { return };
+        let map = self.staging.target(&mut self.map);
+        let Some(entry) = map.entry(key) else { return };
         let version = entry.version;
-        let Some(ttl) = entry.lifetime().filter(|_| self.map.deadline(key, version).is_none()) else {
+        let Some(ttl) = entry.lifetime().filter(|_| map.deadline(key, version).is_none()) else {
             return;
         };
         let is_own_write = version.node == cluster.id().get();
@@ -146,7 +148,7 @@ impl Kv {
         let remaining =
             entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(cluster.wall());
         let deadline = Deadline::new(source, cluster.now().saturating_add(remaining.min(ttl)));
-        self.map.offer_deadline(key, version, deadline);
+        map.offer_deadline(key, version, deadline);
     }
 
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
