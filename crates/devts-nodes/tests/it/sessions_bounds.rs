@@ -411,3 +411,34 @@ fn policies_of_services_hold_from_the_first_moment() {
     });
     ran.unwrap().unwrap();
 }
+
+/// Gives the test access to the services of an instance.
+struct Instance(Services);
+
+#[devts::node("instance")]
+impl devts::Node for Instance {}
+
+#[test]
+fn replicated_sessions_do_not_fill_the_map_of_a_worker() {
+    let world = World::new(1);
+    let cluster = SimCluster::of_processes(&world, 3, async |process, _| {
+        let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
+        let services = builder.start(&process).await?;
+        Ok(process.join(Instance(services)))
+    });
+    let ran = world.block_on(async {
+        (0..3).try_for_each(|node| cluster.start(node))?;
+        world.sleep(10 * SECOND).await;
+        let web = cluster.node(0).unwrap().with(|instance, _| instance.0.sessions()).await?;
+        let worker = cluster.node(1).unwrap().with(|instance, _| instance.0.kv().clone()).await?;
+        for user in 0..SESSIONS {
+            let session = Session::new(None, Arc::new(web.clone()), None);
+            session.insert("user", user).await?;
+            session.save().await?;
+        }
+        worker.put_all((0..MAP.entries).map(|key| (key.to_string(), ""))).await?;
+        assert_eq!(worker.scan("").await?.len(), SESSIONS + MAP.entries);
+        Result::Ok(())
+    });
+    ran.unwrap().unwrap();
+}
