@@ -2,11 +2,13 @@
 //!
 //! See [`SessionStore`] for an example and the guarantees.
 
+mod cut_off;
 mod data;
 mod expiry;
 mod keys;
 mod lookup;
 mod operations;
+mod search;
 mod signing;
 mod store;
 mod upgrade;

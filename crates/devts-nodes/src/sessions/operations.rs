@@ -1,5 +1,6 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
+use super::cut_off::may_exist_elsewhere;
 use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
@@ -100,7 +101,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
         let keys = Arc::new(Keys::of(id));
         let current = match self.read(&keys).await? {
             Some(current) => Some(current),
-            None => Box::pin(self.read_when_caught_up(&keys)).await?,
+            None => Box::pin(self.read_when_caught_up(*id, &keys)).await?,
         };
         // An emptied session keeps its key only for a save without a load. A tombstone in its place would
         // have to refuse that save, because it might be that of a logout.
@@ -172,19 +173,28 @@ impl SessionStore {
         Ok(Some(LiveSession { found, stored, endings: numbers(&endings), fields }))
     }
 
-    /// Reads a session, and reports it as missing only if the node is not known to be behind.
+    /// Reads a session, and reports it as missing only if the node is not known to be behind or cut off.
     ///
     /// `tower-sessions` deletes the cookie of a missing session, which would log out a user whose session is
     /// still on its way. After an error it keeps the cookie.
-    async fn read_when_caught_up(&self, keys: &Arc<Keys>) -> Result<Option<LiveSession>> {
+    async fn read_when_caught_up(&self, id: Id, keys: &Arc<Keys>) -> Result<Option<LiveSession>> {
         let node = self.kv.node();
         let deadline = node.now() + CATCH_UP_TIMEOUT;
         loop {
-            // Checked before the read, because the session can be the last event that the node was missing.
+            // A node that reconnects goes from cut off to behind to having the session. Checking in the same
+            // order ensures that one of the three is seen.
+            let is_cut_off = may_exist_elsewhere(&self.kv, id).await;
+            let is_cut_off = is_cut_off.map_err(|error| backend_error("read", error))?;
             let is_behind = node.is_catching_up();
             let current = self.read(keys).await?;
-            if current.is_some() || !is_behind {
+            if current.is_some() || !(is_behind || is_cut_off) {
                 return Ok(current);
+            }
+            if !is_behind {
+                let text = "cannot load the session: this instance is cut off from at least half of the \
+                            instances, which may have the session. Retry the request on another instance";
+                warn_throttled(node, "devts::sessions", "cut off", text);
+                return Err(Error::Backend(text.into()));
             }
             if node.now() >= deadline {
                 let text = "cannot load the session: this instance is still catching up after a partition, \

@@ -2,8 +2,9 @@
 
 use super::data::{BASELINE_KEY, Baseline};
 use super::keys::Keys;
+use super::search::Search;
 use super::upkeep::Shared;
-use super::users::{User, end_sessions};
+use super::users::end_sessions;
 use crate::kv::handle::KvHandle;
 use crate::limits::Limits;
 use crate::session_policy::running::{edit_policy, flush_policy};
@@ -51,8 +52,11 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - If two requests change a session concurrently, one of the two versions is kept as a whole.
 ///
 /// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
-/// the partition heals, that instance still accepts sessions that were logged out elsewhere. It also cannot
-/// log out a session that it has not received, because `tower-sessions` forgets an id that fails to load.
+/// the partition heals, that instance still accepts sessions that were logged out elsewhere.
+///
+/// For ten minutes after at least half of the instances have stopped responding, loading a missing session
+/// fails if those instances may have created or renewed it, so that the user keeps the cookie. An id that is
+/// made up, was logged out or had already expired is reported as missing, and its user can log in.
 ///
 /// A session is stored as JSON under a [hash of its id](SessionStore::key). The data of a loaded record has
 /// the additional key `devts.loaded`, from which a save learns what its request changed. Do not wrap this
@@ -67,6 +71,8 @@ use tower_sessions_core::session_store::{Error, Result};
 ///
 /// - A `delete` on an instance that has not received the session lasts only for 100 000 deletes of unknown
 ///   keys.
+/// - An instance needs a few seconds to notice that it is cut off. It does not notice a partition that closes
+///   or refuses its connections, because that normally means that the other processes have exited.
 /// - A logout is lost if every instance that has received it loses its state. Without a data directory, that
 ///   happens if the instance that served it crashes while it is cut off.
 /// - If a process is killed before it has fsynced a login or change, its copy stays exposed to a power loss
@@ -182,7 +188,10 @@ impl SessionStore {
     /// Logs a user out of all sessions, on all instances. Returns how many of them this instance knew.
     ///
     /// `field` says where the data of a session holds the user's id. It is the key that you pass to
-    /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`].
+    /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`]. A
+    /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number equals
+    /// the string of its digits. A warning is logged if no session has `field` but one has the id elsewhere,
+    /// or if `user` is a struct and a session has a different struct with the same `id`.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
@@ -192,7 +201,9 @@ impl SessionStore {
     /// an instance that was cut off for longer stays valid. The map keeps a million such records, and 32 for
     /// one user. An instance that has missed all 32 can log that user out once more.
     ///
-    /// The call misses a session that 0.1.0 has stored, if this instance has not received it yet.
+    /// The call misses a session that this instance has not received yet in two cases: 0.1.0 has stored it,
+    /// or it has a struct in `field` while all sessions here have a plain id. Where the sessions here do not
+    /// rule out a struct, a call takes two of the million records.
     ///
     /// To keep the user logged in on the current device, use [`end_others`](SessionStore::end_others).
     ///
@@ -210,15 +221,21 @@ impl SessionStore {
     /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails.
     /// Some sessions may have ended by then, and the call can be repeated.
     ///
+    /// Fails with `Error::Decode` if sessions store the user in a form that cannot match, such as a tuple or a
+    /// struct without `id`. The sessions that do match have ended. Name the id with a JSON pointer instead.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, some of the sessions may have ended.
     pub async fn end_all(&self, field: &str, user: impl Serialize) -> Result<usize> {
-        self.end(parse_user(field, user)?, None).await
+        self.end(search_for(field, user)?, None).await
     }
 
     /// Like [`end_all`](SessionStore::end_all), but keeps the session of the current request, also if the
     /// request cycles its id.
+    ///
+    /// After a password change with `axum-login`, also call `AuthSession::login` with the updated user, before
+    /// `cycle_id`. `axum-login` otherwise ends the current session itself, because its auth hash is outdated.
     ///
     /// # Examples
     ///
@@ -227,7 +244,7 @@ impl SessionStore {
     /// use tower_sessions::Session;
     ///
     /// async fn password_changed(sessions: &SessionStore, user: u64, session: &Session) -> devts::Result {
-    ///     sessions.end_others(SessionStore::AXUM_LOGIN_USER, user, session).await?;
+    ///     sessions.end_others("user", user, session).await?;
     ///     Ok(session.cycle_id().await?)
     /// }
     /// ```
@@ -240,7 +257,7 @@ impl SessionStore {
     ///
     /// The same as [`SessionStore::end_all`].
     pub async fn end_others(&self, field: &str, user: impl Serialize, current: &Session) -> Result<usize> {
-        let user = parse_user(field, user)?;
+        let search = search_for(field, user)?;
         let baseline = current.get_value(BASELINE_KEY).await;
         let baseline =
             baseline.map_err(|error| Error::Backend(format!("cannot load the session: {error}")))?;
@@ -250,16 +267,18 @@ impl SessionStore {
             .id()
             .map(|id| SessionStore::key(&id))
             .or(baseline.map(|baseline| baseline.key.to_owned()));
-        self.end(user, kept).await
+        self.end(search, kept).await
     }
 
-    async fn end(&self, user: User<'_>, kept: Option<String>) -> Result<usize> {
+    async fn end(&self, mut search: Search<'_>, kept: Option<String>) -> Result<usize> {
         let number = self.shared.unique_number(self.kv.node());
         let ended = async {
             flush_policy(&self.kv).await?;
-            end_sessions(&self.kv, &user, kept, number).await
+            end_sessions(&self.kv, &mut search, kept, number).await
         };
-        ended.await.map_err(|error| Error::Backend(format!("cannot end the sessions of the user: {error}")))
+        let count = ended.await.map_err(|error| Error::Backend(cannot_end(error)))?;
+        search.check(self.kv.node()).map_err(|why| Error::Decode(cannot_end(why)))?;
+        Ok(count)
     }
 }
 
@@ -269,9 +288,14 @@ impl fmt::Debug for SessionStore {
     }
 }
 
-fn parse_user(field: &str, user: impl Serialize) -> Result<User<'_>> {
-    let failed =
-        |why: &dyn fmt::Display| Error::Encode(format!("cannot end the sessions of the user: {why}"));
-    let id = serde_json::to_value(user).map_err(|error| failed(&error))?;
-    User::new(field, &id).ok_or_else(|| failed(&"the id is null. Pass the value that the login stores"))
+fn search_for(field: &str, user: impl Serialize) -> Result<Search<'_>> {
+    let user = serde_json::to_value(user).map_err(|error| Error::Encode(cannot_end(error)))?;
+    if user.is_null() {
+        return Err(Error::Encode(cannot_end("the id is null. Pass the value that the login stores")));
+    }
+    Ok(Search::new(field, user))
+}
+
+fn cannot_end(why: impl fmt::Display) -> String {
+    format!("cannot end the sessions of the user: {why}")
 }

@@ -1,5 +1,6 @@
 //! The state that all session stores of one node share, and its background task.
 
+use super::cut_off::track_expired;
 use super::upgrade::{is_in_rollback_window, migrate};
 use super::usage;
 use crate::kv::error::KvError;
@@ -76,6 +77,7 @@ async fn keep_up(kv: KvHandle) {
 /// that was cut off or from a backup.
 async fn run_once(kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), KvError> {
     usage::report(kv).await?;
+    track_expired(kv).await?;
     let now = kv.node().now();
     let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
     if is_due && !kv.node().is_catching_up() && !is_in_rollback_window(kv).await? {

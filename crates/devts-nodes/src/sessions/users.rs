@@ -15,12 +15,12 @@
 
 use super::data::{Data, StoredSession};
 use super::keys::{Keys, hash};
+use super::search::{Search, field_value, id_text};
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use crate::kv::map::KvMap;
 use crate::session_policy::{ENDING_PREFIX, PREFIX};
 use bytes::Bytes;
-use serde_json::Value;
 use std::time::Duration;
 
 const FIELD_PREFIX: &str = "sessions/field/";
@@ -50,48 +50,26 @@ impl Ending {
     }
 }
 
-/// A user, and the place of the user's id in the data of a session.
-pub(super) struct User<'a> {
-    field: &'a str,
-    id: String,
+/// Returns the prefix of the endings of the user who has this id in `field`.
+fn ending_prefix(field: &str, id: &str) -> String {
+    format!("{ENDING_PREFIX}{}/", hash(format!("{field}\0{id}").as_bytes()))
 }
 
-impl<'a> User<'a> {
-    /// Returns `None` for `null`. A number equals the string of its digits, because an application easily
-    /// mixes up the two.
-    pub(super) fn new(field: &'a str, id: &Value) -> Option<User<'a>> {
-        let id = match id {
-            Value::Null => return None,
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        Some(User { field, id })
-    }
-
-    /// Reads the user from a session. `field` is a key of its data, or a JSON pointer.
-    fn of_session(field: &'a str, data: &Data) -> Option<User<'a>> {
-        let by_pointer = || {
-            let path = field.strip_prefix('/')?;
-            let (key, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-            data.get(&key.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
-        };
-        User::new(field, data.get(field).or_else(by_pointer)?)
-    }
-
-    fn ending_prefix(&self) -> String {
-        format!("{ENDING_PREFIX}{}/", hash(format!("{}\0{}", self.field, self.id).as_bytes()))
-    }
+/// Returns `None` if the session has no user in `field`.
+fn ending_prefix_of_session(field: &str, data: &Data) -> Option<String> {
+    let id = field_value(data, field).filter(|id| !id.is_null())?;
+    Some(ending_prefix(field, &id_text(id)))
 }
 
-/// Returns the fields by which sessions have been ended. There is normally at most one.
+/// Returns the fields by which sessions have been ended. There are normally at most two.
 pub(super) fn fields(map: &KvMap) -> Vec<String> {
     map.scan(FIELD_PREFIX).map(|(key, _)| key[FIELD_PREFIX.len()..].to_owned()).collect()
 }
 
 /// Returns the endings of the user of a session with this data.
 pub(super) async fn endings(kv: &KvHandle, fields: &[String], data: &Data) -> Result<Vec<Ending>, KvError> {
-    let users = fields.iter().filter_map(|field| User::of_session(field, data));
-    let prefixes: Vec<String> = users.map(|user| user.ending_prefix()).collect();
+    let prefixes: Vec<String> =
+        fields.iter().filter_map(|field| ending_prefix_of_session(field, data)).collect();
     if prefixes.is_empty() {
         return Ok(Vec::new());
     }
@@ -109,22 +87,24 @@ pub(super) async fn endings(kv: &KvHandle, fields: &[String], data: &Data) -> Re
 /// this instance knew. `number` must be unique.
 pub(super) async fn end_sessions(
     kv: &KvHandle,
-    user: &User<'_>,
+    search: &mut Search<'_>,
     kept: Option<String>,
     number: u64,
 ) -> Result<usize, KvError> {
-    let (count, longest_ttl) = revoke_sessions(kv, user, kept.as_ref()).await?;
-    let prefix = user.ending_prefix();
-    let surplus = surplus_endings(kv, prefix.clone()).await?;
-    let field = format!("{FIELD_PREFIX}{}", user.field);
-    if kv.get(&field).await?.is_none() {
-        kv.put(field, "").await?;
-    }
-    // The events of one node arrive in order, so this also confirms the earlier writes.
+    let (count, longest_ttl) = revoke_sessions(kv, search, kept.as_ref()).await?;
     let ttl = longest_ttl.saturating_add(ENDING_MARGIN + ENDING_GRACE);
-    kv.put(format!("{prefix}{number}"), kept.clone().unwrap_or_default()).ttl(ttl).everywhere().await?;
-    for key in surplus {
-        kv.delete(&key).await?;
+    for field in search.fields() {
+        let prefix = ending_prefix(field, &search.id);
+        let surplus = surplus_endings(kv, prefix.clone()).await?;
+        let field = format!("{FIELD_PREFIX}{field}");
+        if kv.get(&field).await?.is_none() {
+            kv.put(field, "").await?;
+        }
+        // The events of one node arrive in order, so this also confirms the earlier writes.
+        kv.put(format!("{prefix}{number}"), kept.clone().unwrap_or_default()).ttl(ttl).everywhere().await?;
+        for key in surplus {
+            kv.delete(&key).await?;
+        }
     }
     Ok(count)
 }
@@ -143,10 +123,10 @@ async fn surplus_endings(kv: &KvHandle, prefix: String) -> Result<Vec<String>, K
 /// Revokes the sessions of a user. Returns their number, and the longest TTL of any session.
 async fn revoke_sessions(
     kv: &KvHandle,
-    user: &User<'_>,
+    search: &mut Search<'_>,
     kept: Option<&String>,
 ) -> Result<(usize, Duration), KvError> {
-    let (mut sessions, longest_ttl) = find_sessions(kv, user).await?;
+    let (mut sessions, longest_ttl) = find_sessions(kv, search).await?;
     sessions.retain(|keys| keys.last() != kept);
     // A session can be under both of its keys while it is being migrated.
     sessions.sort_by(|left, right| (left.last(), right.len()).cmp(&(right.last(), left.len())));
@@ -158,7 +138,10 @@ async fn revoke_sessions(
 }
 
 /// Returns the keys of each session of a user, the hashed key last, and the longest TTL of any session.
-async fn find_sessions(kv: &KvHandle, user: &User<'_>) -> Result<(Vec<Vec<String>>, Duration), KvError> {
+async fn find_sessions(
+    kv: &KvHandle,
+    search: &mut Search<'_>,
+) -> Result<(Vec<Vec<String>>, Duration), KvError> {
     let mut sessions = Vec::new();
     let mut longest_ttl = Duration::ZERO;
     let mut after: Option<String> = None;
@@ -177,7 +160,7 @@ async fn find_sessions(kv: &KvHandle, user: &User<'_>) -> Result<(Vec<Vec<String
             let Some(stored) = value.and_then(|value| StoredSession::decode(&value).ok()) else {
                 continue;
             };
-            if User::of_session(user.field, stored.data()).is_some_and(|found| found.id == user.id) {
+            if search.visit(stored.data()) {
                 sessions.push(Keys::of_plain(&key).map_or(vec![key], |keys| vec![keys.plain, keys.hashed]));
             }
         }
@@ -191,7 +174,7 @@ mod tests {
     #[test]
     fn the_keys_of_endings_stay_the_same() {
         let data = Data::from([("a/b".into(), serde_json::json!({ "id": 7 }))]);
-        let user = User::of_session("/a~1b/id", &data).unwrap();
-        assert_eq!(user.ending_prefix(), "sessions/ended/0fee85eec33108cb9139a93be07053e6/");
+        let prefix = ending_prefix_of_session("/a~1b/id", &data).unwrap();
+        assert_eq!(prefix, "sessions/ended/0fee85eec33108cb9139a93be07053e6/");
     }
 }

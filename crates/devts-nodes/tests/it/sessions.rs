@@ -1,5 +1,7 @@
 //! Tests of the session store through `tower_sessions::Session`, on simulated nodes with skewed clocks.
 
+mod cut_off;
+
 use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
 use devts::Result;
 use devts_nodes::sessions::SessionStore;

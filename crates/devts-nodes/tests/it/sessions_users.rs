@@ -1,5 +1,6 @@
 //! Tests of ending all sessions of one user.
 
+use crate::logs;
 use crate::sessions::{TTL, sliding};
 use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
 use devts::Result;
@@ -151,5 +152,103 @@ fn endings_on_both_sides_of_a_partition_both_hold() {
         three.heal().await?;
         three.assert_user(early, None).await?;
         three.assert_user(between, None).await
+    });
+}
+
+#[test]
+fn user_is_found_by_the_id_in_a_struct() {
+    for known in [1, 0] {
+        Three::run(async |three| {
+            let ada = json!({ "id": 7, "name": "Ada" });
+            let mut ended = Vec::new();
+            let mut valid = Vec::new();
+            for _ in 0..known {
+                ended.push(three.start_session(EXACT, "user", ada.clone()).await?);
+                valid.push(three.start_session(EXACT, "user", json!({ "id": 8, "team": 7 })).await?);
+            }
+            three.isolate(AHEAD)?;
+            ended.push(three.start_session(AHEAD, "user", ada.clone()).await?);
+            assert_eq!(three.store(BEHIND).end_all("user", 7).await?, known);
+            valid.push(three.start_session(EXACT, "user", ada).await?);
+            three.heal().await?;
+            for id in ended.iter().chain(&valid) {
+                let user = three.request(AHEAD, *id).await?.get_value("user").await?;
+                assert_eq!(user.is_some(), valid.contains(id));
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn ending_fails_if_the_stored_form_can_never_match() {
+    Three::run(async |three| {
+        let cases = [
+            ("other_name", vec![json!({ "user_id": 8 })], json!(7)),
+            ("tuple", vec![json!([7, "Ada"])], json!(7)),
+            ("flag", vec![json!(true)], json!(7)),
+            ("nested", vec![json!({ "id": { "oid": 7 } })], json!(7)),
+            ("reversed", vec![json!(7)], json!({ "id": 7 })),
+            ("mixed", vec![json!(7), json!({ "user_id": 7 })], json!(7)),
+        ];
+        for (field, stored, user) in cases {
+            for value in stored {
+                three.start_session(EXACT, field, value).await?;
+            }
+            let error = three.store(BEHIND).end_all(field, user).await.expect_err(field).to_string();
+            assert!(error.contains(field) && error.contains("JSON pointer"), "{error}");
+        }
+        assert_eq!(three.kv(AHEAD).scan("session/").await?.len(), 6, "the session that matches has ended");
+
+        // The variants of an enum have different forms.
+        for value in [json!("Guest"), json!({ "Member": 7 }), json!({ "Admin": 7 })] {
+            three.start_session(EXACT, "role", value).await?;
+        }
+        assert_eq!(three.store(BEHIND).end_all("role", json!({ "Member": 7 })).await?, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn ending_warns_only_if_it_may_have_missed_the_user() {
+    logs::capture();
+    Three::run(async |three| {
+        let store = three.store(EXACT);
+        let end = async |field, user: Value| {
+            let count = store.end_all(field, user).await.unwrap();
+            three.world.sleep(SECOND).await;
+            (count, logs::count("may still be logged in"))
+        };
+        three.start_session(EXACT, "csrf", "token".into()).await?;
+        assert_eq!(end("user", json!(7)).await, (0, 0));
+        three.start_session(EXACT, "user", json!({ "id": 7, "team": 8 })).await?;
+        assert_eq!(end("user", json!(8)).await, (0, 0));
+        assert_eq!(end("user_id", json!(7)).await, (0, 1));
+        assert_eq!(end("user", json!({ "id": 7, "team": 9 })).await, (0, 2));
+        assert_eq!(end("user", json!({ "id": 7, "team": 8 })).await, (1, 2));
+        Ok(())
+    });
+}
+
+/// `axum-login` stores a hash of the password at the login, and flushes a session whose hash is outdated.
+#[test]
+fn password_change_with_axum_login_keeps_the_current_session() {
+    const KEY: &str = "axum-login.data";
+    Three::run(async |three| {
+        let login = |hash: u8| json!({ "user_id": 7, "auth_hash": [hash] });
+        let other = three.start_session(AHEAD, KEY, login(1)).await?;
+        let id = three.start_session(AHEAD, KEY, login(1)).await?;
+        let current = three.request(EXACT, id).await?;
+        let concurrent = three.request(BEHIND, id).await?;
+
+        assert_eq!(three.store(EXACT).end_others(SessionStore::AXUM_LOGIN_USER, 7, &current).await?, 1);
+        concurrent.flush().await?;
+        current.insert(KEY, login(2)).await?;
+        current.cycle_id().await?;
+        current.save().await?;
+        for (id, expected) in [(other, None), (id, None), (current.id().unwrap(), Some(login(2)))] {
+            assert_eq!(three.request(BEHIND, id).await?.get_value(KEY).await?, expected);
+        }
+        Ok(())
     });
 }

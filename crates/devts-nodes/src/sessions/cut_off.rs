@@ -1,0 +1,95 @@
+//! Decides whether a missing session may be alive on the other side of a partition.
+//!
+//! Loading such a session fails, so that its cookie is kept. A node cannot tell a partition from a power loss
+//! of the others, and a login loads the session from the cookie too. So the failure is limited to the ids
+//! that are in doubt, and to the first minutes.
+
+use super::keys::{HASHED_PREFIX, Keys, has_checksum};
+use super::lookup::{Lookup, look_up};
+use super::signing::is_signed;
+use crate::kv::error::KvError;
+use crate::kv::handle::KvHandle;
+use devts::Cluster;
+use devts::remote::NodeState;
+use devts::toolkit::extension;
+use devts::why::Cause;
+use devts_store::internal::sync::lock;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+use tower_sessions_core::session::Id;
+
+/// How long a failed replica is assumed to be serving requests on the other side of a partition.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How many keys one turn of a scan looks at.
+const KEYS_PER_TURN: usize = 1000;
+
+/// While the node is cut off, the keys of the sessions that had already expired when it noticed. They have
+/// expired on the other side too. The map's bound on expiry tombstones bounds the set.
+#[derive(Default)]
+struct ExpiredBefore(Mutex<Option<BTreeSet<String>>>);
+
+/// Returns whether this node is cut off, and the other replicas may have created or renewed the session.
+pub(super) async fn may_exist_elsewhere(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
+    let is_in_doubt = match kv.inspect(move |map, node| look_up(map, &Keys::of(&id), node)).await? {
+        Lookup::Unknown => has_checksum(&id) || is_signed(kv, id).await?,
+        Lookup::Expired => !has_expired_before(kv.node(), id),
+        Lookup::LoggedOut | Lookup::HalfDeleted | Lookup::Live(_) => false,
+    };
+    Ok(is_in_doubt && is_cut_off(kv.node()).await)
+}
+
+fn has_expired_before(node: &Cluster, id: Id) -> bool {
+    let key = Keys::of(&id).hashed;
+    lock(&extension::<ExpiredBefore>(node).0).as_ref().is_some_and(|keys| keys.contains(&key))
+}
+
+/// Records the expired sessions when the node becomes cut off, and forgets them afterwards.
+pub(super) async fn track_expired(kv: &KvHandle) -> Result<(), KvError> {
+    let expired = extension::<ExpiredBefore>(kv.node());
+    if !is_cut_off(kv.node()).await {
+        *lock(&expired.0) = None;
+    } else if lock(&expired.0).is_none() {
+        let keys = expired_keys(kv).await?;
+        *lock(&expired.0) = Some(keys);
+    }
+    Ok(())
+}
+
+async fn expired_keys(kv: &KvHandle) -> Result<BTreeSet<String>, KvError> {
+    let mut keys = BTreeSet::new();
+    let mut after: Option<String> = None;
+    loop {
+        let page = kv.node().with(move |kv, _| {
+            let page: Vec<_> =
+                kv.store().entries_after(HASHED_PREFIX, after.as_deref()).take(KEYS_PER_TURN).collect();
+            let expired = page.iter().filter(|(_, entry)| entry.value.is_none() && !entry.is_delete());
+            let expired: Vec<String> = expired.map(|&(key, _)| key.to_owned()).collect();
+            page.last().map(|&(last, _)| (expired, last.to_owned()))
+        });
+        let Some((expired, last)) = page.await? else { return Ok(keys) };
+        keys.extend(expired);
+        after = Some(last);
+    }
+}
+
+/// Returns whether at least half of the replicas have recently stopped responding.
+async fn is_cut_off(node: &Cluster) -> bool {
+    // The queries fail only if the node is stopping.
+    let Ok(known) = node.nodes_of(node.id()).await else { return false };
+    let mut reachable = 0;
+    let mut silent = 0;
+    for replica in known.iter().filter(|known| known.kind == node.kind()) {
+        match (replica.state, replica.gone_for) {
+            (NodeState::Member, _) => reachable += 1,
+            (NodeState::Suspected, _) => silent += 1,
+            (NodeState::Down, Some(seconds)) if seconds < PARTITION_TIMEOUT.as_secs_f64() => {
+                // A process that has exited creates no sessions.
+                let has_exited = node.why(replica.id).await.is_ok_and(|why| why.cause == Some(Cause::Closed));
+                silent += usize::from(!has_exited);
+            }
+            _ => {}
+        }
+    }
+    silent >= reachable
+}
