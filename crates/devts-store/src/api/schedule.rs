@@ -116,8 +116,8 @@ impl<M: Machine> Schedule<M> {
     /// run completed. As with [`LeaseBuilder::spawn`](crate::LeaseBuilder::spawn), a run is dropped at
     /// its next `.await` if the lease is lost.
     ///
-    /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
-    /// in the same second, only one runs, and a warning is logged.
+    /// Schedules on one lease that are due in the same second run one after the other. If several have the
+    /// same expression and time zone, only one of them runs, and a warning is logged.
     ///
     /// Only the holder's schedules are in effect. A node logs a warning if its job cannot run because the
     /// holder uses the lease for a different schedule or for continuous work.

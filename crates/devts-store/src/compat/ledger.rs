@@ -17,7 +17,7 @@ pub(crate) fn encode(ledger: &impl Serialize) -> Bytes {
     postcard::to_extend(ledger, HEADER.to_vec()).expect("all lists have a known length").into()
 }
 
-/// Returns `None` if the value has an unknown format.
-pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
-    postcard::from_bytes(value.strip_prefix(HEADER)?).ok()
+/// Returns the ledger and the bytes that follow it, or `None` if the value has an unknown format.
+pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<(T, &[u8])> {
+    postcard::take_from_bytes(value.strip_prefix(HEADER)?).ok()
 }

@@ -31,8 +31,10 @@ pub enum Missed {
     Newest,
     /// Run every missed time, oldest first.
     All,
-    /// Skip all missed times. A run is also skipped if it would start more than a minute late, for example
-    /// after a suspend.
+    /// Skip the times that passed during the schedule's own previous run, or during a delay of more than a
+    /// minute, such as an outage. After a shorter delay, such as a takeover, the most recent time still runs.
+    ///
+    /// Waiting for another schedule of the lease that is due in the same second does not count as a delay.
     Skip,
 }
 
@@ -77,20 +79,26 @@ impl ScheduledJob {
     }
 
     /// Returns the first due time after `cursor` that this job's [`Missed`] policy does not skip.
-    /// `idle_since` is when the job last became able to run.
+    /// `idle_since` is when the last attempt of this job ended.
     pub(crate) fn next_run(&self, cursor: u64, idle_since: u64, now: u64) -> Option<u64> {
         let after = |secs| self.cron.after(secs).map(|due| due.secs());
+        let newest = |next: u64| match next < now {
+            true => self.cron.until(now).map_or(next, |due| due.secs().max(next)),
+            false => next,
+        };
         match self.options.missed {
             Missed::All => after(cursor),
-            Missed::Newest => match after(cursor)? {
-                next if next < now => Some(self.cron.until(now).map_or(next, |due| due.secs().max(next))),
-                next => Some(next),
-            },
+            Missed::Newest => after(cursor).map(newest),
             Missed::Skip => match after(cursor.max(idle_since))? {
-                next if now > next + LATE => after(now),
-                next => Some(next),
+                next if self.is_too_late(next, now) => after(now),
+                next => Some(newest(next)),
             },
         }
+    }
+
+    /// Returns whether the policy skips a run that should have started at `start`.
+    pub(crate) fn is_too_late(&self, start: u64, now: u64) -> bool {
+        self.options.missed == Missed::Skip && now > start + LATE
     }
 }
 

@@ -3,13 +3,14 @@
 //! Every update is a compare-and-swap, and a new holder of the lease starts by writing the ledger. So when a
 //! previous holder and its successor both try to record the outcome of a run, exactly one of them succeeds.
 
+use super::lineup::Lineup;
 use super::runs::{CurrentRun, RunOutcome, Runs};
 use crate::compat::ledger::{self as format, PREFIX};
 use crate::error::StoreError;
 use crate::storage::map::{LEASES, Map, Versioned, Write};
+use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::Cluster;
-use devts::toolkit::log_line;
 use log::Level;
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +26,12 @@ pub(crate) struct Ledger {
     pub(crate) fence: u64,
     /// The descriptions of that holder's schedules.
     pub(crate) schedules: Vec<String>,
-    /// The due times up to this one, in seconds, have an outcome or are the current run.
+    /// The due times up to this one, in seconds, have an outcome, are the current run, or wait in `lineup`.
     pub(crate) settled: u64,
     pub(crate) runs: Runs,
+    /// Encoded after the other fields, where 0.1.1 ignores it.
+    #[serde(skip)]
+    pub(crate) lineup: Lineup,
     /// The version that this value was read at, which the next write expects. 0 if it is not stored yet.
     #[serde(skip)]
     pub(crate) version: u64,
@@ -58,12 +62,16 @@ impl Ledger {
     /// Decodes a ledger. An unknown format is an error, so that it is never overwritten.
     pub(crate) fn decode(value: &Versioned) -> Result<Ledger, StoreError> {
         let text = "the runs of this schedule were recorded by a newer version of devts: upgrade this node";
-        let ledger = format::decode(&value.value);
-        Ok(Ledger { version: value.version, ..ledger.ok_or(StoreError::Invalid { text })? })
+        let (ledger, rest) = format::decode(&value.value).ok_or(StoreError::Invalid { text })?;
+        let lineup = match rest {
+            [] => Lineup::default(),
+            _ => postcard::from_bytes(rest).map_err(|_| StoreError::Invalid { text })?,
+        };
+        Ok(Ledger { version: value.version, lineup, ..ledger })
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        format::encode(self)
+        format::encode(&(self, &self.lineup))
     }
 }
 
@@ -111,7 +119,9 @@ mod tests {
         let mut runs = running(2);
         runs.end_attempt(RunOutcome::Failed, "e");
         runs.add(RunRecord::skipped(0, 1, 2, "s"));
-        let ledger = Ledger { fence: 3, schedules: vec!["x".into()], settled: 4, runs, version: 9 };
+        let lineup = Lineup::default();
+        let mut ledger =
+            Ledger { fence: 3, schedules: vec!["x".into()], settled: 4, runs, lineup, version: 9 };
         let bytes = [
             &b"run-list"[..],
             &[0xff; 10],
@@ -121,6 +131,11 @@ mod tests {
             &[1, 3, 0, 0x80, 0x80, 0xa0, 0x1f, 2, 0, 0, 1, b's'],
         ]
         .concat();
+        assert_eq!(Ledger::decode(&stored(&bytes)), Ok(ledger.clone()), "0.1.1 stores no lineup");
+
+        ledger.lineup.start(4, vec!["x".into()]);
+        ledger.lineup.record_end("x", 5);
+        let bytes = [&bytes[..], &[4, 1, 1, b'x', 1, 1, 1, b'x', 5]].concat();
         assert_eq!(ledger.encode(), bytes);
         assert_eq!(Ledger::decode(&stored(&bytes)), Ok(ledger));
         assert!(Grant::read(&stored(&bytes)).is_err());

@@ -4,5 +4,6 @@
 pub(crate) mod grant;
 pub(crate) mod jobs;
 pub(crate) mod ledger;
+pub(crate) mod lineup;
 pub(crate) mod ownership;
 pub(crate) mod runs;

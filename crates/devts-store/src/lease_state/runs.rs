@@ -77,7 +77,7 @@ pub struct CurrentRun {
 /// The outcomes of a schedule's due times, across all nodes. See
 /// [`LeaseInfo::runs`](crate::LeaseInfo).
 ///
-/// Each due time counts once, with the outcome of its last attempt.
+/// Each due time counts once per schedule, with the outcome of its last attempt.
 ///
 /// The exception is a due time that was skipped because the holder's clock was more than a minute ahead. It
 /// can still run after the clock is corrected, and then has two outcomes.

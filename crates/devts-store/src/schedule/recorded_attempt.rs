@@ -49,6 +49,10 @@ impl Ending {
 pub(crate) struct RecordedAttempt {
     lease: HeldLease,
     run: CurrentRun,
+    /// The description of the job's schedule.
+    schedule: String,
+    /// Whether this is the first attempt of any schedule for its due time.
+    needs_new_number: bool,
     /// `None` once the attempt has ended.
     open: Option<(Ledger, Permit)>,
 }
@@ -73,7 +77,13 @@ impl RecordedAttempt {
         ledger.settled = secs(run.due);
         ledger.runs.current = Some(run.clone());
         ledger.save(lease.client()).await?;
-        Ok(RecordedAttempt { lease: lease.clone(), run, open: Some((ledger, permit)) })
+        Ok(RecordedAttempt {
+            lease: lease.clone(),
+            schedule: job.cron.description.clone(),
+            needs_new_number: run.attempt == 1 && !ledger.lineup.has_predecessor(secs(run.due)),
+            run,
+            open: Some((ledger, permit)),
+        })
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
@@ -100,7 +110,7 @@ impl RecordedAttempt {
             // The number of `once` is the high-water mark that keeps a due time from starting twice, even if
             // a clock is set back.
             let is_first = self.lease.once(due.secs()).await.map_err(NotStarted::Store)?;
-            if !is_first && self.run.attempt == 1 {
+            if !is_first && self.needs_new_number {
                 return Err(NotStarted::NumberTaken);
             }
             let span = RUN.root([&self.lease.client().name(), &due, &self.run.attempt]);
@@ -143,6 +153,7 @@ impl RecordedAttempt {
         let due = self.run.due;
         log_attempt(self.lease.node(), client.name(), &self.run, outcome, cause);
         ledger.runs.end_attempt(outcome, cause);
+        ledger.lineup.record_end(&self.schedule, self.lease.node().wall().as_secs());
         self.lease.node().spawn(async move {
             let saved = ledger.save(&client).await;
             if let Err(error) = &saved

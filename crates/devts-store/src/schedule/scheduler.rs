@@ -10,6 +10,7 @@ use crate::lease_state::jobs::{JobGroup, ScheduledJob};
 use crate::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
 use crate::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
 use crate::support::attempt::watch::History;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,12 +26,15 @@ const MAX_COUNT: u64 = 100_000;
 const COUNT_BATCH: u64 = 200;
 
 const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
-const OVERLAP: &str = "another schedule of the same lease was due in the same second";
+const DUPLICATE: &str = "the same schedule was spawned more than once on this lease";
+
+/// A job, its due time, and the number of the attempt.
+type NextAttempt = (Arc<ScheduledJob>, u64, u32);
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
 pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
     let now = lease.node().wall().as_secs();
-    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
+    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now };
     match scheduler.run().await {
         // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
         // closure that the attempt has left behind, and no other run starts before such a closure has
@@ -49,8 +53,6 @@ struct Scheduler {
     ledger: Ledger,
     /// The times up to this one have been considered. It follows the wall clock when that is set back.
     cursor: u64,
-    /// When this node took the lease, or finished its last run.
-    idle_since: u64,
 }
 
 impl Scheduler {
@@ -58,15 +60,12 @@ impl Scheduler {
     async fn run(&mut self) -> Result<(), StoreError> {
         let client = self.lease.client().clone();
         client.unless_draining(self.take_over()).await.ok_or(StoreError::Stopped)??;
-        let mut history = History::default();
+        let mut histories = BTreeMap::<String, History>::new();
         loop {
-            let next = async {
-                match self.next_retry().await? {
-                    Some(retry) => Ok(retry),
-                    None => self.next_due().await,
-                }
-            };
-            let (job, due, attempt) = client.unless_draining(next).await.ok_or(StoreError::Stopped)??;
+            let (job, due, attempt) =
+                client.unless_draining(self.next_attempt()).await.ok_or(StoreError::Stopped)??;
+            histories.retain(|schedule, _| self.ledger.schedules.contains(schedule));
+            let history = histories.entry(job.cron.description.clone()).or_default();
             let run = CurrentRun {
                 due: stamp(due),
                 attempt,
@@ -77,13 +76,12 @@ impl Scheduler {
             let ledger = self.ledger.clone();
             let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
             let started = self.lease.node().now();
-            let (outcome, ledger) = attempt.run(&job, watch::expected(&job, due, &history)).await?;
+            let (outcome, ledger) = attempt.run(&job, watch::expected(&job, due, history)).await?;
             if outcome != RunOutcome::Completed {
                 return Ok(());
             }
             history.record(self.lease.node().now().saturating_sub(started));
             self.ledger = ledger;
-            self.idle_since = self.now();
         }
     }
 
@@ -152,16 +150,29 @@ impl Scheduler {
         self.end_attempt(outcome, cause).await
     }
 
-    /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's
-    /// number.
-    async fn next_retry(&mut self) -> Result<Option<(Arc<ScheduledJob>, u64, u32)>, StoreError> {
+    async fn next_attempt(&mut self) -> Result<NextAttempt, StoreError> {
+        if let Some(retry) = self.next_retry().await? {
+            return Ok(retry);
+        }
+        match self.next_in_lineup().await? {
+            Some(waiting) => Ok(waiting),
+            None => self.next_due().await,
+        }
+    }
+
+    /// If a run awaits a retry, waits for the backoff.
+    async fn next_retry(&mut self) -> Result<Option<NextAttempt>, StoreError> {
         let Some(run) = &self.ledger.runs.current else { return Ok(None) };
         let due = secs(run.due);
         let attempts = run.attempt;
         let jobs = self.group.jobs();
-        // A deployment may have changed the schedules since the last attempt. A job that is not due at this
-        // time may be a different job, and must not take over the retry.
-        let job = jobs.iter().find(|job| job.cron.contains(due));
+        let lineup = &self.ledger.lineup;
+        let unchanged = jobs.iter().find(|job| lineup.current(due) == Some(&job.cron.description));
+        // A deployment may have changed the expression since the last attempt. A job that is not due at this
+        // time, or that has its own place in the lineup, is a different job and must not take over the retry.
+        let job = unchanged.or_else(|| {
+            jobs.iter().find(|job| job.cron.contains(due) && !lineup.contains(due, &job.cron.description))
+        });
         let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
             self.abandon_retries().await?;
             return Ok(None);
@@ -171,8 +182,22 @@ impl Scheduler {
         Ok(Some((job.clone(), due, attempts.saturating_add(1))))
     }
 
+    /// Returns the next schedule that was due in the same second as the last run, and has waited for it.
+    async fn next_in_lineup(&mut self) -> Result<Option<NextAttempt>, StoreError> {
+        let due = self.ledger.lineup.due;
+        while let Some(schedule) = self.ledger.lineup.advance() {
+            let cause = match self.group.jobs().into_iter().find(|job| job.cron.description == schedule) {
+                Some(job) if job.is_too_late(self.ledger.lineup.idle_since(), self.now()) => MISSED.into(),
+                Some(job) => return Ok(Some((job, due, 1))),
+                None => format!("the holder of the lease does not have the schedule {schedule:?}"),
+            };
+            self.record_skipped(RunRecord::skipped(due, due, 1, &cause)).await?;
+        }
+        Ok(None)
+    }
+
     /// Waits for the next due time that is to run, and records those that are skipped before it.
-    async fn next_due(&mut self) -> Result<(Arc<ScheduledJob>, u64, u32), StoreError> {
+    async fn next_due(&mut self) -> Result<NextAttempt, StoreError> {
         loop {
             let jobs = self.group.jobs();
             if self.ledger.schedules != descriptions(&jobs) {
@@ -181,11 +206,13 @@ impl Scheduler {
             }
             let now = self.now();
             self.cursor = self.cursor.min(now);
-            self.idle_since = self.idle_since.min(now);
-            let runs =
-                jobs.iter().filter_map(|job| Some((job.next_run(self.cursor, self.idle_since, now)?, job)));
+            self.ledger.lineup.prune(&self.ledger.schedules, now);
+            let next_run = |job: &ScheduledJob| {
+                job.next_run(self.cursor, self.ledger.lineup.ended(&job.cron.description), now)
+            };
+            let runs: Vec<_> = jobs.iter().filter_map(|job| Some((next_run(job)?, job))).collect();
             // If there is no job, this task was cancelled or the schedule has no further due times.
-            let (due, job) = runs.min_by_key(|(due, _)| *due).ok_or(StoreError::Stopped)?;
+            let (due, job) = *runs.iter().min_by_key(|(due, _)| *due).ok_or(StoreError::Stopped)?;
             self.skip_until(&jobs, now.min(due - 1)).await?;
             self.publish(due);
             if due > now {
@@ -195,7 +222,7 @@ impl Scheduler {
             }
             self.cursor = due;
             if self.is_unused(due).await? {
-                self.skip_overlap(&jobs, due);
+                self.line_up(&runs, due);
                 return Ok((job.clone(), due, 1));
             }
         }
@@ -204,7 +231,9 @@ impl Scheduler {
     /// Publishes the plan in the lease, for the next holder and for operators.
     fn publish(&self, next: u64) {
         let plan = self.lease.plan();
-        let last = self.ledger.runs.last_completed().unwrap_or(plan.last);
+        // A successor takes an open run that is due at `last` for completed, so `last` must stay behind while
+        // other schedules still run for that time.
+        let last = self.ledger.runs.last_completed().filter(|last| *last != next).unwrap_or(plan.last);
         if plan != (Plan { next, last }) {
             self.lease.set_plan(Plan { next, last });
         }
@@ -228,24 +257,24 @@ impl Scheduler {
 
     /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
     async fn skip_until(&mut self, jobs: &[Arc<ScheduledJob>], end: u64) -> Result<(), StoreError> {
-        let after = |secs| {
-            let next = jobs.iter().filter_map(|job| job.cron.after(secs)).map(|due| due.secs()).min();
-            next.filter(|next| *next <= end)
-        };
         let start = self.cursor.max(self.ledger.settled);
         self.cursor = end;
-        let Some(first) = after(start) else { return Ok(()) };
-        let mut count = 1;
-        let mut counted = first;
-        while let Some(next) = after(counted).filter(|_| count < MAX_COUNT) {
-            counted = next;
-            count += 1;
-            if count % COUNT_BATCH == 0 {
-                self.lease.node().sleep(Duration::from_millis(1)).await;
+        let after =
+            |job: &ScheduledJob, secs| job.cron.after(secs).map(|due| due.secs()).filter(|next| *next <= end);
+        let Some(first) = jobs.iter().filter_map(|job| after(job, start)).min() else { return Ok(()) };
+        let mut count = 0;
+        for job in jobs {
+            let mut counted = start;
+            while let Some(next) = after(job, counted).filter(|_| count < MAX_COUNT) {
+                counted = next;
+                count += 1;
+                if count % COUNT_BATCH == 0 {
+                    self.lease.node().sleep(Duration::from_millis(1)).await;
+                }
             }
         }
         let last =
-            jobs.iter().filter_map(|job| job.cron.until(end)).fold(counted, |last, due| last.max(due.secs()));
+            jobs.iter().filter_map(|job| job.cron.until(end)).fold(first, |last, due| last.max(due.secs()));
         self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
     }
 
@@ -253,6 +282,11 @@ impl Scheduler {
         self.ledger.settled = secs(record.last_due);
         self.ledger.runs.add(record.clone());
         self.save().await?;
+        self.log_skipped(record);
+        Ok(())
+    }
+
+    fn log_skipped(&self, record: RunRecord) {
         let RunRecord { due, last_due, count, cause, .. } = record;
         let name = self.lease.client().name();
         let text = match count {
@@ -261,22 +295,31 @@ impl Scheduler {
         };
         // Rate-limited, because a job that is slower than its interval skips a time after each run.
         self.lease.client().warn("missed", text);
-        Ok(())
     }
 
-    /// Records all but one of the jobs with this due time as skipped. The record is saved with the attempt.
-    fn skip_overlap(&mut self, jobs: &[Arc<ScheduledJob>], due: u64) {
-        let count = jobs.iter().filter(|job| job.cron.contains(due)).count() as u64;
-        if count > 1 {
-            self.ledger.runs.add(RunRecord::skipped(due, due, count - 1, OVERLAP));
-            let name = self.lease.client().name();
-            let text = format!(
-                "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
-                 different jobs, give each its own lease",
-                stamp(due)
-            );
-            self.lease.client().warn("overlap", text);
+    /// Lines up the jobs that run for `due`, and records the others with that due time as skipped. Both are
+    /// saved with the first attempt. `runs` has the next run of each job.
+    fn line_up(&mut self, runs: &[(u64, &Arc<ScheduledJob>)], due: u64) {
+        let mut schedules = Vec::new();
+        for (next, job) in runs.iter().filter(|(next, job)| *next == due || job.cron.contains(due)) {
+            let schedule = &job.cron.description;
+            if *next != due {
+                let record = RunRecord::skipped(due, due, 1, MISSED);
+                self.ledger.runs.add(record.clone());
+                self.log_skipped(record);
+            } else if schedules.contains(schedule) {
+                self.ledger.runs.add(RunRecord::skipped(due, due, 1, DUPLICATE));
+                let name = self.lease.client().name();
+                let text = format!(
+                    "several jobs of the lease {name:?} have the schedule {schedule:?}, and only one of them runs. \
+                     If they are different jobs, give each its own lease"
+                );
+                self.lease.client().warn("duplicate", text);
+            } else {
+                schedules.push(schedule.clone());
+            }
         }
+        self.ledger.lineup.start(due, schedules);
     }
 }
 

@@ -6,6 +6,7 @@ pub mod attempt;
 pub mod feed;
 pub mod hash;
 pub mod limits;
+pub(crate) mod logging;
 pub mod network;
 pub(crate) mod panic;
 pub mod remote;

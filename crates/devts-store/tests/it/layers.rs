@@ -7,6 +7,7 @@ use crate::sources::{assert_layered, sources};
 /// A file of `compat` is directly above the types that it converts, and below the code that works on them.
 const LAYERS: &[&str] = &[
     "support::hash",
+    "support::logging",
     "support::panic",
     "support::sync",
     "support::attempt",

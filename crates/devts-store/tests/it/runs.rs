@@ -1,6 +1,8 @@
 //! Tests that every due time of a schedule gets exactly one outcome, across stops, crashes and
 //! misconfiguration, in virtual time.
 
+mod shared_lease;
+
 use crate::logs;
 use crate::store::{on_each_start, start, start_single_node, store_on};
 use crate::workload::completes_within;
@@ -403,7 +405,7 @@ fn all_schedules_on_one_lease_run_until_they_are_cancelled() {
 }
 
 #[test]
-fn schedules_that_are_due_together_run_once_and_record_the_other_as_skipped() {
+fn schedule_that_is_spawned_twice_runs_once_and_records_the_other_as_skipped() {
     simulate(1, |run| async move {
         let attempts = Attempts::default();
         for _ in 0..2 {

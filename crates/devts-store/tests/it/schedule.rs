@@ -27,7 +27,7 @@ async fn at(run: &Run<Store>, second: u32) {
 
 const CHOICES: [Missed; 3] = [Missed::Newest, Missed::All, Missed::Skip];
 
-/// No node holds the lease between seconds 15 and 45.
+/// No node holds the lease between seconds 15 and 85.
 #[test]
 fn missed_times_follow_the_configured_policy() {
     seeds(1).check(|sim: &mut Sim<Store>| {
@@ -43,11 +43,11 @@ fn missed_times_follow_the_configured_policy() {
             let tasks = all.clone().map(|(missed, done)| begin(missed, done));
             at(&run, 15).await;
             tasks.iter().for_each(devts::operations::Task::cancel);
-            at(&run, 45).await;
+            at(&run, 85).await;
             let _tasks = all.clone().map(|(missed, done)| begin(missed, done));
-            at(&run, 55).await;
+            at(&run, 95).await;
             let done = all.map(|(_, done)| done.get());
-            assert_eq!(done, [vec![10, 40, 50], vec![10, 20, 30, 40, 50], vec![10, 50]]);
+            assert_eq!(done, [vec![10, 80, 90], (10..=90).step_by(10).collect(), vec![10, 90]]);
             Ok(())
         });
     });
