@@ -9,10 +9,11 @@ use crate::server::machine::admission::{Admission, Call};
 use crate::server::machine::polling::CanDecodeQuery;
 use crate::storage::map::Map;
 use crate::support::limits::VALUE_MAX;
+use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
 use bytes::Bytes;
 use devts::Feed;
-use devts::toolkit::{FeedSender, warn_throttled};
+use devts::toolkit::FeedSender;
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ pub(crate) mod renew;
 
 use crate::client::{Client, TIMEOUT};
 use crate::storage::map::LEASES;
-use devts::toolkit::warn_throttled;
+use crate::support::logging::warn_throttled;
 use futures_util::future::{Either, select};
 use std::fmt::Display;
 use std::pin::pin;

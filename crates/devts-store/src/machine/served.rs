@@ -8,8 +8,9 @@ use super::fields::FieldSet;
 use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
 use crate::error::StoreError;
 use crate::storage::encoded::EncodedMachine;
+use crate::support::logging::warn_throttled;
 use devts::Cluster;
-use devts::toolkit::{unblock_disk, warn_throttled};
+use devts::toolkit::unblock_disk;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::machine::served";

@@ -1,8 +1,8 @@
 //! Measures the latency of the disk, so that a slow disk does not cause elections and a hung one does.
 
 use super::timer::HEARTBEAT;
+use crate::support::logging::warn_throttled;
 use devts::Cluster;
-use devts::toolkit::warn_throttled;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::raft::latency";

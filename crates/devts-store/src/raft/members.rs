@@ -2,8 +2,8 @@
 
 use super::message::Hello;
 use crate::storage::record::{Configuration, DiskId};
+use crate::support::logging::log_line;
 use devts::remote::{Name, Names};
-use devts::toolkit::log_line;
 use devts::{Cluster, Member, NodeId};
 use log::Level;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,8 @@
 use super::members::{Members, short};
 use super::replica::Replica;
 use crate::storage::record::{Configuration, DiskId};
+use crate::support::logging::log_line;
 use devts::Cluster;
-use devts::toolkit::log_line;
 use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

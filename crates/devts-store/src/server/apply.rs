@@ -6,7 +6,7 @@ use super::context::{Cx, TooLarge};
 use crate::raft::message::Packet;
 use crate::raft::replica::Output;
 use crate::storage::record::DiskId;
-use devts::toolkit::{log_line, warn_throttled};
+use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
 use std::ops::ControlFlow;
 

@@ -5,7 +5,7 @@ use super::context::Cx;
 use crate::raft::voters::MIN_RESILIENT;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
-use devts::toolkit::log_line;
+use crate::support::logging::log_line;
 use log::Level;
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use super::context::Cx;
 use crate::raft::members::short;
 use crate::raft::replica::Conflict;
 use crate::storage::journal::JournalState;
+use crate::support::logging::with_store_name;
 use devts::{Event, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,6 @@ impl Server {
     pub(super) fn halt(&mut self, why: String, cx: &Cx) {
         self.replica = None;
         self.journal = JournalState::Closed;
-        cx.stop_with_error(why);
+        cx.stop_with_error(with_store_name(cx, why));
     }
 }

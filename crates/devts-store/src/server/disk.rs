@@ -11,11 +11,12 @@ use crate::raft::voters::Reconfiguration;
 use crate::storage::backup;
 use crate::storage::discard::discard;
 use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
+use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::waiters::writers::Writers;
 use devts::data::{DataError, Identity};
 use devts::errors::JoinError;
 use devts::rt::is_full;
-use devts::toolkit::{log_line, unblock_disk, warn_throttled};
+use devts::toolkit::unblock_disk;
 use futures_util::future::BoxFuture;
 use log::Level;
 use std::future::Future;
@@ -36,12 +37,14 @@ impl Server {
     pub(crate) fn start<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, devts::Result> {
         Box::pin(async move {
             if cx.expected() == 0 {
-                return Err(devts::Error::msg(
+                return Err(devts::Error::msg(with_store_name(
+                    cx,
                     "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
-                ));
+                )));
             }
             let opened = self.open_disk(cx).await;
-            self.on_opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
+            let opened = opened.map_err(|error| self.explain(error))?;
+            self.on_opened(opened, cx).map_err(|why| devts::Error::msg(with_store_name(cx, why)))?;
             self.check_for_unused_backups(cx).await?;
             self.restart_timer(cx);
             if cx.expected() == 1 {

@@ -7,9 +7,9 @@ use crate::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::raft::replica::Replica;
 use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::storage::record::{DiskId, Position};
+use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
 use devts::NodeId;
-use devts::toolkit::warn_throttled;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use crate::raft::message::Hello;
 use crate::raft::replica::Replica;
 use crate::raft::voters::Reconfiguration;
 use crate::storage::record::{DiskId, DurableState};
+use crate::support::logging::{log_line, with_store_name};
 use devts::membership::PeerEvent;
-use devts::toolkit::log_line;
 use devts::{Member, NodeId};
 use log::Level;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ impl Server {
                  Start one of them with an empty directory",
                 short(cx.from())
             );
-            return cx.stop_with_error(text);
+            return cx.stop_with_error(with_store_name(cx, text));
         }
         // Join only a store that has a quorum. One without may never recover, and this disk would be bound to
         // it for good.

@@ -9,9 +9,9 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
 use crate::status::{LeaseInfo, Status};
 use crate::storage::map::LEASES;
+use crate::support::logging::warn_throttled;
 use crate::support::stamp::Stamp;
 use devts::NodeId;
-use devts::toolkit::warn_throttled;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

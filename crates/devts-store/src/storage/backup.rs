@@ -6,11 +6,11 @@
 use super::archive::{Archive, Section, encode_store};
 use super::map::Map;
 use super::record::{DiskId, DurableState, Position};
+use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::Cluster;
 use devts::data::DataError;
 use devts::rt::Disk;
-use devts::toolkit::log_line;
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};

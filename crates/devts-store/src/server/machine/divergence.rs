@@ -8,7 +8,7 @@ use crate::machine::digest::{Digest, Sample};
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::record::DiskId;
-use devts::toolkit::warn_throttled;
+use crate::support::logging::warn_throttled;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
 

@@ -8,7 +8,7 @@ use crate::raft::voters::VoteHandover;
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
 use crate::storage::record::DiskId;
-use devts::toolkit::log_line;
+use crate::support::logging::log_line;
 use devts::{Event, NodeId};
 use futures_util::future::join_all;
 use log::Level;
