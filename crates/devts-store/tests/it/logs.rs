@@ -1,4 +1,4 @@
-//! Captures log output for assertions: all lines from stores, and all warnings and errors.
+//! Captures log output for assertions: all lines from stores and about rejected events, and all warnings and errors.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::sync::{Mutex, Once};
@@ -10,7 +10,9 @@ struct Lines;
 
 impl Log for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("devts_nodes::store") || metadata.level() <= Level::Warn
+        metadata.target().starts_with("devts_nodes::store")
+            || metadata.target() == "devts::node"
+            || metadata.level() <= Level::Warn
     }
 
     fn log(&self, record: &Record<'_>) {

@@ -15,6 +15,7 @@ mod hosts;
 mod large_states;
 mod layers;
 mod leases;
+mod log_lines;
 mod logs;
 mod machine;
 mod mistakes;

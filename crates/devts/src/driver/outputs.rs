@@ -387,11 +387,16 @@ impl Driver {
         self.core.monitor.undeliverable(to, &name, why);
         let rejected = Rejected::Undeliverable { to, name, why };
         // Messages can always race with a member's shutdown, because it refuses calls before it leaves. That
-        // is not worth a warning.
+        // is not worth a warning, and for background traffic it is part of every graceful restart.
         let has_left = self.engine.known_of(to).is_some_and(Known::has_left);
         let is_leaving = has_left || self.engine.is_stopping(to);
-        let level = if is_leaving { Level::Info } else { Level::Warn };
-        self.core.log_problem(level, "devts::node", &rejected.kind(), &rejected);
+        let is_background = self.core.outbox().types.is_background(ty);
+        if is_leaving && is_background {
+            self.core.log_line(Level::Debug, "devts::node", &rejected);
+        } else {
+            let level = if is_leaving { Level::Info } else { Level::Warn };
+            self.core.log_problem(level, "devts::node", &rejected.kind(), &rejected);
+        }
         self.items.push_back(Item::Rejected(rejected));
     }
 }

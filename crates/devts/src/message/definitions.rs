@@ -6,6 +6,7 @@ use devts_codec::encode::{Cbor, Codec, Postcard, codec_id, has_field_names};
 use devts_codec::schema::{self, Check, Fingerprint, RoundTripFn, Schema, TableReader, decodes_to_same};
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
+use std::collections::BTreeSet;
 
 /// A type-erased description of an event type, for code that should not be monomorphised per event.
 #[derive(Clone, Copy)]
@@ -49,6 +50,8 @@ pub(crate) struct Types {
     /// The name, version and wire id of each type that has no Rust type, such as `Named` events.
     named: Vec<(&'static str, u16, u16)>,
     names: Vec<String>,
+    /// The [background](Event::BACKGROUND) types that this node has sent.
+    background: BTreeSet<TypeId>,
     /// The name and version of each type for which decoding has failed at least once.
     undecodable: Vec<(String, u16)>,
     /// New entries that have not been passed to the engine yet.
@@ -162,6 +165,15 @@ impl Types {
     /// Takes the new entries. The engine must receive them before any message of these types.
     pub(crate) fn take_fresh(&mut self) -> Vec<TypeEntry> {
         std::mem::take(&mut self.fresh)
+    }
+
+    pub(crate) fn set_background(&mut self, ty: TypeId) {
+        self.background.insert(ty);
+    }
+
+    /// Returns whether the type with this wire id is background traffic.
+    pub(crate) fn is_background(&self, id: u16) -> bool {
+        self.ids.iter().any(|(ty, known, _)| *known == id && self.background.contains(ty))
     }
 
     /// Returns the name of the type with this wire id.

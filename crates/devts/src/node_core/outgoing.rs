@@ -94,6 +94,9 @@ impl Core {
         let entries = definitions::entries(ty);
         let mut outbox = self.outbox();
         let added = outbox.types.add(ty.id, entries, Some(check)).ok_or(Refused::Name(ty.name))?;
+        if ty.is_background {
+            outbox.types.set_background(ty.id);
+        }
         if !added.is_empty() {
             self.add_own_types(added);
         }

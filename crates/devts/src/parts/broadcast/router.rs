@@ -45,6 +45,8 @@ pub(crate) struct Published {
 
 impl Event for Published {
     const NAME: &'static str = "topics.published";
+    // A peer that keeps running reports a loss to its subscribers.
+    const BACKGROUND: bool = true;
     const CODEC: Codec = Codec::Cbor;
     type Reply = ();
 }

@@ -46,6 +46,8 @@ impl Delta {
 
 impl Event for Delta {
     const NAME: &'static str = "presence.delta";
+    // A peer that keeps running detects a loss, and fetches the entries.
+    const BACKGROUND: bool = true;
     const CODEC: Codec = Codec::Cbor;
     type Reply = ();
 }
