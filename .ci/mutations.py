@@ -617,7 +617,7 @@ TESTED = [
      "messages that are evicted before an instance has copied them are lost in silence",
      "-p devts-nodes --lib subscriber_receives_the_exact_suffix_or_learns_of_the_loss"),
     ("stream-cursor-of-any-store", f"{STREAMS}/mirror.rs",
-     "cursor.store != position.store || ", "",
+     "if cursor.store != position.store {", "if false {",
      "a cursor from before a restore is taken for a position in the new store",
      "-p devts-nodes --test it subscribers_lag_after_a_restore"),
 ]

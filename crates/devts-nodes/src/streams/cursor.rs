@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The position of a subscriber. It is valid for every stream, on every instance, and across deployments.
+/// The position of a subscriber. It is valid on every instance, and across deployments.
+///
+/// A subscription to any stream can start at it, but it records the progress of only one subscription. To
+/// resume several streams from one cursor, use [`Streams::subscribe_all`](super::Streams::subscribe_all).
 ///
 /// A cursor is displayed and serialized as 32 hexadecimal digits. Any text converts to a cursor: one that is
 /// malformed, or is from another cluster or from before a restore, makes a subscription yield

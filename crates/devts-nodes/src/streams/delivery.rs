@@ -1,6 +1,7 @@
 //! The task that keeps a process's [`Mirror`] up to date with its replica of the store, and wakes its
 //! readers.
 
+use super::backfill;
 use super::machine::History;
 use super::mirror::Mirror;
 use devts_store::internal::attempt::first;
@@ -36,7 +37,7 @@ pub(super) fn start(
     devts::traces::untraced(|| node.spawn(task));
 }
 
-async fn run(store: &StoreHandle<History>, mirror: &Mirror) {
+async fn run(store: &StoreHandle<History>, mirror: &Arc<Mirror>) {
     loop {
         // An error means that the node has no replica at the moment. The store logs why.
         _ = follow(store, mirror).await;
@@ -44,7 +45,7 @@ async fn run(store: &StoreHandle<History>, mirror: &Mirror) {
     }
 }
 
-async fn follow(store: &StoreHandle<History>, mirror: &Mirror) -> Result<(), StoreError> {
+async fn follow(store: &StoreHandle<History>, mirror: &Arc<Mirror>) -> Result<(), StoreError> {
     let node = store.node();
     let mut appends = store.observe(|history| history.log.last()).await?;
     while !matches!(node.with_timeout(POLL_INTERVAL, appends.next()).await, Ok(None)) {
@@ -56,14 +57,19 @@ async fn follow(store: &StoreHandle<History>, mirror: &Mirror) -> Result<(), Sto
     Ok(())
 }
 
-async fn update(store: &StoreHandle<History>, mirror: &Mirror) -> Result<(), StoreError> {
+async fn update(store: &StoreHandle<History>, mirror: &Arc<Mirror>) -> Result<(), StoreError> {
     let id = store.id().await?;
     let copied =
         mirror.position().filter(|position| position.store == id).map_or(0, |position| position.index);
-    let changes = store.read_local(move |history| history.log.changes_since(copied)).await?;
+    let read = move |history: &History| (history.log.changes_since(copied), history.removals().clone());
+    let (changes, removals) = store.read_local(read).await?;
     // Otherwise the store was replaced in between, and the changes could be from either.
     if store.id().await? == id {
-        mirror.update(id, changes);
+        let needs_backfill = !mirror.uses(&removals) && removals.awaits_backfill();
+        mirror.update(id, changes, removals.clone());
+        if needs_backfill {
+            backfill::start(store, id, mirror.clone(), removals);
+        }
     }
     Ok(())
 }

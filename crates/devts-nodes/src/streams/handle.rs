@@ -1,5 +1,6 @@
 //! `Streams`: starts the store of the streams, appends to them and subscribes to them.
 
+use super::backfill;
 use super::bootstrap;
 use super::cursor::Cursor;
 use super::delivery;
@@ -7,21 +8,23 @@ use super::error::StreamError;
 use super::log::StreamStats;
 use super::machine::{Command, History, Operation};
 use super::mirror::Mirror;
-use super::retention::{MESSAGE_MAX, NAME_MAX, Retention, TOTAL_MAX};
-use super::subscription::Subscription;
+use super::retention::{MESSAGE_MAX, NAME_MAX, Retention, SUBSCRIBED_MAX, TOTAL_MAX};
+use super::subscription::{Decoder, Subscription};
+use devts::codecs::Codec;
 use devts::toolkit::{to_cbor, warn_throttled};
 use devts::{Error, Process};
 use devts_store::internal::store_in_process;
 use devts_store::{StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The name must never change, because a new name is an empty disk.
 const DIRECTORY: &str = "streams";
-/// How long a start waits to learn the present position from the leader.
+/// How long a start waits to learn the present position from the leader, and past removals from its peers.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A handle to the streams of a service, for use from any task. Cheap to clone.
@@ -80,8 +83,13 @@ impl Streams {
         bootstrap::allow_beside_other_stores(store.clone());
         let streams = Streams { store, mirror: Arc::default(), retention };
         delivery::start(streams.store.clone(), streams.mirror.clone(), process.shutdown_signal());
-        // Without this, a subscription right after a restart would take old messages for new ones.
-        _ = streams.store.node().with_timeout(START_TIMEOUT, streams.cursor()).await;
+        let catch_up = async {
+            // Without this, a subscription right after a restart would take old messages for new ones.
+            streams.cursor().await?;
+            // A deployment may stop the peers as soon as this instance has started.
+            backfill::first_attempt(&streams.store).await
+        };
+        _ = streams.store.node().with_timeout(START_TIMEOUT, catch_up).await;
         Ok(streams)
     }
 
@@ -146,13 +154,42 @@ impl Streams {
     where
         T: DeserializeOwned,
     {
-        let checked = check_length("the name of the stream", stream.as_ref().len(), NAME_MAX);
-        let checked = checked.inspect_err(|reason| {
-            warn_throttled(self.store.node(), module_path!(), "name", format!("cannot subscribe: {reason}"));
-        });
-        let reader = checked.ok().map(|()| self.mirror.reader(stream.as_ref().into()));
-        let cursor = after.into().or_else(|| self.mirror.present()).unwrap_or(Cursor::BEGINNING);
-        Subscription::new(self.clone(), reader, cursor)
+        self.open([stream], after.into(), |_, payload| Ok(Codec::Cbor.decode(payload)?))
+    }
+
+    /// Like [`subscribe`](Streams::subscribe), for several streams. The messages arrive in the order of their
+    /// appends, so one cursor resumes all streams.
+    ///
+    /// Each message is paired with the name of its stream, which as a server-sent event is the JSON array
+    /// `[name, message]`. If the streams have different types of messages, make `T` an untagged enum.
+    /// A loss in any stream is one [`Lagged`](super::StreamItem::Lagged), after which all continue at the
+    /// present.
+    ///
+    /// A repeated name counts once. More than 1000 streams are refused like a name that is too long.
+    ///
+    /// ```
+    /// use devts_nodes::streams::{Cursor, StreamItem, Streams};
+    ///
+    /// async fn follow(streams: &Streams, last_seen: Option<Cursor>) {
+    ///     let mut entries = streams.subscribe_all::<String>(["room/7", "user/ada"], last_seen);
+    ///     while let Some(entry) = entries.next().await {
+    ///         if let StreamItem::Message((stream, line)) = entry.item {
+    ///             println!("{stream}: {line}");
+    ///         }
+    ///     }
+    /// }
+    /// ```
+    pub fn subscribe_all<T>(
+        &self,
+        streams: impl IntoIterator<Item = impl AsRef<str>>,
+        after: impl Into<Option<Cursor>>,
+    ) -> Subscription<(String, T)>
+    where
+        T: DeserializeOwned,
+    {
+        self.open(streams, after.into(), |stream, payload| {
+            Ok((stream.to_owned(), Codec::Cbor.decode(payload)?))
+        })
     }
 
     /// Returns the present position: after every append that has completed on any instance.
@@ -210,6 +247,20 @@ impl Streams {
         &self.store
     }
 
+    fn open<T: DeserializeOwned>(
+        &self,
+        streams: impl IntoIterator<Item = impl AsRef<str>>,
+        after: Option<Cursor>,
+        decoder: Decoder<T>,
+    ) -> Subscription<T> {
+        let names = checked_names(streams).inspect_err(|reason| {
+            warn_throttled(self.store.node(), module_path!(), "name", format!("cannot subscribe: {reason}"));
+        });
+        let reader = names.ok().map(|names| self.mirror.reader(names));
+        let cursor = after.or_else(|| self.mirror.present()).unwrap_or(Cursor::BEGINNING);
+        Subscription::new(self.clone(), reader, cursor, decoder)
+    }
+
     fn encode<T>(&self, stream: &str, key: Option<&str>, message: T) -> Result<Command, StreamError>
     where
         T: Serialize + DeserializeOwned,
@@ -244,6 +295,18 @@ impl fmt::Debug for Streams {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Streams").field("retention", &self.retention).finish_non_exhaustive()
     }
+}
+
+fn checked_names(streams: impl IntoIterator<Item = impl AsRef<str>>) -> Result<BTreeSet<String>, String> {
+    let mut names = BTreeSet::new();
+    for stream in streams {
+        check_length("the name of the stream", stream.as_ref().len(), NAME_MAX)?;
+        names.insert(stream.as_ref().to_owned());
+        if names.len() > SUBSCRIBED_MAX {
+            return Err(format!("one subscription can read at most {SUBSCRIBED_MAX} streams"));
+        }
+    }
+    Ok(names)
 }
 
 fn check_length(what: &str, len: usize, limit: usize) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! Messages are removed in two ways. *Evicting* takes the oldest of all, and raises the log's `floor`.
 //! *Trimming* takes the oldest of one stream, and is recorded in the message that displaces them. So a stream
 //! has no mark of its own that could outlive its messages: once its newest message is evicted, the floor has
-//! passed all that it ever had.
+//! passed all that it ever had. These marks are upper bounds, which `Removals` makes exact.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -96,7 +96,7 @@ fn serialize_messages<S: Serializer>(all: &BTreeMap<u64, Arc<Message>>, to: S) -
 impl From<StoredLog> for Log {
     fn from(StoredLog { messages, floor, last }: StoredLog) -> Log {
         let mut log = Log::default();
-        messages.into_iter().for_each(|message| log.push(Arc::new(message)));
+        messages.into_iter().for_each(|message| log.push(Arc::new(message), |_| {}));
         Log { floor, last, ..log }
     }
 }
@@ -111,6 +111,10 @@ pub(super) struct Changes {
 impl Log {
     pub(super) fn last(&self) -> u64 {
         self.last
+    }
+
+    pub(super) fn floor(&self) -> u64 {
+        self.floor
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -140,6 +144,14 @@ impl Log {
     /// Returns the index after which the log has every message of the stream.
     pub(super) fn complete_after(&self, stream: &str) -> u64 {
         self.newest_of(stream).map_or(0, |newest| newest.trimmed).max(self.floor)
+    }
+
+    /// Returns the streams that are trimmed beyond the floor, and up to which index.
+    pub(super) fn trimmed_streams(&self) -> impl Iterator<Item = (&str, u64)> {
+        let newest = self.streams.values().filter_map(|stream| stream.messages.back());
+        newest
+            .filter(|newest| newest.trimmed > self.floor)
+            .map(|newest| (newest.stream.as_str(), newest.trimmed))
     }
 
     /// Returns the index and the payload of the stream's messages after `index`.
@@ -177,12 +189,13 @@ impl Log {
         trimmed
     }
 
-    /// Adds a message whose index is the greatest so far, and removes those that it trims.
-    pub(super) fn push(&mut self, message: Arc<Message>) {
+    /// Adds a message whose index is the greatest so far, and passes those that it trims to `on_trimmed`.
+    pub(super) fn push(&mut self, message: Arc<Message>, mut on_trimmed: impl FnMut(&Message)) {
         let stream = self.streams.entry(message.stream.clone()).or_default();
         while let Some(trimmed) = stream.pop_up_to(message.trimmed) {
             self.messages.remove(&trimmed.index);
             self.bytes -= trimmed.size();
+            on_trimmed(&trimmed);
         }
         stream.push(message.clone());
         self.bytes += message.size();

@@ -5,10 +5,11 @@
 
 use super::cursor::Cursor;
 use super::log::{Changes, Log};
+use super::removals::Removals;
 use super::wake_queue::WakeQueue;
 use bytes::Bytes;
 use devts_store::internal::sync::lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
@@ -21,10 +22,14 @@ struct State {
     /// The id of the store that `log` is a copy of. `None` until the first update.
     store: Option<u64>,
     log: Log,
+    /// The table of the replica that `log` is a copy of. It can be ahead of `log`, but never behind.
+    removals: Arc<Removals>,
     /// The latest cursor that a call on this process has returned. The copy may not have reached it yet.
     returned: Option<Cursor>,
     /// Invariant: each has a reader.
     followed: BTreeMap<String, Followed>,
+    /// The waiting readers that have no stream, by id. They too must notice a shutdown.
+    without_streams: BTreeMap<u64, Waker>,
     due: WakeQueue,
     /// The task of [`Mirror::wake_readers`], while `due` is empty.
     pacer: Option<Waker>,
@@ -38,7 +43,7 @@ struct State {
 struct Followed {
     /// The index after which the copy has every message of the stream. Unlike the log's floor, it does not
     /// rise when other streams lose messages, so those losses do not make the subscribers of a quiet stream
-    /// lag.
+    /// lag, even if `Removals` is full.
     complete_after: u64,
     readers: usize,
     /// The readers that have read everything, by id.
@@ -50,18 +55,28 @@ struct Followed {
 pub(super) enum Step {
     /// [`Cursor::OLDEST`] or [`Cursor::BEGINNING`] has become a real position.
     FoundStart,
-    Message(Bytes),
+    /// A payload, and the number of its stream in [`Reader::sources`].
+    Message(Bytes, usize),
     Lagged,
     Waiting,
     Closed,
 }
 
-/// One subscriber of a stream. Dropping it unsubscribes.
+/// One subscriber. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(super) struct Reader {
     mirror: Arc<Mirror>,
-    pub(super) stream: String,
+    pub(super) sources: Vec<Source>,
     id: u64,
+}
+
+/// One of the streams of a reader.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) stream: String,
+    /// Where [`Cursor::OLDEST`] has started in this stream. Earlier removals are no loss to the reader, even
+    /// while its cursor is still among the older messages of another stream.
+    start: Cursor,
 }
 
 impl Mirror {
@@ -89,23 +104,42 @@ impl Mirror {
         self.lock().readers
     }
 
-    pub(super) fn reader(self: &Arc<Mirror>, stream: String) -> Reader {
+    pub(super) fn uses(&self, removals: &Arc<Removals>) -> bool {
+        Arc::ptr_eq(&self.lock().removals, removals)
+    }
+
+    pub(super) fn reader(self: &Arc<Mirror>, streams: BTreeSet<String>) -> Reader {
         let state = &mut *self.lock();
-        let complete_after = state.log.complete_after(&stream);
-        let unread = Followed { complete_after, readers: 0, waiting: BTreeMap::new() };
-        state.followed.entry(stream.clone()).or_insert(unread).readers += 1;
+        for stream in &streams {
+            let complete_after = state.log.complete_after(stream);
+            let unread = Followed { complete_after, readers: 0, waiting: BTreeMap::new() };
+            state.followed.entry(stream.clone()).or_insert(unread).readers += 1;
+        }
+        let sources = streams.into_iter().map(|stream| Source { stream, start: Cursor::INVALID }).collect();
         state.readers += 1;
         state.next_reader += 1;
-        Reader { mirror: self.clone(), stream, id: state.next_reader }
+        Reader { mirror: self.clone(), sources, id: state.next_reader }
     }
 
     /// Applies the changes since [`position`](Mirror::position), or all messages of another store.
     ///
     /// The changes must be those of one moment. Only a later message tells that an earlier one was trimmed,
     /// so a reader could pass a hole in a part of them.
-    pub(super) fn update(&self, store: u64, changes: Changes) {
+    pub(super) fn update(&self, store: u64, changes: Changes, removals: Arc<Removals>) {
         let mut state = self.lock();
         state.update(store, changes);
+        if !Arc::ptr_eq(&state.removals, &removals) {
+            state.removals = removals;
+            // Some may be waiting for the backfill of the previous table.
+            state.queue_all_waiting();
+        }
+        resume_pacer(state);
+    }
+
+    /// Makes all waiting readers take another step.
+    pub(super) fn wake_all(&self) {
+        let mut state = self.lock();
+        state.queue_all_waiting();
         resume_pacer(state);
     }
 
@@ -130,9 +164,8 @@ impl Mirror {
     pub(super) fn close(&self) {
         let mut state = self.lock();
         state.is_closed = true;
-        let State { followed, due, .. } = &mut *state;
-        followed.values_mut().for_each(|followed| followed.queue_waiting(due));
-        let all = due.take_all();
+        state.queue_all_waiting();
+        let all = state.due.take_all();
         drop(state);
         all.into_iter().for_each(Waker::wake);
     }
@@ -158,21 +191,53 @@ impl State {
         }
     }
 
-    fn step(&self, stream: &str, cursor: &mut Cursor) -> Step {
+    fn queue_all_waiting(&mut self) {
+        self.due.extend(std::mem::take(&mut self.without_streams));
+        self.followed.values_mut().for_each(|followed| followed.queue_waiting(&mut self.due));
+    }
+
+    /// Returns the index up to which a stream has lost messages, if the reader has missed one of them.
+    fn loss(&self, source: &Source, cursor: Cursor) -> Option<u64> {
+        let received = cursor.not_before(source.start).index;
+        if received >= self.followed[&source.stream].complete_after {
+            return None;
+        }
+        Some(self.removals.complete_after(&source.stream)).filter(|lost| received < *lost)
+    }
+
+    fn step(&self, sources: &mut [Source], cursor: &mut Cursor) -> Step {
         let Some((position, present)) = self.position().zip(self.present()) else { return Step::Waiting };
-        let complete_after = self.followed[stream].complete_after;
-        if matches!(*cursor, Cursor::OLDEST | Cursor::BEGINNING) {
-            let index = if *cursor == Cursor::OLDEST { complete_after } else { 0 };
-            *cursor = Cursor { index, ..position };
+        if *cursor == Cursor::BEGINNING {
+            *cursor = Cursor { index: 0, ..position };
             return Step::FoundStart;
         }
-        if cursor.store != position.store || cursor.index < complete_after {
+        if *cursor == Cursor::OLDEST {
+            *cursor = position;
+            for source in sources {
+                source.start = Cursor { index: self.followed[&source.stream].complete_after, ..position };
+                cursor.index = cursor.index.min(source.start.index);
+            }
+            return Step::FoundStart;
+        }
+        if cursor.store != position.store {
             *cursor = present;
             return Step::Lagged;
         }
-        if let Some((index, payload)) = self.log.read(stream, cursor.index).next() {
+        if let Some(lost) = sources.iter().filter_map(|source| self.loss(source, *cursor)).max() {
+            if self.removals.awaits_backfill() {
+                return Step::Waiting;
+            }
+            // The table can be ahead of the copy, and the same loss must not be reported again.
+            *cursor = present.not_before(Cursor { index: lost, ..position });
+            return Step::Lagged;
+        }
+        let unread = sources.iter().enumerate().filter_map(|(number, source)| {
+            let (index, payload) = self.log.read(&source.stream, cursor.index).next()?;
+            Some((index, payload, number))
+        });
+        if let Some((index, payload, number)) = unread.min_by_key(|(index, ..)| *index) {
             cursor.index = index;
-            return Step::Message(payload.clone());
+            return Step::Message(payload.clone(), number);
         }
         // The cursor is later than the copy if another instance was ahead of this one.
         *cursor = cursor.not_before(position);
@@ -201,7 +266,7 @@ impl State {
                 followed.lose_up_to(message.trimmed);
                 followed.queue_waiting(&mut self.due);
             }
-            self.log.push(message);
+            self.log.push(message, |_| {});
         }
     }
 }
@@ -230,10 +295,10 @@ impl Reader {
 
     /// Returns what follows `cursor`, and advances it. After [`Step::Waiting`], the next change wakes
     /// `waker`.
-    pub(super) fn step(&self, cursor: &mut Cursor, waker: &Waker) -> Step {
+    pub(super) fn step(&mut self, cursor: &mut Cursor, waker: &Waker) -> Step {
         let state = &mut *self.mirror.lock();
         let before = *cursor;
-        let step = state.step(&self.stream, cursor);
+        let step = state.step(&mut self.sources, cursor);
         if state.is_closed {
             // What is unread stays ahead of the cursor, for the instance on which the client resumes.
             if step != Step::Waiting {
@@ -242,8 +307,13 @@ impl Reader {
             return Step::Closed;
         }
         if step == Step::Waiting {
-            let followed = state.followed.get_mut(&self.stream).expect("the stream has this reader");
-            followed.waiting.insert(self.id, waker.clone());
+            for Source { stream, .. } in &self.sources {
+                let followed = state.followed.get_mut(stream).expect("the stream has this reader");
+                followed.waiting.insert(self.id, waker.clone());
+            }
+            if self.sources.is_empty() {
+                state.without_streams.insert(self.id, waker.clone());
+            }
         }
         step
     }
@@ -254,11 +324,14 @@ impl Drop for Reader {
         let state = &mut *self.mirror.lock();
         state.readers -= 1;
         state.due.remove(self.id);
-        let Some(followed) = state.followed.get_mut(&self.stream) else { return };
-        followed.waiting.remove(&self.id);
-        followed.readers -= 1;
-        if followed.readers == 0 {
-            state.followed.remove(&self.stream);
+        state.without_streams.remove(&self.id);
+        for Source { stream, .. } in &self.sources {
+            let Some(followed) = state.followed.get_mut(stream) else { continue };
+            followed.waiting.remove(&self.id);
+            followed.readers -= 1;
+            if followed.readers == 0 {
+                state.followed.remove(stream);
+            }
         }
     }
 }

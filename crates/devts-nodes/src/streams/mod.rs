@@ -29,11 +29,13 @@
 //! - All subscribers receive the messages of a stream in the same order.
 //! - A subscriber receives each message after its [`Cursor`] exactly once. If one of them is no longer
 //!   [retained](Retention), it gets [`StreamItem::Lagged`] in place of all up to the present.
+//! - [One subscription](Streams::subscribe_all) can read several streams, in the order of their appends.
 //! - A slow subscriber delays neither appends nor other subscribers.
 
 // The messages are the state of a `Store`, and a cursor is an index in its Raft log. Each process copies the
 // state into a `Mirror`, from which subscribers read without a turn of the store's node.
 
+mod backfill;
 mod bootstrap;
 mod cursor;
 mod delivery;
@@ -43,6 +45,7 @@ mod log;
 mod machine;
 mod mirror;
 mod remote;
+mod removals;
 mod retention;
 #[cfg(feature = "axum")]
 mod sse;

@@ -75,7 +75,7 @@ impl RemoteStreams {
         Ok(page.messages.iter().map(decode).collect())
     }
 
-    async fn query<T: DeserializeOwned>(&self, query: Query) -> Result<T> {
+    pub(super) async fn query<T: DeserializeOwned>(&self, query: Query) -> Result<T> {
         let response = self.0.query(History::NAME, to_cbor(&query)?.into()).await?;
         Ok(Codec::Cbor.decode(&response)?)
     }

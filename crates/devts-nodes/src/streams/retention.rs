@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(super) const MESSAGE_MAX: usize = 256 << 10;
 /// The maximum length of a stream's name, and of a message's key.
 pub(super) const NAME_MAX: usize = 1 << 10;
+/// The maximum number of streams in one subscription, which looks at each of them for every entry.
+pub(super) const SUBSCRIBED_MAX: usize = 1000;
 /// The greatest [`Retention::total_bytes`].
 pub(super) const TOTAL_MAX: u64 = 1 << 30;
 

@@ -58,6 +58,9 @@ impl<S: Send + Sync> FromRequestParts<S> for LastEventId {
 /// The other items are events of the types `lagged` and `heartbeat`. A message that JSON cannot represent
 /// becomes a `lagged` event whose data is the error.
 ///
+/// Do not merge subscriptions into one response: a browser keeps only one cursor, so a reconnect would lose
+/// or repeat messages. Use [`Streams::subscribe_all`](super::Streams::subscribe_all) for that.
+///
 /// Use this wrapper to filter or change the entries, or to end them:
 ///
 /// ```
@@ -91,7 +94,11 @@ impl<T: Serialize + DeserializeOwned + 'static> IntoResponse for Subscription<T>
     fn into_response(self) -> Response {
         if self.is_invalid() {
             // An empty response would make the browser reconnect for ever.
-            return (StatusCode::BAD_REQUEST, "the name of the stream is too long").into_response();
+            return (
+                StatusCode::BAD_REQUEST,
+                "the name of the stream is too long, or there are too many streams",
+            )
+                .into_response();
         }
         EventStream(self).into_response()
     }

@@ -1,9 +1,8 @@
-//! `Subscription`: reads one stream from the mirror, and decodes its messages in the subscriber's task.
+//! `Subscription`: reads streams from the mirror, and decodes their messages in the subscriber's task.
 
 use super::cursor::Cursor;
 use super::handle::Streams;
 use super::mirror::{Reader, Step};
-use devts::codecs::Codec;
 use devts::toolkit::warn_throttled;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
@@ -11,7 +10,6 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::fmt;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -22,6 +20,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// After this many entries in a row a subscriber yields, so that catching up does not starve other tasks.
 const BURST: u32 = 16;
+
+/// Makes a message from the name of its stream and its payload.
+pub(super) type Decoder<T> = fn(&str, &[u8]) -> devts::Result<T>;
 
 /// An item of a [`Subscription`], and the cursor from which to resume after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,18 +40,19 @@ pub enum StreamItem<T> {
     Message(T),
     /// The subscriber may have missed messages, and should reload whatever it derives from them.
     ///
-    /// If the cursor is invalid or older than the [retained](super::Retention) messages, the subscription
-    /// continues at the present. If a message cannot be decoded as a `T`, that is logged, and the
-    /// subscription continues with the next message.
+    /// If the cursor is invalid, or a message after it is no longer [retained](super::Retention), the
+    /// subscription continues at the present. If a message cannot be decoded as a `T`, that is logged, and
+    /// the subscription continues with the next message.
     Lagged,
     /// Carries only the cursor. It is the first and the last item, and repeats about every 15 s.
     ///
-    /// Pass it on to the client, which can then resume even if its stream has been quiet for a long time. It
-    /// also keeps proxies from closing the connection.
+    /// Pass it on to the client, which can then resume even if it has not received a message yet. It also
+    /// keeps proxies from closing the connection.
     Heartbeat,
 }
 
-/// The entries of one stream. Created by [`Streams::subscribe`]. Dropping it unsubscribes.
+/// The entries of one or more streams. Created by [`Streams::subscribe`] or [`Streams::subscribe_all`].
+/// Dropping it unsubscribes.
 ///
 /// It ends when the process [shuts down](devts::Process::shutdown_signal), so an open response does not delay
 /// a graceful stop. The client then resumes on another instance.
@@ -67,7 +69,7 @@ pub struct Subscription<T> {
     burst: u32,
     /// The mutex is only here to make the subscription `Sync`, and is never locked.
     timer: Mutex<Option<BoxFuture<'static, Alarm>>>,
-    message: PhantomData<fn() -> T>,
+    decoder: Decoder<T>,
 }
 
 enum Alarm {
@@ -100,7 +102,12 @@ fn read_present(streams: Streams) -> oneshot::Receiver<Cursor> {
 }
 
 impl<T: DeserializeOwned> Subscription<T> {
-    pub(super) fn new(streams: Streams, reader: Option<Reader>, cursor: Cursor) -> Subscription<T> {
+    pub(super) fn new(
+        streams: Streams,
+        reader: Option<Reader>,
+        cursor: Cursor,
+        decoder: Decoder<T>,
+    ) -> Subscription<T> {
         let timer = Mutex::default();
         Subscription {
             streams,
@@ -111,7 +118,7 @@ impl<T: DeserializeOwned> Subscription<T> {
             // It yields after its first heartbeat, so that a storm of reconnects reads its backlogs in turns.
             burst: BURST - 1,
             timer,
-            message: PhantomData,
+            decoder,
         }
     }
 
@@ -140,14 +147,14 @@ impl<T: DeserializeOwned> Subscription<T> {
         StreamExt::next(self).await
     }
 
-    /// Returns whether the name of the stream was refused.
+    /// Returns whether the names of the streams were refused.
     #[cfg(feature = "axum")]
     pub(super) fn is_invalid(&self) -> bool {
         self.reader.is_none() && !self.has_started
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StreamItem<T>>> {
-        let Some(reader) = &self.reader else { return Poll::Ready(None) };
+        let Some(reader) = &mut self.reader else { return Poll::Ready(None) };
         // A client that resumed with `OLDEST` would not notice a loss, so it first gets a real position.
         if !std::mem::replace(&mut self.has_started, true) && self.cursor != Cursor::OLDEST {
             return Poll::Ready(Some(StreamItem::Heartbeat));
@@ -156,7 +163,7 @@ impl<T: DeserializeOwned> Subscription<T> {
             self.cursor = self.cursor.not_before(self.bound);
             match reader.step(&mut self.cursor, cx.waker()) {
                 Step::FoundStart => return Poll::Ready(Some(StreamItem::Heartbeat)),
-                Step::Message(payload) => return Poll::Ready(Some(self.decode(&reader.stream, &payload))),
+                Step::Message(payload, source) => return Poll::Ready(Some(self.decode(source, &payload))),
                 Step::Lagged => return Poll::Ready(Some(self.lagged())),
                 Step::Closed => {
                     self.reader = None;
@@ -179,8 +186,9 @@ impl<T: DeserializeOwned> Subscription<T> {
         }
     }
 
-    fn decode(&self, stream: &str, payload: &[u8]) -> StreamItem<T> {
-        Codec::Cbor.decode(payload).map(StreamItem::Message).unwrap_or_else(|error| {
+    fn decode(&self, source: usize, payload: &[u8]) -> StreamItem<T> {
+        let stream = &self.reader.as_ref().expect("the payload is from the reader").sources[source].stream;
+        (self.decoder)(stream, payload).map(StreamItem::Message).unwrap_or_else(|error| {
             let text =
                 format!("cannot decode a message of stream {stream:?} as `{}`: {error}", type_name::<T>());
             warn_throttled(self.streams.store().node(), module_path!(), type_name::<T>(), text);
@@ -213,7 +221,8 @@ impl<T: DeserializeOwned> Stream for Subscription<T> {
 
 impl<T> fmt::Debug for Subscription<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let stream = self.reader.as_ref().map(|reader| &reader.stream);
-        f.debug_struct("Subscription").field("stream", &stream).field("cursor", &self.cursor).finish()
+        let sources = self.reader.iter().flat_map(|reader| &reader.sources);
+        let streams: Vec<_> = sources.map(|source| &source.stream).collect();
+        f.debug_struct("Subscription").field("streams", &streams).field("cursor", &self.cursor).finish()
     }
 }

@@ -7,6 +7,7 @@
 mod tests;
 
 use super::log::{Log, Message};
+use super::removals::Removals;
 use super::retention::Retention;
 use bytes::Bytes;
 use devts::Cluster;
@@ -14,7 +15,7 @@ use devts::codecs::Codec;
 use devts::toolkit::{report_usage, to_cbor_unchecked};
 use devts_store::{At, Machine};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The key of the only timer. Invariant: it is pending while the log has a message.
@@ -33,6 +34,9 @@ pub struct History {
     retention: Option<Retention>,
     /// The number of messages that were evicted before their age, because of the total size.
     evicted_early: u64,
+    /// Local to this replica. It is created from `log` at its first use.
+    #[serde(skip)]
+    removals: OnceLock<Arc<Removals>>,
 }
 
 /// A command of [`History`]. Its contents are private.
@@ -47,13 +51,15 @@ pub(super) enum Operation {
     Expire,
 }
 
-/// A query from a node of another kind.
+/// A query from another node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Query {
     /// Returns a list of [`StreamStats`](super::StreamStats).
     List { after: Option<String> },
     /// Returns a [`Page`].
     Read { stream: String, after: u64 },
+    /// Returns the [`RemovalPage`](super::removals::RemovalPage) that starts at this hash.
+    Removals { from: u64 },
 }
 
 /// The next messages of a stream.
@@ -88,7 +94,7 @@ impl Machine for History {
                 // message to subscribers that are up to date.
                 let newest = self.log.newest_of(&stream).filter(|newest| newest.payload.is_some());
                 if let Some(trimmed) = newest.map(|newest| newest.index) {
-                    self.log.push(Arc::new(Message { trimmed, ..blank(stream, at) }));
+                    self.push(Message { trimmed, ..blank(stream, at) });
                 }
             }
             Operation::Expire => self.expire(at),
@@ -102,12 +108,14 @@ impl Machine for History {
     }
 
     fn publish_gauges(&self, node: &Cluster, _time: Duration) {
-        let History { log, retention, evicted_early } = self;
+        let History { log, retention, evicted_early, .. } = self;
         node.set_gauge("devts_streams", "streams that have retained messages", log.stream_count());
         node.set_gauge("devts_stream_messages", "retained messages of all streams", log.message_count());
         node.set_gauge("devts_stream_bytes", "size of the retained messages", log.bytes());
         let text = "messages that were removed before their age, because of the total size";
         node.set_gauge("devts_stream_evicted_early", text, *evicted_early);
+        let text = "streams whose last removed message was forgotten, which can cause a needless `Lagged`";
+        node.set_gauge("devts_stream_removals_forgotten", text, self.removals().forgotten_count());
         report_usage(node, "streams", log.bytes(), retention.unwrap_or_default().total_bytes, || {
             "At the limit the oldest messages are removed early, so subscribers have less time to resume. \
              Raise `Retention::total_bytes`, or lower its `age`"
@@ -119,6 +127,7 @@ impl Machine for History {
         match Codec::Cbor.decode(query).ok()? {
             Query::List { after } => to_cbor_unchecked(&self.log.list(after.as_deref(), time)).ok(),
             Query::Read { stream, after } => to_cbor_unchecked(&self.page(&stream, after)).ok(),
+            Query::Removals { from } => to_cbor_unchecked(&self.removals().page(from)).ok(),
         }
     }
 }
@@ -130,16 +139,31 @@ fn blank(stream: String, at: &At) -> Message {
 }
 
 impl History {
+    pub(super) fn removals(&self) -> &Arc<Removals> {
+        self.removals.get_or_init(|| Arc::new(Removals::of(&self.log)))
+    }
+
+    fn push(&mut self, message: Message) {
+        let removals = self.removals().clone();
+        self.log.push(Arc::new(message), |trimmed| removals.record(trimmed));
+    }
+
+    fn evict_up_to(&mut self, index: u64) {
+        let removals = self.removals().clone();
+        self.log.evict_up_to(index, |evicted| removals.record(evicted));
+    }
+
     fn append(&mut self, message: Message, retention: Retention, at: &mut At) {
         let is_timer_set = self.log.oldest().is_some() && self.retention == Some(retention);
         self.retention = Some(retention);
         let trimmed = self.log.trim_to_fit(&message.stream, message.size(), retention.stream_bytes);
-        self.log.push(Arc::new(Message { trimmed, ..message }));
+        self.push(Message { trimmed, ..message });
         while self.log.bytes() > retention.total_bytes
             && let Some(oldest) =
                 self.log.oldest().map(|oldest| oldest.index).filter(|index| *index < at.index())
         {
-            self.log.evict_up_to(oldest, |_| self.evicted_early += 1);
+            self.evict_up_to(oldest);
+            self.evicted_early += 1;
         }
         if !is_timer_set {
             self.schedule_expiry(at);
@@ -150,7 +174,7 @@ impl History {
         while let Some((index, expiry)) = self.next_expiry()
             && expiry <= at.time()
         {
-            self.log.evict_up_to(index, |_| {});
+            self.evict_up_to(index);
         }
         self.schedule_expiry(at);
     }
@@ -177,7 +201,7 @@ impl History {
         });
         Page {
             messages: fitting.map(|(index, payload)| (index, payload.clone())).collect(),
-            complete_after: self.log.complete_after(stream),
+            complete_after: self.log.complete_after(stream).min(self.removals().complete_after(stream)),
             last: self.log.last(),
         }
     }

@@ -42,20 +42,21 @@ impl Model {
 
     fn update_mirror(&self) {
         let copied = self.mirror.position().map_or(0, |position| position.index);
-        self.mirror.update(STORE, self.history.log.changes_since(copied));
+        self.history.removals().stop_awaiting_backfill();
+        self.mirror.update(STORE, self.history.log.changes_since(copied), self.history.removals().clone());
     }
 
     /// Reads once, and checks that the step skips no message unless it says so.
-    fn checked_step(&self, reader: &Reader, cursor: &mut Cursor) -> Step {
+    fn checked_step(&self, reader: &mut Reader, cursor: &mut Cursor) -> Step {
         let before = cursor.index;
         let step = reader.step(cursor, Waker::noop());
-        let passed = self.appended.iter().filter(|(stream, _)| *stream == reader.stream);
+        let passed = self.appended.iter().filter(|(stream, _)| *stream == reader.sources[0].stream);
         let passed: Vec<u64> = passed
             .map(|(_, index)| *index)
             .filter(|index| (before + 1..=cursor.index).contains(index))
             .collect();
         match &step {
-            Step::Message(payload) => {
+            Step::Message(payload, _) => {
                 assert_eq!(passed, [u64::from_le_bytes(payload[..].try_into().unwrap())])
             }
             Step::Waiting => assert_eq!(passed, [0; 0], "messages were skipped in silence"),
@@ -73,7 +74,7 @@ fn subscriber_receives_the_exact_suffix_or_learns_of_the_loss() {
         let mut below = |bound: u64| (random.random() % bound) as usize;
         let mut model = Model::default();
         let start = Cursor { store: STORE, index: 0 };
-        let mut subscribers = STREAMS.map(|stream| (model.mirror.reader(stream.into()), start));
+        let mut subscribers = STREAMS.map(|stream| (model.mirror.reader([stream.into()].into()), start));
         for _ in 0..400 {
             let stream = below(3).min(below(3));
             let (reader, cursor) = &mut subscribers[below(3)];
@@ -82,10 +83,10 @@ fn subscriber_receives_the_exact_suffix_or_learns_of_the_loss() {
                 7 => _ = model.apply(Operation::Expire),
                 8 if seed % 2 == 0 => _ = model.apply(Operation::Clear { stream: STREAMS[stream].into() }),
                 9 => model.history = Codec::Cbor.decode(&to_cbor(&model.history).unwrap()).unwrap(),
-                10 => *reader = model.mirror.reader(reader.stream.clone()),
+                10 => *reader = model.mirror.reader([reader.sources[0].stream.clone()].into()),
                 11 | 12 => model.update_mirror(),
                 _ => match model.checked_step(reader, cursor) {
-                    Step::Message(_) => messages += 1,
+                    Step::Message(..) => messages += 1,
                     Step::Lagged => losses += 1,
                     _ => {}
                 },
@@ -99,14 +100,14 @@ fn subscriber_receives_the_exact_suffix_or_learns_of_the_loss() {
 #[test]
 fn subscriber_of_a_quiet_stream_does_not_lag_when_other_streams_lose_messages() {
     let mut model = Model::default();
-    let reader = model.mirror.reader("quiet".into());
+    let mut reader = model.mirror.reader(["quiet".into()].into());
     let mut cursor = Cursor { store: STORE, index: 0 };
     for stream in STREAMS.into_iter().cycle().take(100).chain(["quiet"]) {
         model.append(stream, None);
         model.update_mirror();
     }
     assert!(model.history.log.complete_after("quiet") > 80);
-    assert!(matches!(model.checked_step(&reader, &mut cursor), Step::Message(_)));
+    assert!(matches!(model.checked_step(&mut reader, &mut cursor), Step::Message(..)));
 }
 
 #[test]

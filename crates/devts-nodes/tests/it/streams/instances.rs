@@ -42,8 +42,19 @@ impl Instances {
     ) where
         F: Future<Output = Result<Builder<Web>>> + Send + 'static,
     {
+        Instances::run_seeded(1, count, start, test);
+    }
+
+    pub(super) fn run_seeded<F>(
+        seed: u64,
+        count: usize,
+        start: impl Fn(Process) -> F + Send + 'static,
+        test: impl AsyncFnOnce(&Instances) -> Result,
+    ) where
+        F: Future<Output = Result<Builder<Web>>> + Send + 'static,
+    {
         crate::logs::capture();
-        let world = World::new(1);
+        let world = World::new(seed);
         let instances = Instances(SimCluster::of_processes(&world, count, move |process, _| start(process)));
         let test = pin!(async {
             instances.start(0..count).await?;
@@ -82,6 +93,24 @@ impl Instances {
     pub(super) fn erase_disk(&self, instance: usize) -> Result {
         let disk = self.0.machine(instance).unwrap().disk();
         Ok(disk.list().iter().try_for_each(|name| disk.remove(name))?)
+    }
+
+    /// Stops an instance gracefully, and starts one with an empty disk in its place.
+    pub(super) async fn replace(&self, instance: usize) -> Result {
+        self.0.process(instance).unwrap().stop().await?;
+        self.kill(instance)?;
+        self.erase_disk(instance)?;
+        self.start(instance..=instance).await
+    }
+
+    /// Fills the Raft log with commands that change nothing, so that no replica can replay the earlier ones.
+    pub(super) async fn force_snapshot(&self) -> Result {
+        let streams = self.streams(0).await;
+        for _ in 0..12 {
+            streams.clear("x".repeat(900 << 10)).await?;
+        }
+        self.sleep(2 * SECOND).await;
+        Ok(())
     }
 
     pub(super) async fn sleep(&self, duration: Duration) {

@@ -4,5 +4,8 @@ mod bootstrap;
 mod calls;
 mod faults;
 mod instances;
+mod model;
+mod quiet;
 mod resuming;
 mod serving;
+mod several;

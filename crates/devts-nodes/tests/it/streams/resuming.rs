@@ -14,10 +14,7 @@ fn cursor_survives_the_replacement_of_all_instances_by_ones_with_empty_disks() {
         let start = instances.streams(0).await.cursor().await?;
         for instance in 0..3 {
             instances.streams(instance).await.append("room", instance as u64).await?;
-            instances.0.process(instance).unwrap().stop().await?;
-            instances.kill(instance)?;
-            instances.erase_disk(instance)?;
-            instances.start(instance..=instance).await?;
+            instances.replace(instance).await?;
             instances.sleep(30 * SECOND).await;
         }
         let mut subscription = instances.streams(0).await.subscribe("room", start);
@@ -41,7 +38,7 @@ fn client_that_has_received_no_message_resumes_from_its_heartbeat() {
         second.append("quiet", 1_u64).await?;
         assert_eq!(take(&mut second.subscribe("quiet", cursor)).await, [Some(1)]);
         drop(quiet);
-        assert_eq!(take(&mut instances.streams(2).await.subscribe("quiet", initial.cursor)).await, [None]);
+        assert_eq!(take(&mut instances.streams(2).await.subscribe("quiet", initial.cursor)).await, [Some(1)]);
         Ok(())
     });
 }

@@ -29,6 +29,24 @@ async fn next(body: &mut BodyDataStream) -> String {
 }
 
 #[test]
+fn events_of_several_streams_name_their_stream() {
+    Instances::run(1, Retention::default(), async |instances| {
+        let streams = instances.streams(0).await;
+        let response = streams.subscribe_all::<u64>(["room", "user"], LastEventId(None)).into_response();
+        let mut body = response.into_body().into_data_stream();
+        next(&mut body).await;
+        let cursor = streams.append("user", 7_u64).await?;
+        assert_eq!(next(&mut body).await, format!("id: {cursor}\ndata: [\"user\",7]\n\n"));
+
+        for (count, status) in [(1000, 200), (1001, 400)] {
+            let names = (0..count).map(|number| format!("room/{number}"));
+            assert_eq!(streams.subscribe_all::<u64>(names, None).into_response().status(), status);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn events_have_their_cursor_as_id_and_the_header_overrides_the_query() {
     Instances::run(1, Retention::default(), async |instances| {
         let streams = instances.streams(0).await;
