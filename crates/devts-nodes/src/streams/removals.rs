@@ -8,9 +8,9 @@
 //! the same hash, because they then share the greater index.
 
 use super::log::{Log, Message};
-use devts_store::internal::hash::hash_bytes;
 use devts_store::internal::sync::lock;
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
@@ -55,12 +55,18 @@ pub(super) struct RemovalPage {
     pub(super) next: Option<u64>,
 }
 
+/// Peers exchange these hashes, so the function must not change. The store's `hash_bytes` has too many
+/// collisions among short numbers.
+fn hash_name(stream: &str) -> u64 {
+    SipHasher13::new().hash(stream.as_bytes())
+}
+
 impl Removals {
     /// Creates a table with what a log reveals about its past.
     pub(super) fn of(log: &Log) -> Removals {
         let mut table = Table { unknown_up_to: log.floor(), ..Table::default() };
         for (stream, index) in log.trimmed_streams() {
-            table.raise(hash_bytes(stream.as_bytes()), Removal { index, is_estimate: true });
+            table.raise(hash_name(stream), Removal { index, is_estimate: true });
         }
         table.awaits_backfill = log.floor() > 0 || !table.by_stream.is_empty();
         Removals(Mutex::new(table))
@@ -70,14 +76,14 @@ impl Removals {
         // Subscribers do not receive the record of a clearing, so they cannot miss it.
         if removed.payload.is_some() {
             let removal = Removal { index: removed.index, is_estimate: false };
-            lock(&self.0).raise(hash_bytes(removed.stream.as_bytes()), removal);
+            lock(&self.0).raise(hash_name(&removed.stream), removal);
         }
     }
 
     /// Returns an index after which the stream has lost no message.
     pub(super) fn complete_after(&self, stream: &str) -> u64 {
         let table = lock(&self.0);
-        let removal = table.by_stream.get(&hash_bytes(stream.as_bytes()));
+        let removal = table.by_stream.get(&hash_name(stream));
         removal.map_or(0, |removal| removal.index).max(table.horizon())
     }
 
