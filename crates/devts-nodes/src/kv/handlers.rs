@@ -35,6 +35,7 @@ impl Node for Kv {
         self.resume_countdowns(cx).await;
         self.tick(cx);
         cx.every(TICK_INTERVAL, Kv::tick);
+        Kv::track_absences(cx);
         cx.set_event_sourced();
         Ok(())
     }

@@ -14,11 +14,12 @@
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
 //! | [`staging`], [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
-//! | [`eviction`], [`retention`] | the bounds on keys and on tombstones |
+//! | [`eviction`], [`absence`], [`retention`] | the bounds on keys and on tombstones |
 //! | [`transfer`] | taking, restoring and merging snapshots |
 //! | [`writing`], [`handle`], [`backup`] | access from other tasks |
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
+mod absence;
 pub(crate) mod backup;
 mod commit;
 mod conditional;

@@ -17,7 +17,7 @@ use devts::handlers::Reply;
 use devts::toolkit::SharedState;
 use devts::{Context, Feed};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The status that a `Kv` publishes when its map has stopped changing. Nodes with equal digests held the same
@@ -57,6 +57,10 @@ pub struct KvInfo {
 /// The bounds of a million tombstones, for deleted and for revoked keys, rise with the number of keys in
 /// [`KvConfig::limits`]. Expired and evicted keys share a bound of 100 000 tombstones, and deletes of keys
 /// that had no value have another one.
+///
+/// Tombstones are held while fewer replicas run than [expected](devts::Builder::expect), and otherwise for 14
+/// days after a replica has gone. The map records such an absence as a tombstone under the reserved prefix
+/// `devts/absent/`. A replica that stops gracefully is not waited for if the expected number remains.
 ///
 /// # Expiry
 ///
@@ -141,6 +145,8 @@ pub(super) struct RetentionState {
     pub(super) candidates: [usize; 3],
     /// The part of the surplus that the next turns release.
     pub(super) releasable: [usize; 3],
+    /// The replicas that were missing at the last check for [absences](super::absence).
+    pub(super) missing: BTreeSet<String>,
 }
 
 impl Default for Kv {

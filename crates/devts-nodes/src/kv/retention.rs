@@ -4,12 +4,11 @@
 //! A replica that is down or cut off may still hold and renew a deleted key, so nothing is released while one
 //! is missing. A node releases only what was already surplus at its previous check, and only if no replica
 //! was missing at either check. That leaves time to detect a failure, and for the events of a replica that
-//! has returned to arrive.
+//! has returned to arrive. [`super::absence`] defines which replicas are missing.
 
+use super::absence::Roster;
 use super::map::tombstones::Cause;
-use super::name::replica_kind;
 use super::node::Kv;
-use devts::remote::{KnownNode, NodeState};
 use devts::toolkit::{report_usage, warn_throttled};
 use devts::{Cluster, Context};
 use std::time::Duration;
@@ -22,6 +21,10 @@ const TOMBSTONE_ADVICE: &str = "An instance that is down or cut off can then bri
 
 impl Kv {
     fn release_next_tombstones(&mut self, cx: &mut Context<Self>) {
+        // A record that has arrived since the check would be the first tombstone to go.
+        if self.retention.releasable != [0; 3] && self.absences().next().is_some() {
+            self.retention.releasable = [0; 3];
+        }
         for (cause, releasable) in Cause::HELD.into_iter().zip(&mut self.retention.releasable) {
             let limit = RELEASES_PER_TURN.min(*releasable);
             if limit > 0 {
@@ -47,7 +50,8 @@ impl Kv {
         }
         let cluster = Cluster::clone(cx);
         cx.then(async move { cluster.nodes_of(cluster.id()).await }, move |kv, cx, nodes| {
-            if nodes.is_ok_and(|nodes| has_all_replicas(&nodes, cx)) {
+            let is_complete = nodes.is_ok_and(|nodes| Roster::new(&nodes, cx).is_complete());
+            if is_complete && !cx.is_catching_up() && kv.absences().next().is_none() {
                 kv.retention.candidates = surplus;
                 kv.retention.releasable = candidates;
             }
@@ -78,14 +82,4 @@ impl Kv {
             warn_throttled(cx, "devts::kv", "tombstones", text);
         }
     }
-}
-
-/// Returns whether every replica that could return with its data is a ready member.
-fn has_all_replicas(nodes: &[KnownNode], cluster: &Cluster) -> bool {
-    let replicas = || nodes.iter().filter(|node| node.kind == replica_kind(cluster));
-    let is_present = |node: &&KnownNode| node.state == NodeState::Member && node.ready;
-    // A deployment that replaces instances leaves former members behind that never return.
-    let is_complete = (1..=replicas().filter(is_present).count()).contains(&cluster.expected());
-    !cluster.is_catching_up()
-        && replicas().all(|node| is_present(&node) || (node.state == NodeState::Left && is_complete))
 }

@@ -1,5 +1,7 @@
 //! Tests what the restart of a `Kv` with its disk costs, and that it delays no write, in virtual time.
 
+mod long_absence;
+
 use devts::sim::host::{Mode, What};
 use devts::sim::{Fault, MachineId, Nodes, Settings, SimCluster, World};
 use devts::{Config, Result};

@@ -1,0 +1,150 @@
+//! Tests that a replica which returns after `forget_after` brings no removed key back.
+//!
+//! Most tests remove a key by renaming it, because that tombstone is released without 100 000 other deletes.
+
+use super::{Replicas, SECOND};
+use crate::logs;
+use devts::Result;
+use devts::sim::{Fault, MachineId};
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Runs a test on replicas that all have the key `old`. Three replicas are expected.
+fn run(count: usize, test: impl AsyncFnOnce(&Replicas) -> Result) {
+    logs::capture();
+    Replicas::run(
+        count,
+        |config| {
+            config.engine.forget_after = MINUTE;
+            config.engine.history = 1 << 20;
+        },
+        async |replicas| {
+            replicas.kv(0).put("old", "Ada").ttl(YEAR).everywhere().await?;
+            test(replicas).await
+        },
+    );
+}
+
+impl Replicas {
+    /// Cuts off the last replica, and overflows its event history, so that the others must merge its map.
+    async fn diverge_last(&self, count: usize) -> Result {
+        self.cluster.apply(&Fault::isolate(MachineId(count - 1), count))?;
+        self.overflow_history(count - 1, "unreplicated").await
+    }
+
+    async fn overflow_history(&self, node: usize, key: &str) -> Result {
+        for _ in 0..15 {
+            self.kv(node).put(key, vec![0; 100_000]).await?;
+        }
+        Ok(())
+    }
+
+    async fn rename_old(&self) -> Result {
+        assert!(self.kv(0).node().with(|kv, cx| kv.rename("old", "new", cx)).await??);
+        self.overflow_history(0, "new").await
+    }
+
+    /// Waits until departed replicas are forgotten, and tombstones that no replica needs are released.
+    async fn settle(&self) {
+        self.world.sleep(5 * MINUTE).await;
+    }
+
+    async fn assert_keys(&self, expected: &[&str], tombstones: usize) -> Result {
+        for node in self.cluster.running() {
+            let map = node.with(|kv, _| kv.store().clone()).await?;
+            assert_eq!(map.scan("").map(|(key, _)| key).collect::<Vec<_>>(), expected);
+            assert_eq!(map.entries(), expected.len() + tombstones);
+        }
+        Ok(())
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn forgotten_replica_brings_no_deleted_key_back() {
+    run(3, async |replicas| {
+        replicas.diverge_last(3).await?;
+        replicas.kv(0).delete("old").everywhere().await?;
+        for batch in 0..101 {
+            replicas.world.sleep(SECOND / 10).await;
+            let keys = move || (0..1000).map(move |key| format!("{batch}/{key}"));
+            replicas.kv(0).put_all(keys().map(|key| (key, ""))).await?;
+            replicas.kv(0).node().with(move |kv, cx| kv.write(keys().map(|key| (key, None)), cx)).await??;
+        }
+        replicas.settle().await;
+        replicas.kv(2).touch("old", YEAR).await?;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        replicas.assert_keys(&["unreplicated"], 100_000).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn absence_of_an_additional_replica_outlasts_a_restart_of_all_others() {
+    run(4, async |replicas| {
+        replicas.diverge_last(4).await?;
+        replicas.settle().await;
+        (0..3).try_for_each(|node| replicas.cluster.apply(&Fault::power_off(MachineId(node))))?;
+        (0..3).try_for_each(|node| replicas.cluster.start(node))?;
+        replicas.world.sleep(20 * SECOND).await;
+        replicas.rename_old().await?;
+        replicas.settle().await;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        replicas.assert_keys(&["new", "unreplicated"], 0).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn expected_replica_is_awaited_although_no_member_saw_it_fail() {
+    run(3, async |replicas| {
+        (0..2).try_for_each(|node| replicas.cluster.apply(&Fault::power_off(MachineId(node))))?;
+        replicas.diverge_last(3).await?;
+        (0..2).try_for_each(|node| replicas.cluster.start(node))?;
+        replicas.world.sleep(MINUTE).await;
+        replicas.rename_old().await?;
+        replicas.settle().await;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        replicas.assert_keys(&["new", "unreplicated"], 0).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn replica_that_was_scaled_away_holds_no_tombstones_and_returns_without_removed_keys() {
+    run(4, async |replicas| {
+        replicas.take_down(3, true).await?;
+        replicas.rename_old().await?;
+        replicas.settle().await;
+        replicas.assert_keys(&["new"], 0).await?;
+        replicas.start(3).await?;
+        replicas.world.sleep(MINUTE).await;
+        replicas.assert_keys(&["new"], 0).await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn giving_up_on_a_replica_and_its_late_return_are_logged() {
+    run(4, async |replicas| {
+        replicas.diverge_last(4).await?;
+        replicas.rename_old().await?;
+        for (days, has_given_up) in [(0, false), (13, false), (2, true)] {
+            for node in (0..4).map(MachineId) {
+                replicas.cluster.apply(&Fault::WallJump { node, by_ms: 1 + days * 86_400_000 })?;
+            }
+            replicas.settle().await;
+            assert_eq!(logs::count("no longer keeping tombstones") > 0, has_given_up);
+        }
+        assert_eq!(replicas.kv(0).inspect(|map, _| map.entries()).await?, 1);
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        assert!(logs::count("may have been deleted") > 0);
+        Ok(())
+    });
+}
