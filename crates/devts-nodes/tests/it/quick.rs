@@ -22,6 +22,7 @@ mod hub;
 #[path = "../../../devts-store/tests/it/logs.rs"]
 mod logs;
 mod on_disk;
+mod page_access;
 mod process;
 mod queue;
 mod queue_bounds;
