@@ -6,7 +6,6 @@
 
 use super::keys::{HASHED_PREFIX, Keys, has_checksum};
 use super::lookup::{Lookup, look_up};
-use super::signing::is_signed;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use devts::Cluster;
@@ -32,7 +31,8 @@ struct ExpiredBefore(Mutex<Option<BTreeSet<String>>>);
 /// Returns whether this node is cut off, and the other replicas may have created or renewed the session.
 pub(super) async fn may_exist_elsewhere(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
     let is_in_doubt = match kv.inspect(move |map, node| look_up(map, &Keys::of(&id), node)).await? {
-        Lookup::Unknown => has_checksum(&id) || is_signed(kv, id).await?,
+        // The id of an empty session is signed instead. A login page issues such ids, and stores nothing.
+        Lookup::Unknown => has_checksum(&id),
         Lookup::Expired => !has_expired_before(kv.node(), id),
         Lookup::LoggedOut | Lookup::HalfDeleted | Lookup::Live(_) => false,
     };

@@ -87,7 +87,9 @@ fn lone_survivor_lets_users_log_in() {
             three.cluster.apply(&Fault::power_off(MachineId(node)))?;
         }
         three.world.sleep(10 * SECOND).await;
-        for cookie in [None, Some(Id(7)), Some(logged_out), Some(expired)] {
+        let empty = Session::new(None, Arc::new(three.store(EXACT)), sliding(TTL));
+        empty.save().await?;
+        for cookie in [None, Some(Id(7)), Some(logged_out), Some(expired), empty.id()] {
             three.assert_login_works(EXACT, cookie).await?;
         }
 
