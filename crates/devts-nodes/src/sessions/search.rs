@@ -55,6 +55,10 @@ struct Seen {
     other_version: bool,
     /// The user's id, but not the field.
     id_elsewhere: bool,
+    /// The user.
+    matched: bool,
+    /// A struct that has the given text in another field than its id. Equal numbers are often a coincidence.
+    text_beside_id: bool,
 }
 
 impl<'a> Search<'a> {
@@ -80,6 +84,7 @@ impl<'a> Search<'a> {
         if stored_id.is_some_and(|id| have_same_form(id, &self.user)) {
             self.seen.comparable = true;
             self.seen.comparable_struct = true;
+            self.seen.text_beside_id |= !is_match && self.user.is_string() && contains(stored, &self.id);
         } else if is_match || have_same_form(stored, &self.user) {
             self.seen.comparable = true;
         } else if !stored_id.unwrap_or(stored).is_null() {
@@ -88,6 +93,7 @@ impl<'a> Search<'a> {
                 contains(stored, &self.id) || contains(&self.user, &id_text(stored));
         }
         self.seen.other_version |= !is_match && stored_id.is_some() && stored_id == self.user.get(ID);
+        self.seen.matched |= is_match;
         is_match
     }
 
@@ -113,6 +119,8 @@ impl<'a> Search<'a> {
             format!(
                 "a session has a struct in {field:?} that differs from the given one, but has the same `id`"
             )
+        } else if seen.text_beside_id && !seen.matched {
+            format!("a struct in {field:?} has the given id in another field than `id`")
         } else if seen.id_elsewhere && !seen.comparable {
             format!("no session has a user in {field:?}, but a session has the given id in another field")
         } else {

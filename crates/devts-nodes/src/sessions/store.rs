@@ -190,8 +190,8 @@ impl SessionStore {
     /// `field` says where the data of a session holds the user's id. It is the key that you pass to
     /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`]. A
     /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number equals
-    /// the string of its digits. A warning is logged if no session has `field` but one has the id elsewhere,
-    /// or if `user` is a struct and a session has a different struct with the same `id`.
+    /// the string of its digits. A warning is logged if the sessions suggest a mistake, for example if no
+    /// session has `field` but one has the id elsewhere.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call

@@ -226,6 +226,8 @@ fn ending_warns_only_if_it_may_have_missed_the_user() {
         assert_eq!(end("user_id", json!(7)).await, (0, 1));
         assert_eq!(end("user", json!({ "id": 7, "team": 9 })).await, (0, 2));
         assert_eq!(end("user", json!({ "id": 7, "team": 8 })).await, (1, 2));
+        three.start_session(EXACT, "user", json!({ "id": 7, "name": "ada" })).await?;
+        assert_eq!(end("user", json!("ada")).await, (0, 3));
         Ok(())
     });
 }
