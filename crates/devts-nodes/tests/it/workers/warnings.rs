@@ -112,3 +112,14 @@ async fn handler_that_blocks_the_only_thread_is_logged_afterwards() -> Result {
     assert!(logs::contain("queue \"images\": the handler blocks its thread"));
     Ok(())
 }
+
+#[test]
+fn error_of_a_job_is_logged_without_control_characters() {
+    with_instances(1, async |hosts| {
+        hosts.jobs(0).max_attempts(2).workers(1, async |_| Err::<(), _>("no user\r\nsecond \x1b[2Jline"));
+        hosts.jobs(0).push(0).await?;
+        hosts.sleep(3 * SECOND).await;
+        assert_eq!(["no user", "\r", "\nsecond", "\x1b"].map(logs::count), [2, 0, 0, 0]);
+        Ok(())
+    });
+}
