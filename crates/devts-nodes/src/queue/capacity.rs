@@ -37,6 +37,22 @@ pub(crate) struct Usage {
     pub(crate) total_bytes: u64,
     /// The capacity that a pusher has raised the queue to.
     pub(crate) raised: Option<Capacity>,
+    #[serde(default)]
+    pub(crate) activity: Activity,
+    /// The waiting jobs of the lane that a query has named.
+    #[serde(default)]
+    pub(crate) waiting_in_lane: Option<u64>,
+}
+
+/// What a queue shows of its workers, apart from running jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Activity {
+    /// No attempt has ended yet.
+    #[default]
+    Unused,
+    Idle,
+    /// Jobs are postponed, or wait for a retry.
+    Retrying,
 }
 
 impl Usage {
@@ -86,10 +102,13 @@ impl Capacity {
         Capacity { bytes: self.bytes.min(self.bytes.saturating_sub(QUEUE_BYTES) + share), ..self }
     }
 
-    /// Returns the part that a bulk push may fill. The rest stays free for other pushes, and the usage stays
-    /// below the level that is logged as a warning.
+    /// Returns the part that any bulk push may fill. It is below the level that is logged as a warning.
     pub(crate) fn for_bulk(self) -> Capacity {
-        Capacity { jobs: self.jobs - self.jobs / 4, bytes: self.bytes - self.bytes / 4 }
+        self.without_one_part_in(4)
+    }
+
+    pub(crate) fn without_one_part_in(self, parts: u64) -> Capacity {
+        Capacity { jobs: self.jobs - self.jobs / parts, bytes: self.bytes - self.bytes / parts }
     }
 
     /// Returns whether one more job of this weight fits.

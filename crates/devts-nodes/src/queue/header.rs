@@ -13,14 +13,16 @@
 
 use bytes::Bytes;
 use devts_store::internal::hash::hash_bytes;
+use serde::{Deserialize, Serialize};
 
 /// The initial byte of a CBOR tag whose number has eight bytes. The encoding of a job never starts with it.
 const TAG: u8 = 0xdb;
 const TAG_BYTES: usize = 9;
 
 /// The hash of a concurrency key. Jobs of the same lane share a concurrency limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lane(u64);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Lane(u64);
 
 impl Lane {
     /// The lane of the jobs without a concurrency key, which has no limit.
@@ -88,7 +90,6 @@ mod tests {
     use devts::codecs::Codec;
     use devts::toolkit::to_cbor;
     use serde::de::DeserializeOwned;
-    use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
     use std::fmt::Debug;
 

@@ -47,7 +47,7 @@
 //! | event | effect | dead letter |
 //! |---|---|---|
 //! | the handler returns an error, panics or times out | retried with [backoff](Queue::backoff) | after three weeks, or [`max_attempts`](Queue::max_attempts) |
-//! | the handler returns [`Retry::after`] or [`Retry::at`] | runs again then, without using an attempt | never |
+//! | the handler returns [`Retry::after`] or [`Retry::at`] | runs again then, or later in a throttled backlog, without using an attempt | never |
 //! | the handler returns [`Retry::never`] | is not retried | immediately |
 //! | its worker crashes or is cut off | returns to the queue after 3 to 10 s, with backoff from the second time on | after 5 times |
 //! | the worker cannot decode it | offered again with backoff, for a newer binary | after three weeks |

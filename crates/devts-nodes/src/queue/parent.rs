@@ -3,11 +3,14 @@
 //! A handler's future is wrapped so that its job is known during each poll. That works on every runtime, and
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
+use super::machine::Queues;
+use super::machine::command::BatchJob;
 use super::report::JobId;
 use super::shared::Shared;
 use devts::Cluster;
 use devts_store::internal::hash::hash_words;
 use devts_store::internal::sync::lock;
+use devts_store::{StoreError, StoreHandle};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -94,14 +97,50 @@ impl Inherited {
 pub(super) struct Marks {
     parent: Arc<Parent>,
     job_hashes: Vec<u64>,
+    /// For each new mark that comes from a fingerprint, the mark that comes from the bytes of the same job.
+    byte_marks: BTreeMap<u64, u64>,
 }
 
 impl Marks {
     pub(super) fn new(parent: Arc<Parent>) -> Marks {
-        Marks { parent, job_hashes: Vec::new() }
+        Marks { parent, job_hashes: Vec::new(), byte_marks: BTreeMap::new() }
     }
 
-    pub(super) fn next(&mut self, job_hash: u64) -> u64 {
+    /// Returns the mark of the next job, from its fingerprint if it has one.
+    pub(super) fn next(&mut self, hash_of_bytes: u64, fingerprint: Option<u64>) -> u64 {
+        let byte_mark = self.number(hash_of_bytes);
+        let Some(fingerprint) = fingerprint else { return byte_mark };
+        let mark = self.number(fingerprint);
+        self.byte_marks.insert(mark, byte_mark);
+        mark
+    }
+
+    /// Gives new jobs the mark of their bytes if the parent has stored it. 0.1.1 marks every job by its
+    /// bytes, and its parents can be retried at any later time.
+    ///
+    /// The local replica has applied the claim of this attempt, and so the pushes of the earlier ones.
+    pub(super) async fn reuse_byte_marks(
+        &mut self,
+        store: &StoreHandle<Queues>,
+        jobs: &mut [BatchJob],
+    ) -> Result<(), StoreError> {
+        if self.byte_marks.is_empty() {
+            return Ok(());
+        }
+        let mut byte_marks = std::mem::take(&mut self.byte_marks);
+        let parent = self.parent.clone();
+        let stored = store.read_local(move |queues| {
+            byte_marks.retain(|_, mark| queues.has_child(&parent.queue, parent.id, *mark));
+            byte_marks
+        });
+        let stored = stored.await?;
+        for job in jobs {
+            job.mark = job.mark.map(|mark| stored.get(&mark).copied().unwrap_or(mark));
+        }
+        Ok(())
+    }
+
+    fn number(&mut self, job_hash: u64) -> u64 {
         self.job_hashes.push(job_hash);
         let mut occurrences = self.parent.occurrences();
         let count = occurrences.entry(job_hash).or_default();

@@ -5,6 +5,7 @@ use super::machine::Queues;
 use super::machine::command::Operation;
 use super::machine::inspect::Query;
 use super::push::bulk::PushAll;
+use super::push::fingerprint;
 use super::push::single::Push;
 use super::push::target::{Access, Target};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
@@ -69,7 +70,7 @@ impl RemoteQueues {
     /// # Ok(()) }
     /// ```
     pub fn push<T: Serialize + DeserializeOwned>(&self, queue: &str, job: &T) -> Push {
-        Push::new(self.target(queue), to_cbor(job))
+        Push::new(self.target::<T>(queue), to_cbor(job))
     }
 
     /// Adds any number of jobs to a queue, like [`Queue::push_all`](super::Queue::push_all).
@@ -78,11 +79,16 @@ impl RemoteQueues {
         queue: &str,
         jobs: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
     ) -> PushAll<'a, T> {
-        PushAll::new(self.target(queue), jobs.into_iter())
+        PushAll::new(self.target::<T>(queue), jobs.into_iter())
     }
 
-    fn target(&self, queue: &str) -> Target {
-        Target { access: Access::Remote(self.store.clone()), queue: queue.into(), capacity: self.capacity }
+    fn target<T: Serialize + DeserializeOwned>(&self, queue: &str) -> Target {
+        Target {
+            access: Access::Remote(self.store.clone()),
+            queue: queue.into(),
+            capacity: self.capacity,
+            fingerprint: fingerprint::of::<T>,
+        }
     }
 
     /// Returns the depth, age and failures of all queues, sorted by name.

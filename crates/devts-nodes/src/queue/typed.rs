@@ -2,6 +2,7 @@
 
 use super::machine::Queues;
 use super::push::bulk::PushAll;
+use super::push::fingerprint;
 use super::push::single::Push;
 use super::push::target::{Access, Target};
 use super::report::QueueStats;
@@ -114,9 +115,17 @@ impl<T> Queue<T> {
         self
     }
 
-    fn target(&self) -> Target {
+    fn target(&self) -> Target
+    where
+        T: Serialize + DeserializeOwned,
+    {
         let access = Access::Local(self.store.clone());
-        Target { access, queue: self.name.clone(), capacity: self.policy.queue.capacity() }
+        Target {
+            access,
+            queue: self.name.clone(),
+            capacity: self.policy.queue.capacity(),
+            fingerprint: fingerprint::of::<T>,
+        }
     }
 
     /// Returns the depth, age and failures of this queue. The read is linearizable.
@@ -174,8 +183,12 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
 
     /// Adds many jobs in order, and waits for capacity as the workers drain the queue.
     ///
-    /// The iterator is consumed in batches. If the queue has workers, the push leaves a quarter of the
-    /// capacity free for other pushes.
+    /// The iterator is consumed in batches. The push leaves part of the capacity free for other pushes:
+    ///
+    /// - It fills 75 % while jobs are running, postponed or being retried, and otherwise 90 %.
+    /// - If its jobs share a [concurrency key](PushAll::concurrency_key) that has few waiting jobs, it can go
+    ///   on up to 95 %, so that one tenant's import does not hold up another's.
+    /// - Until a queue has run its first job, jobs without a delay or a concurrency key can fill all of it.
     ///
     /// **In the handler of a job, a retry does not repeat the jobs that earlier attempts have pushed**, even
     /// if those have completed. They are recognized by their content or their [key](PushAll::dedup_key), so

@@ -17,7 +17,7 @@ pub(crate) type Instances = Run<Store<Queues>>;
 /// The instance and the job of each run, in order.
 type Runs = Shared<Vec<(usize, u64)>>;
 
-fn three(sim: &mut Sim<Store<Queues>>) {
+pub(crate) fn three(sim: &mut Sim<Store<Queues>>) {
     sim.processes(3, async |process, _| {
         Ok(process.join(Store::on(process.disk("store")?).machine::<Queues>()))
     });

@@ -3,10 +3,12 @@
 use super::Queues;
 use super::command::RunLimits;
 use super::job::State;
+use super::postponed::Backlog;
 use super::state::{QueueState, millis};
 use crate::queue::capacity::Usage;
-use crate::queue::header::content;
+use crate::queue::header::{Lane, content};
 use crate::queue::report::{DeadJob, JobId, QueueStats};
+use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::to_cbor_unchecked;
 use serde::{Deserialize, Serialize};
@@ -23,8 +25,16 @@ const PAGE_BYTES: usize = 256 << 10;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Query {
     Stats,
-    DeadJobs { queue: String, after: Option<JobId> },
-    Usage { queue: String },
+    DeadJobs {
+        queue: String,
+        after: Option<JobId>,
+    },
+    /// A node of 0.1.1 neither sends nor reads `lane`.
+    Usage {
+        queue: String,
+        #[serde(default)]
+        lane: Option<Lane>,
+    },
 }
 
 /// What a worker needs to know to decide whether to send a command.
@@ -46,6 +56,34 @@ impl Queues {
 
     pub(crate) fn usage(&self, name: &str) -> Usage {
         self.queues.usage(name)
+    }
+
+    pub(crate) fn usage_with_lane(&self, name: &str, lane: Option<Lane>) -> Usage {
+        let waiting_in_lane =
+            self.queues.get(name).zip(lane).map(|(queue, lane)| queue.jobs.count_waiting_in(lane));
+        Usage { waiting_in_lane, ..self.usage(name) }
+    }
+
+    pub(crate) fn content_of(&self, queue: &str, id: JobId) -> Option<Bytes> {
+        Some(content(&self.queues.get(queue)?.jobs.get(id)?.payload))
+    }
+
+    pub(crate) fn has_child(&self, queue: &str, parent: JobId, mark: u64) -> bool {
+        self.queues.get(queue).and_then(|queue| queue.jobs.get(parent)?.child(mark)).is_some()
+    }
+
+    /// For a job that is about to be postponed by `delay`, returns for how long it has been postponed
+    /// already, and the backlog that it is part of.
+    pub(crate) fn postponements(
+        &self,
+        queue: &str,
+        id: JobId,
+        delay: u64,
+        time: Duration,
+    ) -> (u64, Option<Backlog>) {
+        let Some(queue) = self.queues.get(queue) else { return (0, None) };
+        let now = queue.now(millis(time));
+        (queue.jobs.postponed.waited(id, now), queue.jobs.postponed.backlog(id, delay, now))
     }
 
     /// Returns the time of the store at which the oldest dead letter of a queue died.
@@ -81,7 +119,7 @@ impl Queues {
         match query {
             Query::Stats => to_cbor_unchecked(&self.stats(time)).ok(),
             Query::DeadJobs { queue, after } => to_cbor_unchecked(&self.dead_jobs(&queue, after)).ok(),
-            Query::Usage { queue } => to_cbor_unchecked(&self.usage(&queue)).ok(),
+            Query::Usage { queue, lane } => to_cbor_unchecked(&self.usage_with_lane(&queue, lane)).ok(),
         }
     }
 }

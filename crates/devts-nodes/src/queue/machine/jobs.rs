@@ -5,6 +5,7 @@
 
 use super::command::RunLimits;
 use super::job::{Job, State};
+use super::postponed::Postponed;
 use super::slot::Slot;
 use super::timeline::Place;
 use super::waiting::Waiting;
@@ -32,6 +33,7 @@ pub(super) struct Jobs {
     keys: BTreeSet<(u64, JobId)>,
     bytes: u64,
     dead_bytes: u64,
+    pub(super) postponed: Postponed,
 }
 
 const FIRST: JobId = JobId(0);
@@ -65,6 +67,12 @@ impl Jobs {
     }
 
     pub(super) fn remove(&mut self, id: JobId) -> Option<Job> {
+        self.postponed.forget(id);
+        self.take(id)
+    }
+
+    /// Removes a job that may be inserted again.
+    fn take(&mut self, id: JobId) -> Option<Job> {
         let job = self.by_id.remove(&id)?.into_job();
         let lane = Lane::of_payload(&job.payload);
         match job.state {
@@ -90,12 +98,26 @@ impl Jobs {
 
     /// Changes a job. A replaced job is removed instead if the change ends its attempt.
     pub(super) fn update(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
-        if let Some(mut job) = self.remove(id) {
+        if let Some(mut job) = self.take(id) {
             change(&mut job);
             if !job.is_replaced || job.is_running() {
                 self.insert(id, job);
+            } else {
+                self.postponed.forget(id);
             }
         }
+    }
+
+    pub(super) fn postpone(&mut self, id: JobId, delay: u64, now: u64) {
+        let Some(lane) = self.get(id).map(|job| Lane::of_payload(&job.payload)) else { return };
+        self.postponed.record(id, lane, delay, now);
+        self.update(id, |job| job.state = State::Waiting { due: now.saturating_add(delay) });
+    }
+
+    /// Returns whether a job is postponed, or the next job waits for a retry.
+    pub(super) fn has_retries(&self) -> bool {
+        let has_failed = |(_, id): Place| self.get(id).is_some_and(|job| job.failures > 0);
+        !self.postponed.is_empty() || self.first_waiting().is_some_and(has_failed)
     }
 
     pub(super) fn get(&self, id: JobId) -> Option<Cow<'_, Job>> {
@@ -148,6 +170,10 @@ impl Jobs {
     /// Returns the number of waiting jobs that are due at `now`, and the number that are not.
     pub(super) fn count_waiting(&self, now: u64) -> (u64, u64) {
         self.waiting.count(now)
+    }
+
+    pub(super) fn count_waiting_in(&self, lane: Lane) -> u64 {
+        self.waiting.count_in(lane)
     }
 
     pub(super) fn count_running(&self) -> u64 {

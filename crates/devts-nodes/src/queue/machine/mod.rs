@@ -9,6 +9,7 @@ mod gauges;
 pub(super) mod inspect;
 pub(super) mod job;
 mod jobs;
+pub(super) mod postponed;
 mod push;
 mod queue_map;
 mod slot;

@@ -95,6 +95,8 @@ impl QueueMap {
             running: jobs.count_running(),
             total_bytes: self.bytes(),
             raised: queue.and_then(|queue| queue.raised),
+            activity: queue.map(QueueState::activity).unwrap_or_default(),
+            waiting_in_lane: None,
         }
     }
 }

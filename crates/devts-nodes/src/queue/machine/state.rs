@@ -5,7 +5,7 @@ use super::command::{
 };
 use super::job::{Job, State, is_default};
 use super::jobs::Jobs;
-use crate::queue::capacity::Capacity;
+use crate::queue::capacity::{Activity, Capacity};
 use crate::queue::report::{JobId, Selection};
 use devts_store::At;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,16 @@ impl QueueState {
     /// Returns the time of this queue at this time of the store.
     pub(super) fn now(&self, time: u64) -> u64 {
         time.saturating_add(self.offset)
+    }
+
+    pub(super) fn activity(&self) -> Activity {
+        if self.jobs.has_retries() {
+            Activity::Retrying
+        } else if self.completed + self.failures > 0 {
+            Activity::Idle
+        } else {
+            Activity::Unused
+        }
     }
 
     /// Moves the time of this queue forward, unless it has moved since `from`. Returns 1 on success.
@@ -140,10 +150,13 @@ impl QueueState {
             None => State::Dead { since: time },
         };
         match outcome {
-            Outcome::Completed => self.completed += u64::from(self.jobs.remove(id).is_some()),
+            Outcome::Completed => {
+                self.jobs.postponed.count_completion(id, now);
+                self.completed += u64::from(self.jobs.remove(id).is_some());
+            }
             _ if !is_current => {}
             Outcome::Released => self.jobs.update(id, Job::put_back),
-            Outcome::Postponed { delay } => self.jobs.update(id, |job| job.state = next(Some(delay))),
+            Outcome::Postponed { delay } => self.jobs.postpone(id, delay, now),
             Outcome::Failed { error, retry } => self.fail(id, |job| {
                 job.failures = job.failures.saturating_add(1);
                 job.error = error;
@@ -159,6 +172,7 @@ impl QueueState {
 
     fn fail(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
         self.failures += 1;
+        self.jobs.postponed.forget(id);
         self.jobs.update(id, change);
     }
 

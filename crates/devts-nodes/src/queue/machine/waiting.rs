@@ -6,7 +6,7 @@
 use super::timeline::{Place, Timeline};
 use crate::queue::header::Lane;
 use crate::queue::report::JobId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const FIRST: Place = (0, JobId(0));
 const LAST: Place = (u64::MAX, JobId(u64::MAX));
@@ -19,6 +19,8 @@ pub(super) struct Waiting {
     by_lane: BTreeSet<(Lane, Place)>,
     /// The first job of each lane.
     heads: BTreeSet<(Place, Lane)>,
+    /// The number of jobs in each lane that has any.
+    lengths: BTreeMap<Lane, u64>,
 }
 
 impl Waiting {
@@ -29,6 +31,7 @@ impl Waiting {
         let head = self.lane(lane).next();
         self.with_lane.insert(place);
         self.by_lane.insert((lane, place));
+        *self.lengths.entry(lane).or_default() += 1;
         if head.is_none_or(|head| place < head) {
             self.heads.insert((place, lane));
             head.inspect(|head| _ = self.heads.remove(&(*head, lane)));
@@ -41,6 +44,9 @@ impl Waiting {
         }
         self.with_lane.remove(place);
         self.by_lane.remove(&(lane, place));
+        if let Some(length @ 2..) = self.lengths.remove(&lane) {
+            self.lengths.insert(lane, length - 1);
+        }
         if self.heads.remove(&(place, lane)) {
             let next = self.lane(lane).next();
             self.heads.extend(next.map(|head| (head, lane)));
@@ -83,6 +89,13 @@ impl Waiting {
         let all: u64 = self.timelines().map(|timeline| timeline.places().len() as u64).sum();
         let due: u64 = self.timelines().map(|timeline| timeline.count_due(now)).sum();
         (due, all - due)
+    }
+
+    pub(super) fn count_in(&self, lane: Lane) -> u64 {
+        match lane {
+            Lane::NONE => self.without_lane.places().len() as u64,
+            _ => self.lengths.get(&lane).copied().unwrap_or_default(),
+        }
     }
 
     fn timelines(&self) -> impl Iterator<Item = &Timeline> {

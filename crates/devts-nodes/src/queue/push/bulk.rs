@@ -2,7 +2,7 @@
 
 use super::draft::Draft;
 use super::sender::{Mode, Sender};
-use super::target::Target;
+use super::target::{Access, Target};
 use crate::queue::error::QueueError;
 use crate::queue::machine::command::BatchJob;
 use crate::queue::machine::job::{MAX_CHILDREN, weight};
@@ -154,6 +154,9 @@ async fn send_batches(
         unsent.fill(target, marks.as_mut());
         if unsent.jobs.is_empty() {
             break;
+        }
+        if let (Some(marks), Access::Local(store)) = (&mut marks, &target.access) {
+            marks.reuse_byte_marks(store, &mut unsent.jobs).await?;
         }
         let results = sender.send(&unsent.jobs[..batch_len.min(unsent.jobs.len())], stall_timeout).await?;
         let queued = results.iter().filter(|result| result.is_queued()).count();

@@ -32,7 +32,9 @@ impl Draft {
         let content = self.validate(&target.queue).map_err(|reason| QueueError::Invalid { reason })?;
         let identity = self.key.as_ref().map_or(content, |key| key.as_bytes());
         let mark = marks.map(|marks| {
-            marks.next(hash_words(&[hash_bytes(target.queue.as_bytes()), hash_bytes(identity)]))
+            let in_queue = |hash| hash_words(&[hash_bytes(target.queue.as_bytes()), hash]);
+            let fingerprint = if self.key.is_none() { (target.fingerprint)(content) } else { None };
+            marks.next(in_queue(hash_bytes(identity)), fingerprint.map(in_queue))
         });
         let header = Header {
             nonce: nonce(target.node()),

@@ -2,6 +2,8 @@
 
 pub(super) mod bulk;
 mod draft;
+pub(super) mod fingerprint;
+mod reserve;
 mod sender;
 pub(super) mod single;
 pub(super) mod target;

@@ -1,7 +1,9 @@
 //! `Target`: the queue that a push goes to, in a local replica or behind a node of the store.
 
+use super::fingerprint::Fingerprint;
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::error::QueueError;
+use crate::queue::header::Lane;
 use crate::queue::logging;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Batch, Command, Operation, PushReply, Response};
@@ -30,6 +32,7 @@ pub(crate) struct Target {
     pub(crate) queue: String,
     /// The caller's setting.
     pub(crate) capacity: Option<Capacity>,
+    pub(crate) fingerprint: Fingerprint,
 }
 
 impl Target {
@@ -41,12 +44,14 @@ impl Target {
     }
 
     /// Returns what the queue holds. The result can be slightly out of date.
-    pub(super) async fn usage(&self) -> Result<Usage, QueueError> {
+    pub(super) async fn usage(&self, lane: Option<Lane>) -> Result<Usage, QueueError> {
         let queue = self.queue.clone();
         match &self.access {
-            Access::Local(store) => Ok(store.read_local(move |queues| queues.usage(&queue)).await?),
+            Access::Local(store) => {
+                Ok(store.read_local(move |queues| queues.usage_with_lane(&queue, lane)).await?)
+            }
             Access::Remote(store) => {
-                let response = store.query(Queues::NAME, encode(&Query::Usage { queue })).await;
+                let response = store.query(Queues::NAME, encode(&Query::Usage { queue, lane })).await;
                 let response = response.map_err(|error| remote_error(&error, false))?;
                 Codec::Cbor.decode(&response).map_err(|error| unreadable(error, false))
             }

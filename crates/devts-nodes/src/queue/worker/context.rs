@@ -1,7 +1,6 @@
 //! What the tasks of one worker share: its queue, its settings, its attempts and the request to stop.
 
 use super::policy::Policy;
-use super::postponed::Postponed;
 use super::running::Running;
 use super::threads::Threads;
 use crate::queue::logging;
@@ -14,7 +13,8 @@ use futures_util::FutureExt;
 use futures_util::future::Shared;
 use std::fmt::Display;
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 pub(super) struct Context {
     pub(super) store: StoreHandle<Queues>,
@@ -23,7 +23,8 @@ pub(super) struct Context {
     /// Receives the request of `Workers::stop`. It is closed without one if the handle is dropped.
     pub(super) stop: Shared<oneshot::Receiver<()>>,
     pub(super) running: Running,
-    pub(super) postponed: Postponed,
+    /// When the one job of a backlog that this worker has not spread is due, by the monotonic clock.
+    pub(super) probe_due: Mutex<Duration>,
     pub(super) threads: Arc<Threads>,
 }
 

@@ -1,15 +1,14 @@
 //! Calls the user's handler on a claimed job, and turns the result into an outcome for the queue.
 
 use super::context::Context;
-use super::policy::{failed_permanently, postponement, undecodable};
+use super::policy::{failed_permanently, undecodable};
+use super::postpone::postpone;
 use super::running::Watched;
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
-use crate::queue::machine::state::millis;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::errors::DecodeError;
-use devts_store::internal::attempt::retry::When;
 use devts_store::internal::attempt::{self, AttemptResult, catch_panic};
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -53,9 +52,6 @@ pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) 
     let outcome = catch_panic(outcome_of(context, job, future)).await;
     let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
-    if !matches!(outcome, Outcome::Postponed { .. }) {
-        context.postponed.forget(job.id);
-    }
     if outcome != Outcome::Completed {
         log_abandoned_calls(context);
     }
@@ -77,24 +73,6 @@ async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> O
         Ok(AttemptResult::GraceExpired) => Outcome::Released,
         Err(error) => undecodable(job, &error.to_string()),
     }
-}
-
-async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) -> Outcome {
-    // The call fails only on a node that is stopping, and can no longer record an outcome.
-    let Ok(time) = context.store.time().await else { return Outcome::Released };
-    let Some(delay) = postponement(when, time) else {
-        return context.policy.failed(job, format!("it cannot be postponed by more than 365 days: {cause}"));
-    };
-    if let Some(duration) = context.postponed.record(job.id, time, delay) {
-        let text = format!(
-            "job {} is still being postponed after {} h: {cause}. That uses no attempt, so it can go on \
-             for ever. To end it, run `devts queue delete` with `--waiting`",
-            job.id,
-            duration.as_secs() / 3600
-        );
-        context.warn("postponed", text);
-    }
-    Outcome::Postponed { delay: millis(delay) }
 }
 
 fn log_abandoned_calls(context: &Context) {

@@ -6,7 +6,7 @@ mod exchange;
 pub(super) mod handler;
 mod pacing;
 pub(super) mod policy;
-mod postponed;
+mod postpone;
 mod retention;
 mod running;
 pub(super) mod threads;
@@ -22,9 +22,8 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use handler::Handler;
 use policy::Policy;
-use postponed::Postponed;
 use running::Running;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use threads::Threads;
 
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
@@ -74,7 +73,7 @@ impl Workers {
             policy,
             stop: stop_request.shared(),
             running: Running::default(),
-            postponed: Postponed::default(),
+            probe_due: Mutex::default(),
             threads,
         };
         if concurrency > CONCURRENCY {

@@ -4,7 +4,6 @@ use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
 use crate::queue::settings::QueueSettings;
-use devts_store::internal::attempt::retry::When;
 use devts_store::internal::attempt::{MAX_DURATION, TimeLimits};
 use devts_store::internal::hash::hash_words;
 use std::time::Duration;
@@ -15,8 +14,6 @@ const HOUR: Duration = Duration::from_secs(3600);
 const RETRY_PERIOD: Duration = Duration::from_secs(21 * 24 * 3600);
 /// Without `max_attempts`, a job gets this many attempts however long its delays are.
 const MIN_ATTEMPTS: u32 = 20;
-/// Keeps a job that is postponed indefinitely from running in a tight loop.
-const MIN_DELAY: Duration = Duration::from_secs(1);
 /// Applies after [`MIN_ATTEMPTS`] where its delay is the longer one. With a backoff of milliseconds, a job
 /// that always fails would otherwise run millions of times in the [`RETRY_PERIOD`].
 const LATE_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
@@ -103,18 +100,6 @@ impl Policy {
 
 pub(super) fn failed_permanently(error: String) -> Outcome {
     Outcome::Failed { error: truncate(error), retry: None }
-}
-
-/// Returns the delay of a job that is postponed at this time of the store, or `None` if it is too long. Such
-/// a delay is probably a timestamp, or in the wrong unit, and shortening it would still lose the job for a
-/// year.
-pub(super) fn postponement(when: When, time: Duration) -> Option<Duration> {
-    let delay = match when {
-        When::After(delay) => delay,
-        When::At(due) => due.saturating_sub(time),
-    };
-    // The state counts whole milliseconds, and the job must not start early.
-    (delay <= MAX_DURATION).then(|| (delay + Duration::from_millis(1)).max(MIN_DELAY))
 }
 
 pub(super) fn undecodable(job: &ClaimedJob, error: &str) -> Outcome {

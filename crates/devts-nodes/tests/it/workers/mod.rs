@@ -1,7 +1,11 @@
-//! Running jobs: instances without workers, retries, blocking code, and the warnings about stuck work.
+//! Running jobs: instances without workers, retries, throttling, fan-outs, blocking code, and warnings.
 
 mod blocking;
+mod children;
 mod hosts;
+mod model;
+mod reserve;
 mod retries;
+mod throttling;
 mod upkeep;
 mod warnings;
