@@ -8,4 +8,5 @@ pub use crate::server::restore::replace::{Condition, Replace, Upload};
 pub use crate::server::restore::survey::{Survey, SurveyRequest};
 pub use crate::status::{status_rank, status_within};
 pub use crate::storage::archive::{Archive, KV, Section};
+pub use crate::support::logging::escape_controls;
 pub use crate::support::{attempt, feed, hash, limits, network, remote, stamp, sync};

@@ -22,7 +22,7 @@ pub(crate) fn warn_throttled(node: &Cluster, target: &'static str, key: &str, te
 }
 
 /// Errors and panics of the user's code can quote untrusted input, which must not forge log lines.
-fn escape_controls(text: &str) -> String {
+pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character.is_control() {
