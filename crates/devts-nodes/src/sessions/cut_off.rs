@@ -28,15 +28,14 @@ const KEYS_PER_TURN: usize = 1000;
 #[derive(Default)]
 struct ExpiredBefore(Mutex<Option<BTreeSet<String>>>);
 
-/// Returns whether this node is cut off, and the other replicas may have created or renewed the session.
+/// Returns whether replicas that this node does not hear could have created or renewed the session.
 pub(super) async fn may_exist_elsewhere(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
-    let is_in_doubt = match kv.inspect(move |map, node| look_up(map, &Keys::of(&id), node)).await? {
+    Ok(match kv.inspect(move |map, node| look_up(map, &Keys::of(&id), node)).await? {
         // The id of an empty session is signed instead. A login page issues such ids, and stores nothing.
         Lookup::Unknown => has_checksum(&id),
         Lookup::Expired => !has_expired_before(kv.node(), id),
         Lookup::LoggedOut | Lookup::HalfDeleted | Lookup::Live(_) => false,
-    };
-    Ok(is_in_doubt && is_cut_off(kv.node()).await)
+    })
 }
 
 fn has_expired_before(node: &Cluster, id: Id) -> bool {
@@ -74,7 +73,7 @@ async fn expired_keys(kv: &KvHandle) -> Result<BTreeSet<String>, KvError> {
 }
 
 /// Returns whether at least half of the replicas have recently stopped responding.
-async fn is_cut_off(node: &Cluster) -> bool {
+pub(super) async fn is_cut_off(node: &Cluster) -> bool {
     // The queries fail only if the node is stopping.
     let Ok(known) = node.nodes_of(node.id()).await else { return false };
     let mut reachable = 0;

@@ -8,6 +8,7 @@ mod expiry;
 mod keys;
 mod lookup;
 mod operations;
+mod pauses;
 mod search;
 mod signing;
 mod store;

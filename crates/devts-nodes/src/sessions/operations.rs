@@ -1,10 +1,11 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
-use super::cut_off::may_exist_elsewhere;
+use super::cut_off::{is_cut_off, may_exist_elsewhere};
 use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
+use super::pauses::has_just_resumed;
 use super::signing::{is_signed, sign};
 use super::store::SessionStore;
 use super::upgrade::is_in_rollback_window;
@@ -181,10 +182,15 @@ impl SessionStore {
         let node = self.kv.node();
         let deadline = node.now() + CATCH_UP_TIMEOUT;
         loop {
+            let is_in_doubt = may_exist_elsewhere(&self.kv, id).await;
+            let is_in_doubt = is_in_doubt.map_err(|error| backend_error("read", error))?;
+            if is_in_doubt && has_just_resumed(node) && node.now() < deadline {
+                node.sleep(CATCH_UP_POLL).await;
+                continue;
+            }
             // A node that reconnects goes from cut off to behind to having the session. Checking in the same
             // order ensures that one of the three is seen.
-            let is_cut_off = may_exist_elsewhere(&self.kv, id).await;
-            let is_cut_off = is_cut_off.map_err(|error| backend_error("read", error))?;
+            let is_cut_off = is_in_doubt && is_cut_off(node).await;
             let is_behind = node.is_catching_up();
             let current = self.read(keys).await?;
             if current.is_some() || !(is_behind || is_cut_off) {

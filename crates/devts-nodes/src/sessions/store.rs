@@ -232,7 +232,8 @@ impl SessionStore {
     }
 
     /// Like [`end_all`](SessionStore::end_all), but keeps the session of the current request, also if the
-    /// request cycles its id.
+    /// request cycles its id. A concurrent request with the same cookie is kept too, and stays logged in if it
+    /// also cycles the id. To rule that out, call `end_all`, and let the user log in again.
     ///
     /// After a password change with `axum-login`, also call `AuthSession::login` with the updated user, before
     /// `cycle_id`. `axum-login` otherwise ends the current session itself, because its auth hash is outdated.

@@ -1,6 +1,7 @@
 //! The state that all session stores of one node share, and its background task.
 
 use super::cut_off::track_expired;
+use super::pauses;
 use super::upgrade::{is_in_rollback_window, migrate};
 use super::usage;
 use crate::kv::error::KvError;
@@ -30,11 +31,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Returns the state of a node. The first call starts the task, which runs until the node stops.
+    /// Returns the state of a node. The first call starts the tasks, which run until the node stops.
     pub(super) fn of(kv: &KvHandle) -> Arc<Shared> {
         let shared: Arc<Shared> = extension(kv.node());
         if !shared.is_started.swap(true, Relaxed) {
             untraced(|| kv.node().spawn(keep_up(kv.clone())));
+            untraced(|| kv.node().spawn(pauses::watch(Cluster::clone(kv.node()))));
         }
         shared
     }

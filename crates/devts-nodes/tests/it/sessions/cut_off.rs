@@ -123,3 +123,17 @@ fn instance_is_not_cut_off_by_others_that_stop_or_are_killed() {
         });
     }
 }
+
+#[test]
+fn request_that_has_waited_for_a_paused_instance_finds_a_new_session() {
+    Three::run(async |three| {
+        three.log_in(EXACT).await?;
+        let resumes_at = three.world.now() + 10 * SECOND;
+        three.cluster.apply(&Fault::Pause { node: MachineId(EXACT), time: 10 * SECOND })?;
+        three.world.sleep(8 * SECOND).await;
+        let id = three.log_in(AHEAD).await?;
+        three.world.sleep(resumes_at - three.world.now()).await;
+        assert_eq!(three.user(EXACT, id).await?.as_deref(), Some("Ada"));
+        Ok(())
+    });
+}
