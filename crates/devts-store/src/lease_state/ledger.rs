@@ -4,7 +4,7 @@
 //! previous holder and its successor both try to record the outcome of a run, exactly one of them succeeds.
 
 use super::lineup::Lineup;
-use super::runs::{CurrentRun, RunOutcome, Runs};
+use super::runs::{CurrentRun, RunOutcome, Runs, secs};
 use crate::compat::ledger::{self as format, PREFIX};
 use crate::error::StoreError;
 use crate::storage::map::{LEASES, Map, Versioned, Write};
@@ -76,12 +76,23 @@ impl Ledger {
 }
 
 /// Logs the end of an attempt. These lines are not rate-limited, because each stands for lost work.
-pub(crate) fn log_attempt(node: &Cluster, name: &str, run: &CurrentRun, outcome: RunOutcome, cause: &str) {
+pub(crate) fn log_attempt(
+    node: &Cluster,
+    name: &str,
+    ledger: &Ledger,
+    run: &CurrentRun,
+    outcome: RunOutcome,
+    cause: &str,
+) {
     let CurrentRun { due, attempt, retries, .. } = run;
+    let job = match ledger.lineup.current(secs(*due)).filter(|_| ledger.schedules.len() > 1) {
+        Some(schedule) => format!("{name:?} (schedule {schedule:?})"),
+        None => format!("{name:?}"),
+    };
     let verb = match outcome {
         RunOutcome::Completed if *attempt == 1 => return,
         RunOutcome::Completed => {
-            let text = format!("the run of {name:?} due at {due} completed in attempt {attempt}");
+            let text = format!("the run of {job} due at {due} completed in attempt {attempt}");
             return log_line(node, Level::Info, LOG_TARGET, text);
         }
         RunOutcome::Failed => "failed",
@@ -93,7 +104,7 @@ pub(crate) fn log_attempt(node: &Cluster, name: &str, run: &CurrentRun, outcome:
         true => format!("Retry {attempt} of {retries} follows"),
         false => "It will not be retried".into(),
     };
-    let text = format!("the run of {name:?} due at {due} {verb}{place}: {cause}. {sequel}");
+    let text = format!("the run of {job} due at {due} {verb}{place}: {cause}. {sequel}");
     log_line(node, Level::Warn, LOG_TARGET, text);
 }
 

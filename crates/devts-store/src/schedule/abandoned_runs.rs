@@ -66,6 +66,6 @@ async fn interrupt(store: Client, name: String, mut ledger: Ledger) {
     let Some(run) = ledger.runs.current.clone() else { return };
     ledger.runs.end_attempt(RunOutcome::Interrupted, ABANDONED);
     if ledger.save(&LeaseClient::new(store.clone(), &name)).await.is_ok() {
-        log_attempt(store.node(), &name, &run, RunOutcome::Interrupted, ABANDONED);
+        log_attempt(store.node(), &name, &ledger, &run, RunOutcome::Interrupted, ABANDONED);
     }
 }

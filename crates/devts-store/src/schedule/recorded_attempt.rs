@@ -151,7 +151,7 @@ impl RecordedAttempt {
         let Some((mut ledger, permit)) = self.open.take() else { return receiver };
         let client = self.lease.client().clone();
         let due = self.run.due;
-        log_attempt(self.lease.node(), client.name(), &self.run, outcome, cause);
+        log_attempt(self.lease.node(), client.name(), &ledger, &self.run, outcome, cause);
         ledger.runs.end_attempt(outcome, cause);
         ledger.lineup.record_end(&self.schedule, self.lease.node().wall().as_secs());
         self.lease.node().spawn(async move {

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The longest sleep before the wall clock is read again, since it can be set at any time.
 const POLL: Duration = Duration::from_secs(1);
+/// How long a new holder waits for the program to spawn the remaining schedules of the lease.
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Clocks that differ by more than this many seconds are wrong rather than skewed.
 const SKEW: u64 = 60;
 /// The retry delay doubles at most this often.
@@ -98,7 +100,7 @@ impl Scheduler {
         let Some(run) = self.ledger.runs.current.clone() else { return Ok(()) };
         self.ledger.runs.end_attempt(outcome, cause);
         self.save().await?;
-        log_attempt(self.lease.node(), self.lease.client().name(), &run, outcome, cause);
+        log_attempt(self.lease.node(), self.lease.client().name(), &self.ledger, &run, outcome, cause);
         Ok(())
     }
 
@@ -110,10 +112,37 @@ impl Scheduler {
         self.end_attempt(outcome, &cause).await
     }
 
+    /// Loads the ledger once this node has as many schedules as the previous holder had.
+    ///
+    /// A starting program can win the lease with its first schedule. All schedules share the cursor, so going
+    /// ahead would pass the times that the later ones have missed.
+    async fn load_when_spawned(&self) -> Result<Ledger, StoreError> {
+        let node = self.lease.node();
+        let deadline = node.now() + SPAWN_TIMEOUT;
+        loop {
+            let ledger = Ledger::load(self.lease.client()).await?;
+            let spawned = descriptions(&self.group.jobs());
+            if spawned.len() >= ledger.schedules.len() {
+                return Ok(ledger);
+            }
+            if node.now() >= deadline {
+                let text = format!(
+                    "the lease {:?} had the schedules {:?}, but this node has only spawned {spawned:?}. A \
+                     schedule that is spawned later does not run the times that it has missed",
+                    self.lease.client().name(),
+                    ledger.schedules
+                );
+                self.lease.client().warn("fewer schedules", text);
+                return Ok(ledger);
+            }
+            node.sleep(POLL).await;
+        }
+    }
+
     /// Fences out the previous holder, and records the outcome of any run that it left unfinished.
     async fn take_over(&mut self) -> Result<(), StoreError> {
         let plan = self.lease.plan();
-        self.ledger = Ledger::load(self.lease.client()).await?;
+        self.ledger = self.load_when_spawned().await?;
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {

@@ -37,6 +37,7 @@ fn schedules_that_are_due_together_all_run_even_after_a_long_run_that_fails() {
         at(&run, 100).await;
         assert_eq!(due_times(&nightly), [20]);
         assert_eq!(totals(&runs(&run).await), [1, 1, 0, 0]);
+        assert_eq!(logs::count("(schedule \"20 0 * * * * UTC\") due at"), 1);
         Ok(())
     });
 }
@@ -160,6 +161,22 @@ fn skip_policy_skips_a_time_during_its_own_run_across_a_handover() {
         stop(&run, attempts.get()[0].0).await?;
         at(&run, 35).await;
         assert_eq!(totals(&runs(&run).await), [1, 0, 0, 1]);
+        Ok(())
+    });
+}
+
+#[test]
+fn restarted_instance_waits_for_a_schedule_that_it_spawns_later() {
+    simulate(1, |run| async move {
+        spawn_both(&run, |schedule| schedule).await;
+        at(&run, 10).await;
+        stop(&run, 0).await?;
+        at(&run, 25).await;
+        run.start(0);
+        at(&run, 30).await;
+        let both = spawn_both(&run, |schedule| schedule).await;
+        at(&run, 50).await;
+        assert_eq!(both.each_ref().map(due_times), [[20], [20]]);
         Ok(())
     });
 }
