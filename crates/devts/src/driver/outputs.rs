@@ -391,11 +391,13 @@ impl Driver {
         let has_left = self.engine.known_of(to).is_some_and(Known::has_left);
         let is_leaving = has_left || self.engine.is_stopping(to);
         let is_background = self.core.outbox().types.is_background(ty);
+        // The stores of a process all send the same events, so only the kind tells them apart.
+        let text = format!("{rejected} (sent by `{}`)", self.core.kind);
         if is_leaving && is_background {
-            self.core.log_line(Level::Debug, "devts::node", &rejected);
+            self.core.log_line(Level::Debug, "devts::node", text);
         } else {
             let level = if is_leaving { Level::Info } else { Level::Warn };
-            self.core.log_problem(level, "devts::node", &rejected.kind(), &rejected);
+            self.core.log_problem(level, "devts::node", &rejected.kind(), text);
         }
         self.items.push_back(Item::Rejected(rejected));
     }
