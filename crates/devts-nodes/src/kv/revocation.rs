@@ -53,6 +53,9 @@ impl Kv {
     /// write of `from` is not moved: it stays under that key. The tombstone of `from` is discarded a few
     /// minutes after every replica has received it, so that the old name disappears from the map.
     ///
+    /// Replicas discard a tombstone at different times. If only this node has discarded a later tombstone of
+    /// `to`, the other replicas drop the value, so do not rename to a key that was recently vacated.
+    ///
     /// # Examples
     ///
     /// ```no_run

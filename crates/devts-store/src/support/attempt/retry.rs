@@ -51,13 +51,17 @@ pub enum When {
 impl Retry {
     /// Postpones the job: it runs again after `delay`, and this run does not count as an attempt.
     ///
-    /// The job waits for at least one second. A delay of more than 365 days is taken for a mistake, and
-    /// counts as an ordinary failure. So does any postponement of a [scheduled run](crate::Schedule).
+    /// The job never runs early, and normally waits for at least one second. When many jobs are postponed
+    /// repeatedly and complete only a few at a time, as behind a rate limit, one of them returns after its
+    /// delay, and the others are spread over a longer time.
+    ///
+    /// A delay of more than 365 days is taken for a mistake, and counts as an ordinary failure. So does any
+    /// postponement of a [scheduled run](crate::Schedule).
     pub fn after(delay: Duration) -> Retry {
         Retry(Decision::Later(When::After(delay)))
     }
 
-    /// Like [`Retry::after`], until a point in time. A time in the past means one second from now.
+    /// Like [`Retry::after`], until a point in time. A time in the past counts as no delay.
     ///
     /// The time is compared with the [time of the store](crate::StoreHandle::time).
     ///
