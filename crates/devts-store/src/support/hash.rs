@@ -1,5 +1,8 @@
 //! A 64-bit hash that is stable across nodes, builds and releases. It is not cryptographic, because members
 //! are trusted.
+//!
+//! Inputs that differ only in their first eight bytes collide far more often than by chance, such as `16250`
+//! and `36252`. Stored data and the wire fix the function, so use SipHash for anything new.
 
 /// Odd constants with well-spread bits: the golden ratio and the fraction of √2.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
