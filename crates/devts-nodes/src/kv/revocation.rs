@@ -95,7 +95,7 @@ fn moved_entry(source: &Entry, target: Option<&Entry>, ttl: Duration, wall: Dura
     match target.filter(|target| target.compare(&moved).is_gt()) {
         None => Some(moved),
         Some(target) if target.value.is_some() || target.is_delete() => None,
-        // An expiry or a rename has vacated the key. An update outranks that tombstone, but no delete.
-        Some(vacated) => vacated.updated(moved.value?, Some(ttl), wall),
+        // An expiry or a rename has vacated the key. A renewal outranks that tombstone, but no update.
+        Some(vacated) => Some(Entry { value: moved.value, ..vacated.renewed(ttl, wall) }),
     }
 }

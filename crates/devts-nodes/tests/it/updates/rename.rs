@@ -1,6 +1,6 @@
 //! Tests that `rename` either moves a value or leaves it in place, and reports which.
 
-use super::{EXACT, MINUTE, SECOND, Three};
+use super::{AHEAD, EXACT, MINUTE, SECOND, Three};
 use devts::Result;
 
 impl Three {
@@ -43,5 +43,22 @@ fn rename_moves_the_value_to_a_key_that_has_expired_or_was_renamed() {
         }
         three.world.sleep(MINUTE - 7 * SECOND).await;
         three.assert_everywhere("from", None).await
+    });
+}
+
+#[test]
+fn concurrent_rename_to_an_expired_key_loses_against_an_update() {
+    Three::run(async |three| {
+        three.kv(EXACT).put("from", "Ada").ttl(10 * MINUTE).await?;
+        three.world.sleep(SECOND).await;
+        three.kv(EXACT).put("to", "").ttl(SECOND).await?;
+        three.world.sleep(10 * SECOND).await;
+        three.isolate(AHEAD)?;
+        assert!(three.rename("from", "to").await?);
+        assert!(three.kv(EXACT).update("to", "Grace").await?);
+        three.world.sleep(10 * SECOND).await;
+        assert!(three.kv(AHEAD).node().with(|kv, cx| kv.rename("from", "to", cx)).await??);
+        three.heal().await?;
+        three.assert_everywhere("to", Some("Grace")).await
     });
 }
