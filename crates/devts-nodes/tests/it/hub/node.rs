@@ -121,7 +121,7 @@ fn the_manual_lists_exactly_the_gauges_of_a_hub() {
     scenario(async |s| {
         let page = include_str!("../../../../../docs/reference/metrics.md");
         let mut listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `devts_hub_")).collect();
-        listed.sort_unstable();
+        listed.sort_by_key(|row| row.split('`').nth(1));
         let gauges = s.hub(0).node().stats().await?.gauges;
         let rows: Vec<_> =
             gauges.iter().map(|gauge| format!("| `{}` | {} |", gauge.name, gauge.text)).collect();
