@@ -2,7 +2,7 @@
 //! ends.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -281,7 +281,9 @@ pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let ports = || 20_000 + ((std::process::id() + NEXT.fetch_add(1, Relaxed)) % 10_000) as u16;
     let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok();
-    std::iter::repeat_with(ports).find(is_free).unwrap()
+    // A child that another test is spawning inherits that listener, and keeps it open until its `exec`.
+    let is_closed = |port: &u16| TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).is_err();
+    std::iter::repeat_with(ports).filter(is_free).find(is_closed).unwrap()
 }
 
 /// An empty temporary directory, removed on drop.
