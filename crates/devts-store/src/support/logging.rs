@@ -13,7 +13,9 @@ pub(crate) fn with_store_name(node: &Cluster, text: impl Display) -> String {
 
 /// See [`toolkit::log_line`].
 pub(crate) fn log_line(node: &Cluster, level: Level, target: &'static str, text: impl Display) {
-    toolkit::log_line(node, level, target, escape_controls(&with_store_name(node, text)));
+    if log::log_enabled!(target: target, level) {
+        toolkit::log_line(node, level, target, escape_controls(&with_store_name(node, text)));
+    }
 }
 
 /// See [`toolkit::warn_throttled`].

@@ -16,9 +16,10 @@ impl RateLimiter {
     pub(crate) async fn check_with_fallback(&self, key: &[u8], cost: u32) -> Result<Decision, HubError> {
         let bucket = self.bucket_for_cost(key, cost)?;
         let shared = Shared::of(&self.cluster);
-        if let Some(result) = self.check_at_owner(&shared, &bucket, cost).await {
+        if let Some(result) = self.check_at_owner(&shared, key, bucket, cost).await {
             return result;
         }
+        let bucket = self.bucket(key)?;
         let verdict = lock(&shared.fallback).take(&bucket, cost, self.cluster.now());
         let decision = match verdict {
             Verdict::Allowed { remaining } => Decision::Allowed { remaining },
@@ -36,17 +37,22 @@ impl RateLimiter {
     async fn check_at_owner(
         &self,
         shared: &Shared,
-        bucket: &Check,
+        key: &[u8],
+        bucket: Check,
         cost: u32,
     ) -> Option<Result<Decision, HubError>> {
-        let destination = || Some((shared.shortcut.owner(&self.cluster, self.kind(), bucket)?, self.timeout));
+        // The check consumes `bucket`. Rebuilding it during an outage saves a copy in the normal case.
+        let destination = || {
+            let owner = shared.shortcut.owner(&self.cluster, self.kind(), &self.bucket(key).ok()?)?;
+            Some((owner, self.timeout))
+        };
         // Finding the owner ranks all hubs, which is only worth its cost during an outage.
         let has_outages = lock(&shared.fallback).has_outages();
         let known = has_outages.then(destination).flatten();
         if known.is_some_and(|known| !lock(&shared.fallback).admit(known, self.cluster.now())) {
             return None;
         }
-        let result = self.apply(bucket.clone(), Operation::Take(cost)).await;
+        let result = self.apply(bucket, Operation::Take(cost)).await;
         if let Err(HubError::Unavailable(_)) = result {
             let failed = known.or_else(destination)?;
             lock(&shared.fallback).record_failure(failed, self.cluster.now());
