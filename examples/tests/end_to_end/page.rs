@@ -184,7 +184,8 @@ fn live_page_marks_a_restarted_process_as_replaced() {
 
 /// Starts a round-robin load balancer for `ports`, without sticky sessions, and returns its port.
 ///
-/// Requests pass unchanged, so that the page needs no token. Each response tells the browser to close its connection.
+/// Requests pass unchanged, so that the page needs no token. Each response tells the browser to close its
+/// connection.
 fn balance(ports: [u16; 2]) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();

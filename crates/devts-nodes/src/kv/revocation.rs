@@ -45,8 +45,8 @@ impl Kv {
 
     /// Moves a value and its remaining TTL to another key, from within a turn. Returns whether it has moved.
     ///
-    /// The result is `false`, and nothing is written, if `from` has no value or no TTL, or if `to` has a value
-    /// or a delete that comes later in the order of writes. To replace those, use [`Kv::put_with_ttl`].
+    /// The result is `false`, and nothing is written, if `from` has no value or no TTL, or if `to` has a
+    /// value or a delete that comes later in the order of writes. To replace those, use [`Kv::put_with_ttl`].
     ///
     /// The value keeps its place in the [order](Entry::order) of writes. Several nodes can therefore rename a
     /// key concurrently, and a later write or a delete of `to` wins, whichever node made it. A concurrent

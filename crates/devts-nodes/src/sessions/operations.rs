@@ -184,6 +184,7 @@ impl SessionStore {
         loop {
             let is_in_doubt = may_exist_elsewhere(&self.kv, id).await;
             let is_in_doubt = is_in_doubt.map_err(|error| backend_error("read", error))?;
+            // Right after a pause, the view is stale and would show the node as connected and up to date.
             if is_in_doubt && has_just_resumed(node) && node.now() < deadline {
                 node.sleep(CATCH_UP_POLL).await;
                 continue;

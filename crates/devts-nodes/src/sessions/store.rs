@@ -189,9 +189,9 @@ impl SessionStore {
     ///
     /// `field` says where the data of a session holds the user's id. It is the key that you pass to
     /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`]. A
-    /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number equals
-    /// the string of its digits. A warning is logged if the sessions suggest a mistake, for example if no
-    /// session has `field` but one has the id elsewhere.
+    /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number
+    /// equals the string of its digits. A warning is logged if the sessions suggest a mistake, for example if
+    /// no session has `field` but one has the id elsewhere.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
@@ -221,8 +221,8 @@ impl SessionStore {
     /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails.
     /// Some sessions may have ended by then, and the call can be repeated.
     ///
-    /// Fails with `Error::Decode` if sessions store the user in a form that cannot match, such as a tuple or a
-    /// struct without `id`. The sessions that do match have ended. Name the id with a JSON pointer instead.
+    /// Fails with `Error::Decode` if sessions store the user in a form that cannot match, such as a tuple or
+    /// a struct without `id`. The sessions that do match have ended. Name the id with a JSON pointer instead.
     ///
     /// # Cancel safety
     ///
@@ -232,11 +232,12 @@ impl SessionStore {
     }
 
     /// Like [`end_all`](SessionStore::end_all), but keeps the session of the current request, also if the
-    /// request cycles its id. A concurrent request with the same cookie is kept too, and stays logged in if it
-    /// also cycles the id. To rule that out, call `end_all`, and let the user log in again.
+    /// request cycles its id. A concurrent request with the same cookie is kept too, and stays logged in if
+    /// it also cycles the id. To rule that out, call `end_all`, and let the user log in again.
     ///
-    /// After a password change with `axum-login`, also call `AuthSession::login` with the updated user, before
-    /// `cycle_id`. `axum-login` otherwise ends the current session itself, because its auth hash is outdated.
+    /// After a password change with `axum-login`, also call `AuthSession::login` with the updated user,
+    /// before `cycle_id`. `axum-login` otherwise ends the current session itself, because its auth hash is
+    /// outdated.
     ///
     /// # Examples
     ///

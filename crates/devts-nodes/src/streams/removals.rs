@@ -91,7 +91,7 @@ impl Removals {
         lock(&self.0).forgotten_count
     }
 
-    /// Returns whether a peer may soon show that an apparent loss is none.
+    /// Returns whether the first backfill is pending, so that the table may still overstate a loss.
     pub(super) fn awaits_backfill(&self) -> bool {
         lock(&self.0).awaits_backfill
     }
@@ -107,7 +107,8 @@ impl Removals {
         RemovalPage { entries, horizon: table.horizon(), next: rest.next().map(|(hash, _)| hash) }
     }
 
-    /// Adds a page from a replica that has applied at least the commands from before this table was created.
+    /// Adds a page from a peer. The peer must have applied every command in the snapshot from which this
+    /// table started, because its entries replace the estimates from that snapshot.
     pub(super) fn merge(&self, page: &RemovalPage) {
         let mut table = lock(&self.0);
         for &(hash, index) in page.entries.iter().filter(|(_, index)| *index > page.horizon) {

@@ -23,6 +23,8 @@ pub(crate) fn warn_throttled(node: &Cluster, target: &'static str, key: &str, te
     toolkit::warn_throttled(node, target, key, escape_controls(&with_store_name(node, text)));
 }
 
+/// Escapes the control characters of a log line.
+///
 /// Errors and panics of the user's code can quote untrusted input, which must not forge log lines.
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());

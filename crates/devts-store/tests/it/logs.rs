@@ -1,4 +1,5 @@
-//! Captures log output for assertions: all lines from stores and about rejected events, and all warnings and errors.
+//! Captures log output for assertions: all lines from stores and about rejected events, and all warnings and
+//! errors.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::sync::{Mutex, Once};

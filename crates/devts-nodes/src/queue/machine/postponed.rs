@@ -1,8 +1,9 @@
 //! Statistics about a queue's postponed jobs: how many there are, and how fast they complete.
 //!
 //! A worker sees only its own attempts, but its replica applies the outcomes of all workers. The statistics
-//! are not stored, so they start empty after a snapshot and differ between replicas. No command may depend on
-//! them. Times are those of the queue, in milliseconds.
+//! are not stored, so they start empty after a snapshot and differ between replicas. No change of the state
+//! may depend on them, and a reply may use them only as a hint. Times are those of the queue, in
+//! milliseconds.
 
 use crate::queue::header::Lane;
 use crate::queue::report::JobId;

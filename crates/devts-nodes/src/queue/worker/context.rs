@@ -23,7 +23,7 @@ pub(super) struct Context {
     /// Receives the request of `Workers::stop`. It is closed without one if the handle is dropped.
     pub(super) stop: Shared<oneshot::Receiver<()>>,
     pub(super) running: Running,
-    /// When the one job of a backlog that this worker has not spread is due, by the monotonic clock.
+    /// When this worker's current [probe](super::postpone) of a rate limit is due, by the monotonic clock.
     pub(super) probe_due: Mutex<Duration>,
     pub(super) threads: Arc<Threads>,
 }

@@ -20,7 +20,7 @@ const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 /// Keeps a job that is postponed indefinitely from running in a tight loop.
 const MIN_DELAY: u64 = 1000;
-/// The same for the one job of a backlog that returns on time.
+/// The minimum delay of the probe, which is the one job of a backlog that is not spread.
 const MIN_PROBE_DELAY: u64 = 10;
 
 pub(super) async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) -> Outcome {
