@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::fs;
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 #[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -49,6 +49,17 @@ pub type Lock = Box<dyn Any + Send + Sync>;
 pub trait File: Send + Sync + Debug + 'static {
     /// Reads the whole file.
     fn read(&self) -> io::Result<Vec<u8>>;
+    /// Fills `out` with the bytes at `offset`. Fails with `UnexpectedEof` if the file is too short. The
+    /// default reads the whole file.
+    fn read_into(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let mut content = io::Cursor::new(self.read()?);
+        content.set_position(offset);
+        content.read_exact(out)
+    }
+    /// Returns the length of the file in bytes. The default reads the whole file.
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.read()?.len() as u64)
+    }
     /// Writes all bytes at `offset`, and extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
@@ -221,10 +232,22 @@ impl File for fs::File {
         Ok(content)
     }
 
+    fn read_into(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        #[cfg(unix)]
+        return std::os::unix::fs::FileExt::read_exact_at(self, out, offset);
+        #[cfg(not(unix))]
+        at_offset(self, offset, |mut file| file.read_exact(out))
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut file = self;
-        file.seek(SeekFrom::Start(offset))?;
-        file.write_all(bytes)
+        #[cfg(unix)]
+        return std::os::unix::fs::FileExt::write_all_at(self, bytes, offset);
+        #[cfg(not(unix))]
+        at_offset(self, offset, |mut file| io::Write::write_all(&mut file, bytes))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -234,6 +257,19 @@ impl File for fs::File {
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
     }
+}
+
+/// Reads or writes at an offset. The threads that share a file also share its cursor, so they take turns.
+#[cfg(not(unix))]
+fn at_offset(
+    mut file: &fs::File,
+    offset: u64,
+    access: impl FnOnce(&fs::File) -> io::Result<()>,
+) -> io::Result<()> {
+    static CURSORS: Mutex<()> = Mutex::new(());
+    let _guard = CURSORS.lock().unwrap_or_else(PoisonError::into_inner);
+    file.seek(SeekFrom::Start(offset))?;
+    access(file)
 }
 
 /// Opens a directory for fsync. Returns `None` on non-Unix systems, where this is neither possible nor

@@ -85,6 +85,14 @@ impl devts_rt::File for File {
         Ok(content)
     }
 
+    fn read_into(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(offset, out)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.len()
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         File::write_at(self, offset, bytes)
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+pub(crate) mod blob;
 pub(crate) mod discard;
 pub(crate) mod encoded;
 pub(crate) mod journal;
