@@ -38,6 +38,10 @@ pub(crate) struct BaseContents<F> {
 /// Decodes the head of a base, and locates its state.
 pub(crate) fn read<F: DeserializeOwned>(base: &BaseState) -> Result<BaseContents<F>, String> {
     let Head { state, time, fields } = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-    let state = if state.is_empty() { base.state.clone() } else { state };
+    let state = if state.is_empty() {
+        base.state.clone().into_bytes().map_err(|error| error.to_string())?
+    } else {
+        state
+    };
     Ok(BaseContents { state, time, fields })
 }

@@ -51,7 +51,14 @@ pub(super) fn read(base: &BaseState) -> Result<(BaseContents<FieldUsage>, Pendin
             for (key, due, command) in timers {
                 pending.set(&key, Timer { due, command }).map_err(|error| error.to_string())?;
             }
-            Ok((BaseContents { state: base.state.clone(), time, fields: Some(fields) }, pending))
+            Ok((
+                BaseContents {
+                    state: base.state.clone().into_bytes().map_err(|error| error.to_string())?,
+                    time,
+                    fields: Some(fields),
+                },
+                pending,
+            ))
         }
         Some(format) => Err(format!("a newer release of devts has written it in format {format}")),
     }
@@ -67,7 +74,7 @@ mod tests {
         \x66timers\x81\x83\x64lamp\xa2\x64secs\x19\x01\x68\x65nanos\x00\x46\x65Close";
 
     fn base(head: impl Into<Bytes>) -> BaseState {
-        BaseState { head: head.into(), state: "state".into(), index: 7 }
+        BaseState { head: head.into(), state: Bytes::from("state").into(), index: 7 }
     }
 
     /// All future releases must be able to read these bytes.

@@ -128,7 +128,7 @@ impl DecodedMachine {
     fn base_with_new_fields(&self, base: &BaseState, in_use: FieldSet) -> Option<BaseState> {
         let written = freed_in_steps(self.state.encode().ok()?);
         // The common case is an unchanged type, which must not cost further passes over a large state.
-        if written.len() == base.state.len() {
+        if written.len() as u64 == base.state.len() {
             return None;
         }
         let (contents, timers) = head::read(base).ok()?;
@@ -143,8 +143,12 @@ impl DecodedMachine {
 
     /// Applies the commands after the base, up to this index.
     fn replay(&mut self, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
-        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
-            self.apply(index, value)?;
+        for command in encoded.commands() {
+            let (index, value) = command.map_err(|error| error.to_string())?;
+            if index > until {
+                break;
+            }
+            self.apply(index, &value)?;
         }
         Ok(())
     }
@@ -251,7 +255,7 @@ pub(super) fn to_base(
     }
     let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
     let head = head::write(time, fields, &timers)?;
-    Ok((BaseState { head, state, index }, timers.extend_digest(digest)))
+    Ok((BaseState { head, state: state.into(), index }, timers.extend_digest(digest)))
 }
 
 /// Decodes a state, and collects the fields that occur in it.

@@ -255,7 +255,7 @@ impl RunningMachine {
             warn_throttled(node, LOG_TARGET, "replay", &text);
             self.check.iter().for_each(|check| check.fail(&text));
         }
-        let len = base.head.len() + base.state.len();
+        let len = base.head.len() + base.state.len() as usize;
         if len > self.machine_type.max_bytes {
             let text = format!(
                 "the state of `{}` has {} bytes and exceeds its `MAX_BYTES` of {}: only commands for which \

@@ -5,27 +5,28 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::compat::machine_entries;
+use crate::compat::machine_entries::{self, Part};
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
 use crate::raft::message::{Body, Packet};
+use crate::storage::blob::Blob;
 use crate::storage::discard::discard;
 use crate::storage::encoded::EncodedMachine;
-use crate::storage::map::{Map, Versioned};
+use crate::storage::map::Map;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use bytes::Bytes;
-use devts::errors::ChannelError;
 use devts::toolkit::{format_size, unblock_disk};
 use devts::{Channel, Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
 
 const PIECE: usize = 64 << 10;
+/// How much of a state is read from or written to a file at a time.
+const DISK_BATCH: usize = 1 << 20;
 /// How often a received snapshot checks whether the compaction that it waits for has finished.
 const COMPACTION_POLL: Duration = Duration::from_millis(50);
 
@@ -159,34 +160,45 @@ impl Server {
     }
 }
 
-async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), ChannelError> {
+async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> devts::Result {
     let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
-    let entries: Vec<(String, Versioned)> = machine_entries::to_entries(state).collect();
-    let parts = entries.iter().map(|(key, part)| (key.clone(), part.version, part.value.len() as u64));
+    let entries: Vec<Part> = machine_entries::to_parts(state).collect();
+    let parts = entries.iter().map(|part| (part.key.clone(), part.version, part.value.len()));
     let sent = async {
         let channel: Channel<Bytes, ()> =
             node.open(to, SnapshotOffer { packet, parts: parts.collect() }).await?;
-        for (_, Versioned { value, .. }) in &entries {
-            for piece in value.chunks(PIECE) {
-                channel.send(value.slice_ref(piece)).await?;
-            }
+        for part in &entries {
+            send_blob(&node, &channel, part.value.clone()).await?;
         }
-        channel.recv().await.map(drop)
+        Ok(channel.recv().await.map(drop)?)
     };
     let sent = sent.await;
     discard(&node, entries);
     sent
 }
 
+async fn send_blob(node: &Cluster, channel: &Channel<Bytes, ()>, mut blob: Blob) -> devts::Result {
+    while !blob.is_empty() {
+        let batch = match blob.split_to(DISK_BATCH as u64) {
+            Blob::Memory(bytes) => bytes,
+            in_file => unblock_disk(node, move || in_file.into_bytes()).await?,
+        };
+        for piece in batch.chunks(PIECE) {
+            channel.send(batch.slice_ref(piece)).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Receives the parts of a state. Returns `None` if the channel closes early.
 async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -> Option<EncodedMachine> {
-    let mut entries = BTreeMap::new();
+    let mut entries = Vec::new();
     for (key, version, len) in parts {
         let mut value = Vec::with_capacity(len as usize);
         while (value.len() as u64) < len {
             value.extend_from_slice(&channel.recv().await.ok()??);
         }
-        entries.insert(key, Versioned { value: value.into(), version });
+        entries.push(Part { key, value: Bytes::from(value).into(), version });
     }
-    Some(machine_entries::take(&mut entries))
+    machine_entries::assemble(entries).ok()
 }

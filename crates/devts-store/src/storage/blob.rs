@@ -6,6 +6,9 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// An encoded state of at least this size is kept in a file.
+pub(crate) const LARGE: u64 = 4 << 20;
+
 /// Bytes in memory, or a range of a file. Clones share them.
 ///
 /// Reading consumes a blob from the front, as it does a slice. It may block, and is not buffered.
@@ -22,7 +25,54 @@ impl Blob {
             Blob::File(_, range) => range.end - range.start,
         }
     }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Removes up to `len` bytes from the front and returns them, without any I/O.
+    pub(crate) fn split_to(&mut self, len: u64) -> Blob {
+        let len = len.min(self.len());
+        match self {
+            Blob::Memory(bytes) => Blob::Memory(bytes.split_to(len as usize)),
+            Blob::File(file, range) => {
+                range.start += len;
+                Blob::File(file.clone(), range.start - len..range.start)
+            }
+        }
+    }
+
+    /// Returns all bytes. This blocks if they are in a file.
+    pub(crate) fn into_bytes(mut self) -> io::Result<Bytes> {
+        if let Blob::Memory(bytes) = self {
+            return Ok(bytes);
+        }
+        let mut bytes = vec![0; usize::try_from(self.len()).map_err(io::Error::other)?];
+        self.read_exact(&mut bytes)?;
+        Ok(bytes.into())
+    }
 }
+
+impl Default for Blob {
+    fn default() -> Blob {
+        Blob::Memory(Bytes::new())
+    }
+}
+
+/// A comparison does no I/O, so a range of a file equals only the same range of the same handle.
+impl PartialEq for Blob {
+    fn eq(&self, other: &Blob) -> bool {
+        match (self, other) {
+            (Blob::Memory(bytes), Blob::Memory(other)) => bytes == other,
+            (Blob::File(file, range), Blob::File(other, other_range)) => {
+                Arc::ptr_eq(file, other) && range == other_range
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Eq for Blob {}
 
 impl From<Bytes> for Blob {
     fn from(bytes: Bytes) -> Blob {

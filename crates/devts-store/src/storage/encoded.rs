@@ -5,8 +5,10 @@
 //!
 //! In a chunk, each command is preceded by its index (8 bytes) and its length (4 bytes), little endian.
 
+use super::blob::Blob;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
+use std::io;
 
 /// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
@@ -45,7 +47,7 @@ pub(crate) struct BaseState {
     /// The encoded metadata of the state. Empty without a state machine, and in data from releases that did
     /// not store the initial state.
     pub(crate) head: Bytes,
-    pub(crate) state: Bytes,
+    pub(crate) state: Blob,
     pub(crate) index: u64,
 }
 
@@ -55,7 +57,7 @@ pub(crate) struct EncodedMachine {
     base: BaseState,
     /// Sealed chunks, by the index of their last command. The first may start with commands that are already
     /// in the base.
-    chunks: BTreeMap<u64, Bytes>,
+    chunks: BTreeMap<u64, Blob>,
     /// The commands after the last chunk.
     open: Vec<u8>,
     /// The index of the last command, and the total size of the stored commands.
@@ -75,7 +77,7 @@ impl EncodedMachine {
 
     /// Returns the size of the base state.
     pub(crate) fn state_len(&self) -> usize {
-        self.base.head.len() + self.base.state.len()
+        self.base.head.len() + self.base.state.len() as usize
     }
 
     /// Returns the size of the stored commands.
@@ -97,58 +99,63 @@ impl EncodedMachine {
         self.last = index;
         self.command_bytes += self.open.len() - before;
         if self.open.len() >= CHUNK {
-            self.chunks.insert(index, Bytes::copy_from_slice(&self.open));
+            self.chunks.insert(index, Bytes::copy_from_slice(&self.open).into());
             self.open.clear();
         }
     }
 
-    /// Returns the commands after the base, each with its index.
-    pub(crate) fn commands(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        let chunks = self.chunks.values().map(|chunk| &chunk[..]).chain([&self.open[..]]);
-        let commands = chunks.flat_map(|mut chunk| {
-            std::iter::from_fn(move || {
-                let index = chunk.try_get_u64_le().ok()?;
-                let len = chunk.get_u32_le();
-                Some((index, chunk.split_off(..len as usize).expect("a chunk has whole commands")))
-            })
+    /// Returns the commands after the base, each with its index. This blocks if a chunk is in a file.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = io::Result<(u64, Bytes)>> {
+        let mut chunks = self.chunks.values().cloned().chain([Bytes::copy_from_slice(&self.open).into()]);
+        let mut chunk = Bytes::new();
+        let commands = std::iter::from_fn(move || {
+            while chunk.is_empty() {
+                match chunks.next()?.into_bytes() {
+                    Ok(next) => chunk = next,
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            let index = chunk.get_u64_le();
+            let len = chunk.get_u32_le();
+            Some(Ok((index, chunk.split_to(len as usize))))
         });
-        commands.skip_while(|(index, _)| *index <= self.base.index)
+        commands.skip_while(|command| matches!(command, Ok((index, _)) if *index <= self.base.index))
     }
 
     /// Installs a newer base, and returns the old base and the chunks that are no longer needed.
-    pub(crate) fn replace_base(&mut self, base: BaseState) -> (BaseState, BTreeMap<u64, Bytes>) {
+    pub(crate) fn replace_base(&mut self, base: BaseState) -> (BaseState, BTreeMap<u64, Blob>) {
         // Commands may have arrived during the compaction. The open chunk can only go if the base covers all
         // of them.
         if base.index >= self.last {
             self.open.clear();
         }
         let later = self.chunks.split_off(&(base.index + 1));
-        self.command_bytes = later.values().map(Bytes::len).sum::<usize>() + self.open.len();
+        self.command_bytes = later.values().map(Blob::len).sum::<u64>() as usize + self.open.len();
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
     /// Assembles a base and the chunks of commands after it, each by the index of its last command.
-    pub(crate) fn from_parts(base: BaseState, chunks: BTreeMap<u64, Bytes>) -> EncodedMachine {
+    pub(crate) fn from_parts(base: BaseState, chunks: BTreeMap<u64, Blob>) -> EncodedMachine {
         let last = chunks.keys().copied().fold(base.index, u64::max);
-        let command_bytes = chunks.values().map(Bytes::len).sum();
+        let command_bytes = chunks.values().map(Blob::len).sum::<u64>() as usize;
         EncodedMachine { base, chunks, open: Vec::new(), last, command_bytes }
     }
 
     /// Returns the base and all chunks, each with the index of its last command. The last chunk may be empty.
-    pub(crate) fn into_parts(self) -> (BaseState, impl Iterator<Item = (u64, Bytes)>) {
-        (self.base, self.chunks.into_iter().chain([(self.last, self.open.into())]))
+    pub(crate) fn into_parts(self) -> (BaseState, impl Iterator<Item = (u64, Blob)>) {
+        (self.base, self.chunks.into_iter().chain([(self.last, Bytes::from(self.open).into())]))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BaseState, CHUNK, EncodedMachine};
+    use super::{BaseState, Blob, CHUNK, EncodedMachine};
     use crate::compat::machine_entries;
     use crate::storage::map::Map;
     use crate::storage::record::encode;
 
     fn base(index: u64) -> BaseState {
-        BaseState { head: "head".into(), state: "state".into(), index }
+        BaseState { head: "head".into(), state: Blob::Memory("state".into()), index }
     }
 
     #[test]
@@ -158,11 +165,11 @@ mod tests {
             let mut encoded = EncodedMachine::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
             encoded.replace_base(base(until));
-            let mut read = machine_entries::take(&mut machine_entries::to_entries(encoded.clone()).collect());
+            let mut read = machine_entries::assemble(machine_entries::to_parts(encoded.clone())).unwrap();
             assert_eq!((read.base(), read.last()), (&base(until), 10));
             assert_eq!(read.commands_len(), encoded.commands_len());
             read.push(11, &command(11));
-            let found = read.commands().map(|(index, command)| (index, command.to_vec()));
+            let found = read.commands().flatten().map(|(index, command)| (index, command.to_vec()));
             assert!(found.eq((until + 1..=11).map(|index| (index, command(index)))), "after {until}");
         }
     }
@@ -177,6 +184,6 @@ mod tests {
         map.machine.push(9, b"tea");
         assert_eq!(encode(&map), MAP);
         let read = postcard::from_bytes::<Map>(MAP).unwrap().machine;
-        assert_eq!((read.base(), read.commands().collect()), (&base(7), vec![(9, &b"tea"[..])]));
+        assert_eq!((read.base(), read.commands().flatten().collect()), (&base(7), vec![(9, "tea".into())]));
     }
 }

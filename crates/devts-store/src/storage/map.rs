@@ -85,8 +85,8 @@ const OVERHEAD: usize = 32;
 /// The replicated map. It is identical on all nodes that have applied the same writes.
 ///
 /// Its encoding is in `compat/machine_entries.rs`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "BTreeMap<String, Versioned>", into = "BTreeMap<String, Versioned>")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "BTreeMap<String, Versioned>")]
 pub(crate) struct Map {
     entries: BTreeMap<String, Versioned>,
     /// The total size of the entries in each [`Namespace`].
@@ -240,7 +240,7 @@ mod tests {
         map.apply(&write(&format!("{LEASES}job"), Some("long value"), Precondition::Always), 2);
         assert_eq!(map.bytes_of(Namespace::Users), users);
         assert_eq!(map.bytes_of(Namespace::Leases), map.bytes() - users);
-        assert_eq!(Map::from(std::collections::BTreeMap::from(map.clone())), map);
+        assert_eq!(Map::from(map.entries.clone()), map);
     }
 
     #[test]

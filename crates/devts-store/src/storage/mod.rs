@@ -8,6 +8,7 @@ pub(crate) mod encoded;
 pub(crate) mod journal;
 pub(crate) mod map;
 pub(crate) mod misplaced;
+pub(crate) mod parser;
 pub(crate) mod progress;
 pub(crate) mod proposal;
 pub(crate) mod record;
