@@ -27,6 +27,7 @@
 //! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
 //! | run a cron job on one node | [`LeaseBuilder::schedule`] |
 //! | replicate your own state | [`Machine`], [`StoreHandle::apply`] |
+//! | replicate a storage engine, such as SQLite | [`DiskMachine`], [`StoreHandle::barrier`] |
 //! | apply a command at a later time | [`At::timers`] |
 //! | use the map from a node of another kind | [`RemoteStore`] |
 //! | inspect the cluster | [`status()`], [`leases()`] |
@@ -69,6 +70,7 @@ mod api;
 mod client;
 mod compat;
 mod cron;
+mod disk_machine;
 mod error;
 #[cfg(test)]
 mod from_seeds;
@@ -94,6 +96,9 @@ pub use api::node::Store;
 pub use api::schedule::Schedule;
 pub use api::timers::Timers;
 pub use cron::schedule::{Due, ScheduleError};
+pub use disk_machine::DiskMachine;
+pub use disk_machine::on_disk::OnDisk;
+pub use disk_machine::snapshot::Snapshot;
 pub use error::StoreError;
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};

@@ -27,7 +27,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct StoreHandle<M: Machine = ()> {
     node: NodeHandle<Store<M>>,
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl<M: Machine> Clone for StoreHandle<M> {
@@ -330,6 +330,7 @@ impl<M: Machine> StoreHandle<M> {
         T: Send + 'static,
         F: FnOnce(&M) -> T + Send + 'static,
     {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to read a `DiskMachine`, use `barrier`") };
         self.client.read(move |state| read(downcast_state(state))).await
     }
 
@@ -354,6 +355,7 @@ impl<M: Machine> StoreHandle<M> {
         T: Send + 'static,
         F: FnOnce(&M) -> T + Send + 'static,
     {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to read a `DiskMachine`, use your own connection") };
         self.client.read_local(move |state| read(downcast_state(state))).await
     }
 
@@ -376,6 +378,7 @@ impl<M: Machine> StoreHandle<M> {
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&M) -> T + Send + 'static,
     {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `applied_after`") };
         self.client.observe(None, move |state| project(downcast_state(state))).await
     }
 
@@ -423,6 +426,7 @@ impl<M: Machine> StoreHandle<M> {
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&M) -> T + Send + 'static,
     {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `applied_after`") };
         let scope = Some(hash_bytes(key.as_bytes()));
         self.client.observe(scope, move |state| project(downcast_state(state))).await
     }

@@ -4,6 +4,7 @@
 //! and delegate. Logic belongs in the layers below, which are compiled once.
 
 mod context;
+mod disk_handle;
 pub(crate) mod handle;
 pub(crate) mod lease;
 pub(crate) mod lease_builder;

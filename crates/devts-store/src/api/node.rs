@@ -1,5 +1,7 @@
 //! `Store`: the node type. It routes hooks and events to the [`Server`].
 
+use crate::disk_machine::DiskMachine;
+use crate::disk_machine::on_disk::OnDisk;
 use crate::lease_state::runs::Runs;
 use crate::machine::Machine;
 use crate::machine::check::Check;
@@ -15,6 +17,7 @@ use crate::schedule::abandoned_runs::AbandonedRuns;
 use crate::server::Server;
 use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::server::context::Cx;
+use crate::server::disk_machine::repair::SnapshotRequest;
 use crate::server::election::CONFIRMED;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
 use crate::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
@@ -98,6 +101,24 @@ impl Store {
     /// one.
     #[must_use]
     pub fn machine<M: Machine>(self) -> Store<M> {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "pass a `DiskMachine` to `Store::disk_machine`") };
+        self.with_machine_type()
+    }
+
+    /// Adds a [state machine that keeps its own files](DiskMachine). All nodes of the store must use the same
+    /// type. The node syncs and drops `machine` when it stops.
+    ///
+    /// Keep the files in a directory of their own, next to that of the store. When a store is created, the
+    /// files of one node become its initial state, and replace those of all others. So to import an existing
+    /// database, give every node a copy of it, or start the first node alone.
+    #[must_use]
+    pub fn disk_machine<D: DiskMachine>(self, machine: D) -> Store<OnDisk<D>> {
+        let mut store = self.with_machine_type();
+        store.server().set_disk_machine(Box::new(machine));
+        store
+    }
+
+    fn with_machine_type<M: Machine>(self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
         const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` must not exceed 2 GiB") };
         let server = self.server.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -148,6 +169,7 @@ impl<M: Machine> Store<M> {
     /// Reports this node's commands and reads to a linearizability checker, for tests. See [`Check`].
     #[must_use]
     pub fn check(mut self, check: &Check<M>) -> Store<M> {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "`Check` cannot verify a `DiskMachine`") };
         self.server().machine().set_verifier(Arc::new(check.clone()));
         self
     }
@@ -189,6 +211,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     async fn stopping(&mut self, cx: &mut Context<Self>) {
         self.server().release_leases(cx).await;
+        self.server().close_disk_machine(cx).await;
     }
 
     #[on]
@@ -206,6 +229,11 @@ impl<M: Machine> devts::Node for Store<M> {
     fn snapshot_offer(&mut self, offer: SnapshotOffer, cx: &mut Context<Self>) -> Result {
         self.server().receive_snapshot(offer, cx.accept()?, cx);
         Ok(())
+    }
+
+    #[on]
+    fn snapshot_request(&mut self, request: SnapshotRequest, cx: &mut Context<Self>) {
+        self.server().on_snapshot_request(request, cx);
     }
 
     #[on]

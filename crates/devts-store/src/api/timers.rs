@@ -84,6 +84,7 @@ impl At {
     ///
     /// Panics if `M` has another type of command than the store's state machine, which could not apply it.
     pub fn timers<M: Machine>(&mut self) -> Timers<'_, M> {
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "a `DiskMachine` has no timers") };
         let command_type = TypeId::of::<M::Command>();
         assert!(
             *self.command_type.get_or_insert(command_type) == command_type,

@@ -3,6 +3,7 @@
 //! The methods that the public API calls return boxed futures. The body of an `async fn` would be compiled
 //! again in every crate that awaits it.
 
+mod disk_machine;
 mod machine;
 
 use crate::error::StoreError;

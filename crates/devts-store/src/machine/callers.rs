@@ -202,7 +202,7 @@ impl<R> Callers<R> {
     ///
     /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
     /// waiting, because a command can still arrive after the snapshot.
-    pub(super) fn on_snapshot_restored(&mut self) {
+    pub(crate) fn on_snapshot_restored(&mut self) {
         for caller in self.callers.values_mut() {
             caller.may_be_skipped = caller.last_possible.is_some();
         }

@@ -67,6 +67,8 @@ pub(crate) struct MachineType {
     /// The kind of the store's nodes. Once a node has joined, this includes the name under which it did.
     pub(crate) kind: &'static str,
     pub(crate) max_bytes: usize,
+    /// The `LOG_BYTES` of a disk machine, or `None` for any other.
+    pub(crate) log_bytes: Option<u64>,
     pub(crate) default: fn() -> Box<dyn AnyMachine>,
     pub(crate) decode: DecodeState,
     /// Whether a command only removes data, or `None` if this binary cannot decode it.
@@ -82,6 +84,7 @@ impl MachineType {
             name: M::NAME,
             kind: Kind::<M>::NAME,
             max_bytes: M::MAX_BYTES,
+            log_bytes: M::DISK_MACHINE_LOG_BYTES,
             default: || Box::new(M::default()),
             decode: |bytes, hides| Ok(Box::new(decode_hiding::<M>(bytes, hides)?)),
             makes_room: |command| decode(command).ok().map(|command| M::makes_room(&command)),
@@ -109,6 +112,10 @@ impl MachineType {
     /// Returns whether this binary can decode a command.
     pub(crate) fn can_decode(self, command: &[u8]) -> bool {
         (self.makes_room)(command).is_some()
+    }
+
+    pub(crate) fn is_on_disk(self) -> bool {
+        self.log_bytes.is_some()
     }
 
     /// Returns whether this is `()`, which stands for a store without a state machine.

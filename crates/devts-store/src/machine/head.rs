@@ -2,7 +2,7 @@
 //!
 //! Format 1 has no number and no timers, and is written whenever no timer is pending. Format 2 adds the
 //! timers. It omits the field `state`, which format 1 requires, so that a release without timers refuses the
-//! head instead of dropping them.
+//! head instead of dropping them. Format 3 is the head of a disk machine, and has only its number.
 
 use super::fields::FieldUsage;
 use super::format::encode;
@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const WITH_TIMERS: u32 = 2;
+const ON_DISK: u32 = 3;
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct FormatNumber {
     format: Option<u32>,
 }
@@ -37,6 +38,12 @@ pub(super) fn write(time: Duration, fields: FieldUsage, timers: &PendingTimers) 
     }
     let timers = timers.iter().map(|(key, timer)| (key.into(), timer.due, timer.command.clone())).collect();
     encode(&HeadWithTimers { format: WITH_TIMERS, time, fields, timers })
+}
+
+/// Returns the base of the disk machine with this name. The name takes the place of the state.
+pub(super) fn disk_machine_base(name: &'static str, index: u64) -> BaseState {
+    let head = encode(&FormatNumber { format: Some(ON_DISK) }).expect("numbers always encode");
+    BaseState { head, state: Bytes::from(name).into(), index }
 }
 
 /// Decodes the head of a base in any format, and locates its state.
@@ -60,6 +67,7 @@ pub(super) fn read(base: &BaseState) -> Result<(BaseContents<FieldUsage>, Pendin
                 pending,
             ))
         }
+        Some(ON_DISK) => Err("it belongs to a `DiskMachine`".into()),
         Some(format) => Err(format!("a newer release of devts has written it in format {format}")),
     }
 }

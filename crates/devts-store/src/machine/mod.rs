@@ -116,6 +116,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// A node needs memory for three copies of the state, and up to five copies of its encoding. The
     /// allocator may retain more: see "Large states" in `docs/store.md`.
     const MAX_BYTES: usize = 256 << 20;
+    /// Set only by [`OnDisk`](crate::OnDisk).
+    #[doc(hidden)]
+    const DISK_MACHINE_LOG_BYTES: Option<u64> = None;
     /// The input that changes the state. An encoded command can have up to 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// The result of a command, which is returned to the caller. The caller's node computes it, so it need
@@ -227,6 +230,11 @@ impl At {
     /// ```
     pub fn new(index: u64, time: Duration) -> At {
         At::seeded(index, time, index)
+    }
+
+    /// Creates the context for a disk machine. No machine has its type of command, so `timers` refuses all.
+    pub(crate) fn without_timers(index: u64, time: Duration, random: u64) -> At {
+        At { command_type: Some(TypeId::of::<At>()), ..At::seeded(index, time, random) }
     }
 
     fn seeded(index: u64, time: Duration, random: u64) -> At {

@@ -105,6 +105,9 @@ impl DecodedMachine {
                 }
             };
         }
+        if machine_type.is_on_disk() {
+            return check_disk_machine(machine_type, encoded).map(|()| DecodedMachine::initial(machine_type));
+        }
         if !encoded.has_base() {
             let initial = || DecodedMachine::initial(machine_type).encode();
             let (base, _) =
@@ -199,6 +202,21 @@ impl DecodedMachine {
             )
         })
     }
+}
+
+/// Checks that the data belongs to this disk machine, whose state is not part of it. Marks new data as such.
+fn check_disk_machine(machine_type: MachineType, encoded: &mut EncodedMachine) -> Result<(), String> {
+    let expected = head::disk_machine_base(machine_type.name, encoded.base().index);
+    if *encoded == EncodedMachine::default() {
+        encoded.replace_base(expected);
+    } else if *encoded.base() != expected {
+        return Err(format!(
+            "the data does not belong to the `DiskMachine` `{}`, but to a `Machine` or to a machine of another \
+             name. To move data between machines, run both stores and copy it with commands",
+            machine_type.name
+        ));
+    }
+    Ok(())
 }
 
 /// The result of [`compact`].

@@ -128,7 +128,8 @@ impl RunningMachine {
     /// Encodes the running state for a backup, unless that would block the node for long without any sign
     /// that it is needed.
     pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
-        let is_needed = self.has_diverged || (!self.machine_type.is_none() && can_encode_in_turn(encoded));
+        let is_in_memory = !self.machine_type.is_none() && !self.machine_type.is_on_disk();
+        let is_needed = self.has_diverged || (is_in_memory && can_encode_in_turn(encoded));
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
             state: self.running.encode(),
@@ -201,6 +202,11 @@ impl RunningMachine {
                 warn_throttled(node, LOG_TARGET, "observer", text);
             });
         }
+    }
+
+    /// Adopts the time of the last command that a disk machine has applied.
+    pub(crate) fn set_time(&mut self, time: Duration) {
+        self.running.time = time;
     }
 
     pub(crate) fn add_observer(&mut self, scope: Scope, observer: Box<dyn Observer>) {

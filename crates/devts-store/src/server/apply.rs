@@ -52,7 +52,9 @@ impl Server {
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
-            if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
+            if self.machine_type.is_on_disk() {
+                self.worker.enqueue(&applied, cx.now());
+            } else if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
                 return self.halt(why, cx);
             }
             self.writers.respond(&applied);

@@ -34,8 +34,8 @@ impl Server {
         }
         let present = self.present();
         let works = |disk: &DiskId| {
-            let is_full = *disk == self.me && self.journal.is_full();
-            present.contains(disk) && !is_full && !self.abstains(*disk, cx.now())
+            let is_broken = *disk == self.me && (self.is_disk_full() || !self.has_machine_files());
+            present.contains(disk) && !is_broken && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let tolerated = working.len().checked_sub(voters.len() / 2 + 1);

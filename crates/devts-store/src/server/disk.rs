@@ -45,6 +45,7 @@ impl Server {
             let opened = self.open_disk(cx).await;
             let opened = opened.map_err(|error| self.explain(error))?;
             self.on_opened(opened, cx).map_err(|why| devts::Error::msg(with_store_name(cx, why)))?;
+            self.open_disk_machine(cx).await?;
             self.check_for_unused_backups(cx).await?;
             self.restart_timer(cx);
             if cx.expected() == 1 {
@@ -99,12 +100,16 @@ impl Server {
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
         self.has_joined_store = false;
         self.backup = None;
+        self.worker.set_backup_image(None);
         self.backup_index = backup_index;
         self.replacement.has_received = has_received;
         self.replacement.is_in_progress = false;
         match contents? {
             Contents::Nothing => {}
-            Contents::Backup { saved, loaded, .. } => self.backup = Some((*saved, loaded)),
+            Contents::Backup { saved, loaded, image, .. } => {
+                self.backup = Some((*saved, loaded));
+                self.worker.set_backup_image(image);
+            }
             Contents::Replica(replica, loaded) => {
                 self.has_joined_store = true;
                 self.install_replica(*replica, loaded, cx);
@@ -148,6 +153,8 @@ impl Server {
         self.machine.restore(loaded, cx);
         self.watchers.resume(replica.map(), replica.applied());
         self.replica = Some(replica);
+        self.worker.set_backup_image(None);
+        self.rebuild_backlog(cx.now());
     }
 
     /// Recovers from a disk error as from a crash. The in-memory state may be ahead of the disk, so it is
@@ -230,7 +237,11 @@ impl Server {
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
             self.restart_timer(cx);
         }
-        self.begin_compaction(cx);
+        if self.machine_type.is_on_disk() {
+            self.advance_disk_machine(cx);
+        } else {
+            self.begin_compaction(cx);
+        }
         self.readers.respond(self.replica.as_ref(), cx.now());
     }
 

@@ -4,7 +4,6 @@ use super::Server;
 use super::context::Cx;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Packet;
-use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 
 impl Server {
@@ -20,7 +19,8 @@ impl Server {
         if self.members.take_newcomer() {
             self.poll_peers(cx); // poll now, because commands are held until the new peer has responded
         }
-        self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
+        self.machine.tick(self.machine_applied_at(), cx.now());
+        self.review_disk_machine(cx);
         self.advance(cx);
         self.heartbeat_during_write(cx);
         self.publish_readiness(cx);
@@ -37,6 +37,7 @@ impl Server {
         if self.replica.as_ref().is_none_or(|replica| replica.store_id() != packet.store_id) {
             return;
         }
+        let Some(packet) = self.throttle(packet, cx) else { return };
         let Some((packet, replica)) = self.admit(packet).zip(self.replica.as_mut()) else { return };
         if self.journal.is_full() && replica.is_droppable(&packet) {
             return; // the entries would pile up in memory

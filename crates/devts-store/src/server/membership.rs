@@ -224,6 +224,9 @@ impl Server {
             && self.members.all_report(&blank)
             && !self.is_bootstrap_forbidden(cx)
         {
+            if !self.prepare_founding(cx) {
+                return None;
+            }
             let founders = blank.into_iter().take(expected).collect();
             let text = format!("bootstrapping a new store with {expected} nodes");
             log_line(cx, Level::Info, LOG_TARGET, text);

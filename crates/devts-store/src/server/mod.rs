@@ -8,11 +8,13 @@ mod availability;
 pub(crate) mod consistency;
 pub(crate) mod context;
 mod disk;
+pub(crate) mod disk_machine;
 pub(crate) mod election;
 mod input;
 pub(crate) mod machine;
 mod membership;
 mod open;
+mod pieces;
 mod readiness;
 mod requests;
 pub(crate) mod restore;
@@ -45,6 +47,7 @@ use crate::waiters::writers::Writers;
 use availability::Shortfall;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
+use disk_machine::Worker;
 use machine::timers::Ticker;
 use readiness::Readiness;
 use restore::replace::Replacement;
@@ -102,6 +105,7 @@ pub(crate) struct Server {
     ownerships: Vec<Arc<Ownership>>,
     jobs: ScheduledJobs,
     machine: RunningMachine,
+    worker: Worker,
 }
 
 impl Server {
@@ -137,6 +141,7 @@ impl Server {
             watchers: Watchers::default(),
             ownerships: Vec::new(),
             jobs: ScheduledJobs::default(),
+            worker: Worker::default(),
             machine: RunningMachine::new(machine_type),
         }
     }
@@ -197,7 +202,7 @@ impl Server {
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.journal.is_full()
+        self.journal.is_full() || self.is_machine_disk_full()
     }
 
     /// Streams the later changes of all keys that start with `prefix`.

@@ -4,6 +4,7 @@ use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
+use crate::storage::blob::Blob;
 use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{DurableState, RecoveredState, read};
 use bytes::Bytes;
@@ -29,6 +30,7 @@ pub(super) enum Contents {
     Backup {
         saved: Box<DurableState>,
         loaded: DecodedMachine,
+        image: Option<Blob>,
         /// The other node kinds that the file names.
         other_kinds: Vec<String>,
     },
@@ -72,7 +74,12 @@ pub(super) fn open(
                 backup_index = Some(data.index);
                 let loaded = DecodedMachine::of(machine_type, &mut data.map.machine)?;
                 let other_kinds = std::mem::take(&mut data.other_kinds);
-                Ok(Contents::Backup { saved: data.restore(now).into(), loaded, other_kinds })
+                Ok(Contents::Backup {
+                    image: data.image.take(),
+                    saved: data.restore(now).into(),
+                    loaded,
+                    other_kinds,
+                })
             })
         }
         (None, None) => Ok(Contents::Nothing),

@@ -6,7 +6,6 @@
 
 use super::Server;
 use super::context::Cx;
-use crate::raft::replica::Replica;
 use std::time::Duration;
 
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
@@ -38,6 +37,9 @@ impl Server {
         if self.members.is_behind() {
             return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
         }
+        if let Some(problem) = self.machine_problem() {
+            return cx.mark_not_ready(problem);
+        }
         match self.unavailability(cx) {
             None => cx.mark_ready(),
             Some(reason) if self.readiness.is_startup_over => cx.mark_degraded(reason),
@@ -54,7 +56,10 @@ impl Server {
 
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum(cx);
-        let is_current = self.replica.as_ref().is_some_and(Replica::is_current);
+        let is_current = self
+            .replica
+            .as_ref()
+            .is_some_and(|replica| replica.is_current() && self.machine_applied_at().term == replica.term());
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
         let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;

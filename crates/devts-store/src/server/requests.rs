@@ -18,6 +18,9 @@ impl Server {
             _ if !self.is_serving() => Some(Refusal::NotLeader),
             None => None,
             Some(_) if self.journal.is_full() => Some(Refusal::StorageFull),
+            Some(command @ Proposal::Command(_)) => {
+                self.backlog_refusal().or_else(|| self.writers.refusal(command, replica.map()))
+            }
             Some(proposal) => self.writers.refusal(proposal, replica.map()),
         }
     }

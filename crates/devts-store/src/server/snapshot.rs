@@ -5,28 +5,28 @@
 
 use super::Server;
 use super::context::Cx;
+use super::pieces::{Inbound, Interruption, Outbound, receive_piece, send_all, send_piece};
 use crate::compat::machine_entries::{self, Part};
+use crate::disk_machine::image::Image;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
 use crate::raft::message::{Body, Packet};
-use crate::storage::blob::Blob;
+use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::map::Map;
 use crate::storage::record::DiskId;
-use crate::support::logging::log_line;
+use crate::support::logging::{log_line, warn_throttled};
 use bytes::Bytes;
 use devts::toolkit::{format_size, unblock_disk};
-use devts::{Channel, Cluster, Event, NodeId};
+use devts::{Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
 
-const PIECE: usize = 64 << 10;
-/// How much of a state is read from or written to a file at a time.
-const DISK_BATCH: usize = 1 << 20;
 /// How often a received snapshot checks whether the compaction that it waits for has finished.
 const COMPACTION_POLL: Duration = Duration::from_millis(50);
 
@@ -47,7 +47,7 @@ struct ReceivedSnapshot {
     packet: Packet,
     encoded: EncodedMachine,
     /// The leader sends no further snapshot while this is open.
-    channel: Channel<(), Bytes>,
+    channel: Arc<Inbound>,
 }
 
 /// Returns the encoded state machine in a snapshot packet.
@@ -71,69 +71,113 @@ impl Server {
         else {
             return;
         };
-        let Some(packet) = replica.snapshot() else { return };
         if self.machine_type.is_none() {
+            let Some(packet) = replica.snapshot() else { return };
             self.transfers.finish_sending(to, cx.now());
             return self.send(to, packet, cx);
         }
-        let len = length(&replica.map().machine);
+        self.transfers.start_sending(to);
+        self.with_image(cx, move |server, cx, image| match image {
+            Ok(image) => server.stream_snapshot(to, node, image, cx),
+            Err(_) => server.transfers.finish_sending(to, cx.now()),
+        });
+    }
+
+    fn stream_snapshot(&mut self, to: DiskId, node: NodeId, image: Option<Image>, cx: &mut Cx) {
+        let Some(mut packet) = self.replica.as_ref().and_then(Replica::snapshot) else {
+            return self.transfers.finish_sending(to, cx.now());
+        };
+        let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
+        let len = match image.as_ref().map(Image::estimated_len) {
+            None => length(&state),
+            Some(Some(len)) => format!("about {}", format_size(len as usize)),
+            Some(None) => "of unknown size".into(),
+        };
         let text =
             format!("sending the state of `{}` ({len}) to node {}", self.machine_type.name, short(node));
         log_line(cx, Level::Info, LOG_TARGET, text);
-        self.transfers.start_sending(to);
-        cx.then(send(Cluster::clone(cx), node, packet), move |server, cx, _| {
+        cx.then(send(Cluster::clone(cx), node, packet, state, image), move |server, cx, sent| {
             server.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
+            if let Err(Interruption::Failed(why)) = sent {
+                let text = format!("cannot send a snapshot to node {}, retrying: {why}", short(node));
+                warn_throttled(cx, LOG_TARGET, "send", text);
+            }
         });
     }
 
     /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
-    pub(crate) fn receive_snapshot(
-        &mut self,
-        offer: SnapshotOffer,
-        channel: Channel<(), Bytes>,
-        cx: &mut Cx,
-    ) {
+    pub(crate) fn receive_snapshot(&mut self, offer: SnapshotOffer, channel: Inbound, cx: &mut Cx) {
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
         if !is_own || self.journal.is_full() || !self.transfers.start_receiving() {
             return;
         }
+        let node = Cluster::clone(cx);
         let received = async move {
-            let encoded = receive(&channel, offer.parts).await?;
-            Some(ReceivedSnapshot { packet: offer.packet, encoded, channel })
+            let encoded = receive(&node, &channel, offer.parts).await?;
+            Ok(ReceivedSnapshot { packet: offer.packet, encoded, channel: channel.into() })
         };
-        cx.then(received, |server, cx, received| {
-            let Some(received) = received else { return server.transfers.finish_receiving() };
-            let sender = short(received.channel.peer());
-            let text = format!("received a snapshot ({}) from node {sender}", length(&received.encoded));
-            log_line(cx, Level::Info, LOG_TARGET, text);
-            server.decode_snapshot(received, cx);
+        cx.then(received, |server, cx, received| match received {
+            Ok(received) => server.decode_snapshot(received, cx),
+            Err(why) => server.abandon_snapshot(why, cx),
         });
+    }
+
+    fn abandon_snapshot(&mut self, why: String, cx: &Cx) {
+        self.transfers.finish_receiving();
+        warn_throttled(
+            cx,
+            LOG_TARGET,
+            "receive",
+            format!("cannot receive a snapshot, waiting for another: {why}"),
+        );
     }
 
     /// Decodes a snapshot on another thread, and passes it to the replica.
     ///
     /// A running compaction has to finish first, and none starts until the snapshot is handled. Otherwise the
     /// node would hold three decoded states: the running one, the compaction's and the snapshot's.
-    fn decode_snapshot(&mut self, received: ReceivedSnapshot, cx: &mut Cx) {
+    fn decode_snapshot(&mut self, mut received: ReceivedSnapshot, cx: &mut Cx) {
         if self.machine.is_compacting() {
             return cx.then(cx.sleep(COMPACTION_POLL), |server, cx, ()| server.decode_snapshot(received, cx));
         }
-        let ReceivedSnapshot { mut packet, mut encoded, channel } = received;
         let machine_type = self.machine_type;
-        let decoded = unblock_disk(cx, move || (DecodedMachine::of(machine_type, &mut encoded), encoded));
-        cx.then(decoded, move |server, cx, (loaded, encoded)| {
-            server.transfers.finish_receiving();
-            let Some(state) = machine(&mut packet) else { return };
-            *state = encoded.clone();
-            let mut loaded = match loaded {
-                Ok(loaded) => Some(loaded),
-                Err(why) => return server.halt(why, cx),
-            };
-            server.receive(packet, &mut loaded, cx);
-            // If the snapshot was not installed, these are the last references.
-            discard(cx, (encoded, loaded));
-            drop(channel);
+        let decoded =
+            unblock_disk(cx, move || (DecodedMachine::of(machine_type, &mut received.encoded), received));
+        cx.then(decoded, move |server, cx, (loaded, received)| match loaded {
+            Ok(loaded) if machine_type.is_on_disk() => server.await_image(received, loaded, cx),
+            Ok(loaded) => {
+                let sender = short(received.channel.peer());
+                let text = format!("received a snapshot ({}) from node {sender}", length(&received.encoded));
+                log_line(cx, Level::Info, LOG_TARGET, text);
+                server.deliver_snapshot(received, loaded, cx);
+            }
+            Err(why) => server.halt(why, cx),
         });
+    }
+
+    fn await_image(&mut self, received: ReceivedSnapshot, loaded: DecodedMachine, cx: &mut Cx) {
+        if self.replica.as_ref().is_none_or(|replica| replica.store_id() != received.packet.store_id) {
+            return self.transfers.finish_receiving(); // a restore has replaced the replica since the offer
+        }
+        let base = received.encoded.base().index;
+        let channel = received.channel.clone();
+        let deliver = |server: &mut Server, cx: &mut Cx, installed| match installed {
+            Ok(()) => server.deliver_snapshot(received, loaded, cx),
+            Err(why) => server.abandon_snapshot(why, cx),
+        };
+        self.receive_image(base, channel, cx, Box::new(deliver));
+    }
+
+    fn deliver_snapshot(&mut self, received: ReceivedSnapshot, loaded: DecodedMachine, cx: &mut Cx) {
+        let ReceivedSnapshot { mut packet, encoded, channel } = received;
+        self.transfers.finish_receiving();
+        let Some(state) = machine(&mut packet) else { return };
+        *state = encoded.clone();
+        let mut loaded = Some(loaded);
+        self.receive(packet, &mut loaded, cx);
+        // If the snapshot was not installed, these are the last references.
+        discard(cx, (encoded, loaded));
+        drop(channel);
     }
 
     /// Completes the installation of a snapshot, after the replica has replaced `old` with the snapshot's
@@ -155,50 +199,51 @@ impl Server {
             None => DecodedMachine::of(self.machine_type, &mut replica.map().machine.clone())?,
         };
         self.machine.restore(loaded, cx);
+        self.rebuild_backlog(cx.now());
         discard(cx, old);
         Ok(())
     }
 }
 
-async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> devts::Result {
-    let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
+async fn send(
+    node: Cluster,
+    to: NodeId,
+    packet: Packet,
+    state: EncodedMachine,
+    mut image: Option<Image>,
+) -> Result<(), Interruption> {
     let entries: Vec<Part> = machine_entries::to_parts(state).collect();
-    let parts = entries.iter().map(|part| (part.key.clone(), part.version, part.value.len()));
+    let parts = entries.iter().map(|part| (part.key.clone(), part.version, part.value.len())).collect();
     let sent = async {
-        let channel: Channel<Bytes, ()> =
-            node.open(to, SnapshotOffer { packet, parts: parts.collect() }).await?;
+        let opened = node.open(to, SnapshotOffer { packet, parts }).await;
+        let channel: Outbound = opened.map_err(|_| Interruption::Closed)?;
         for part in &entries {
-            send_blob(&node, &channel, part.value.clone()).await?;
+            send_all(&node, &channel, part.value.clone()).await?;
         }
-        Ok(channel.recv().await.map(drop)?)
+        if let Some(image) = image.take() {
+            send_all(&node, &channel, image).await?;
+            send_piece(&node, &channel, Bytes::new()).await?;
+        }
+        channel.recv().await.map(drop).map_err(|_| Interruption::Closed)
     };
     let sent = sent.await;
-    discard(&node, entries);
+    discard(&node, (entries, image));
     sent
 }
 
-async fn send_blob(node: &Cluster, channel: &Channel<Bytes, ()>, mut blob: Blob) -> devts::Result {
-    while !blob.is_empty() {
-        let batch = match blob.split_to(DISK_BATCH as u64) {
-            Blob::Memory(bytes) => bytes,
-            in_file => unblock_disk(node, move || in_file.into_bytes()).await?,
-        };
-        for piece in batch.chunks(PIECE) {
-            channel.send(batch.slice_ref(piece)).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Receives the parts of a state. Returns `None` if the channel closes early.
-async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -> Option<EncodedMachine> {
+/// Receives the parts of a state.
+async fn receive(
+    node: &Cluster,
+    channel: &Inbound,
+    parts: Vec<(String, u64, u64)>,
+) -> Result<EncodedMachine, String> {
     let mut entries = Vec::new();
     for (key, version, len) in parts {
         let mut value = Vec::with_capacity(len as usize);
         while (value.len() as u64) < len {
-            value.extend_from_slice(&channel.recv().await.ok()??);
+            value.extend_from_slice(&receive_piece(node, channel).await?);
         }
         entries.push(Part { key, value: Bytes::from(value).into(), version });
     }
-    machine_entries::assemble(entries).ok()
+    machine_entries::assemble(entries).map_err(|error| error.to_string())
 }

@@ -91,6 +91,9 @@ impl Server {
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
         self.publish_availability(cx);
         self.report_usage(cx);
+        if self.machine_type.is_on_disk() {
+            self.publish_disk_machine_gauges(cx);
+        }
         let runs = self.runs();
         for (name, text, value) in RUN_GAUGES {
             cx.set_gauge(name, text, runs.values().map(value).sum());

@@ -25,7 +25,7 @@ impl Server {
             MAX_BYTES[Namespace::Leases as usize],
             "At the limit, no new lease can be acquired. Remove unused leases with `LeaseBuilder::forget`",
         );
-        if self.machine_type.is_none() {
+        if self.machine_type.is_none() || self.machine_type.is_on_disk() {
             return;
         }
         report(

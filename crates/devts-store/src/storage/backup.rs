@@ -4,6 +4,7 @@
 //! twice.
 
 use super::archive::{Archive, Section, encode_store};
+use super::blob::Blob;
 use super::map::Map;
 use super::record::{DiskId, DurableState, Position};
 use crate::support::logging::log_line;
@@ -82,6 +83,8 @@ pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
 pub(crate) struct StoreData {
     pub(crate) index: u64,
     pub(crate) map: Map,
+    /// The state of a disk machine.
+    pub(crate) image: Option<Blob>,
     /// The kinds that the file names, other than that of this store.
     pub(crate) other_kinds: Vec<String>,
 }
@@ -113,7 +116,7 @@ pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String>
     let section = section.ok_or_else(|| format!("has no store of the kind `{kind}`"))?;
     let (index, map) = postcard::from_bytes(&section.data).map_err(|_| DAMAGED)?;
     let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
-    Ok(StoreData { index, map, other_kinds: kinds.filter(|other| other != kind).collect() })
+    Ok(StoreData { index, map, image: None, other_kinds: kinds.filter(|other| other != kind).collect() })
 }
 
 /// A backup file in a store's directory.

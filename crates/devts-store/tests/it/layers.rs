@@ -28,6 +28,7 @@ const LAYERS: &[&str] = &[
     "error",
     "compat::error_code",
     "machine",
+    "disk_machine",
     "cron",
     "lease_state",
     "compat::unrecorded_run",

@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod data_loss;
+mod disk_machine;
 mod disks;
 mod error_codes;
 mod events;

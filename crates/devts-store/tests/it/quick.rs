@@ -11,6 +11,7 @@
 extern crate devts_quick;
 
 mod data_loss;
+mod disk_machine;
 mod disks;
 mod faults;
 mod files;

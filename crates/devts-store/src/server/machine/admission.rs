@@ -39,10 +39,14 @@ pub(crate) enum Admission {
 
 impl Server {
     pub(crate) fn begin_call(&mut self, call: Call, cx: &mut Cx) -> Result<Admission, StoreError> {
-        if self.journal.is_full() {
+        if self.is_disk_full() {
             return Err(StoreError::StorageFull); // this node could not apply the command to get its reply
         }
-        if let Some(Map { machine, .. }) = self.map_at(0).filter(|_| !call.makes_room)
+        if let Some(error) = self.machine_delay(cx.now()) {
+            return Ok(Admission::Retry(error));
+        }
+        if let Some(Map { machine, .. }) =
+            self.map_at(0).filter(|_| !call.makes_room && !self.machine_type.is_on_disk())
             && let Some(refusal) = self.machine.compaction().refusal(machine)
         {
             // The refusal is final only if the size is up to date. Recent commands may have freed up space.

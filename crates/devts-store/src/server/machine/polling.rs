@@ -129,7 +129,7 @@ impl Server {
     }
 
     /// Returns the disk and the process of each other running node of the store.
-    pub(super) fn peers(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
+    pub(in crate::server) fn peers(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
         let disks = self.replica.iter().flat_map(|replica| self.members.of_store(replica.founders()));
         let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
         disks.filter_map(|disk| Some((disk, life(disk)?))).collect()

@@ -1,0 +1,71 @@
+//! The methods that a `StoreHandle` has for a disk machine.
+
+use super::handle::StoreHandle;
+use crate::disk_machine::DiskMachine;
+use crate::disk_machine::on_disk::OnDisk;
+use crate::error::StoreError;
+
+impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
+    /// Waits until this node's machine has applied every command that completed, on any node, before this
+    /// call started.
+    ///
+    /// A read transaction that starts afterwards is linearizable. It runs on your own connection to the
+    /// engine, concurrently with further commands. Without a barrier, a read may be stale.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::{DiskMachine, OnDisk, StoreHandle};
+    /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>, count_rows: fn() -> u64) -> devts::Result {
+    /// db.barrier().await?;
+    /// let rows = devts::toolkit::unblock_disk(db.node(), count_rows).await;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::get`], and:
+    ///
+    /// - [`StoreError::Busy`] if the machine did not catch up before the timeout.
+    /// - [`StoreError::Invalid`] if its files are missing, and no other node has replaced them.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn barrier(&self) -> Result<(), StoreError> {
+        self.client.barrier().await
+    }
+
+    /// Waits until this node's machine has applied a command whose [index](crate::At::index) is above `index`,
+    /// and returns the index of its last command.
+    ///
+    /// For a feed of changes, let `apply` record each change under its index, and read those records whenever
+    /// this returns. Indexes are the same on all nodes with the same [`id`](StoreHandle::id), so a reader can
+    /// resume on any of them. The call contacts no other node, and has no timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::{DiskMachine, OnDisk, StoreHandle};
+    /// # fn publish_changes(_: std::ops::RangeInclusive<u64>) {}
+    /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>) -> devts::Result {
+    /// let mut seen = 0;
+    /// loop {
+    ///     let last = db.applied_after(seen).await?;
+    ///     publish_changes(seen + 1..=last);
+    ///     seen = last;
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn applied_after(&self, index: u64) -> Result<u64, StoreError> {
+        self.client.applied_after(index).await
+    }
+}

@@ -1,0 +1,194 @@
+//! `Engine`: the user's machine and its position. It checks the rules that are cheap to check. Every method
+//! blocks.
+
+use super::erased::{AnyDiskMachine, describe};
+use super::image::{Image, ImageReader};
+use super::position::FilePosition;
+use super::snapshot::Snapshot;
+use crate::machine::At;
+use crate::machine::erased::AnyReply;
+use crate::machine::format::CommandEnvelope;
+use crate::storage::record::DiskId;
+use bytes::Bytes;
+use devts::Error;
+use devts::codecs::Codec;
+use devts::rt::is_full;
+use std::io::{self, BufReader, Read};
+use std::sync::{Arc, OnceLock};
+
+const READ_BUFFER: usize = 64 << 10;
+
+/// The result of an operation. An error means that the machine is unusable, and stops the node.
+pub(crate) type Outcome<T> = Result<T, String>;
+
+/// An operation has failed for this reason, but has left the machine as it was, and can be retried.
+pub(crate) struct Postponed(pub(crate) String);
+
+/// The replies to a batch, each with the id of its call.
+pub(crate) type Replies = Vec<(u64, Box<dyn AnyReply>)>;
+
+/// How far the files of a machine have got.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Files {
+    pub(crate) applied: FilePosition,
+    /// The position that is known to survive a power loss.
+    pub(crate) synced: FilePosition,
+}
+
+pub(crate) struct Engine {
+    machine: Box<dyn AnyDiskMachine>,
+    files: Files,
+}
+
+impl Engine {
+    pub(crate) fn new(machine: Box<dyn AnyDiskMachine>) -> Engine {
+        Engine { machine, files: Files::default() }
+    }
+
+    pub(crate) fn files(&self) -> Files {
+        self.files
+    }
+
+    /// Reads the position. It does not count as synced, because the previous process may have been killed.
+    pub(crate) fn resume(&mut self) -> Outcome<()> {
+        self.files.applied = self.stored_position()?;
+        Ok(())
+    }
+
+    /// Makes the present files the initial state of the store of `founder`, or else of no store.
+    pub(crate) fn assign_to(&mut self, founder: Option<DiskId>) -> Outcome<()> {
+        let position = FilePosition { founder, ..FilePosition::default() };
+        self.machine.apply(Vec::new(), &position.encode()).map_err(failed("apply"))?;
+        self.files.applied = position;
+        self.sync()
+    }
+
+    /// Applies the commands that follow the position. Each is given by its index and its log entry.
+    pub(crate) fn apply(&mut self, entries: Vec<(u64, Bytes)>) -> Outcome<Result<Replies, Postponed>> {
+        let mut position = self.files.applied;
+        let mut ids = Vec::with_capacity(entries.len());
+        let mut batch = Vec::with_capacity(entries.len());
+        for (index, payload) in entries {
+            let Ok(CommandEnvelope::Command { id, time, command }) = Codec::Cbor.decode(&payload) else {
+                return Err(format!("a newer release of devts has written command {index}"));
+            };
+            position.index = index;
+            position.time = position.time.max(time);
+            ids.push(id);
+            batch.push((command, At::without_timers(index, position.time, id)));
+        }
+        let replies = match self.machine.apply(batch, &position.encode()) {
+            Ok(replies) => replies,
+            Err(error) if is_disk_full(&error) => return self.postpone(failed("apply")(error)).map(Err),
+            Err(error) => return Err(failed("apply")(error)),
+        };
+        if replies.len() != ids.len() {
+            return Err(format!("`apply` has returned {} replies to {} commands", replies.len(), ids.len()));
+        }
+        self.files.applied = position;
+        Ok(Ok(ids.into_iter().zip(replies).collect()))
+    }
+
+    /// A failure is never retried, because a second fsync can succeed although the data is lost.
+    pub(crate) fn sync(&mut self) -> Outcome<()> {
+        if self.files.synced != self.files.applied {
+            self.check_position("apply")?;
+            self.machine.sync().map_err(failed("sync"))?;
+            self.files.synced = self.files.applied;
+        }
+        Ok(())
+    }
+
+    /// A failure leaves the node running. Otherwise a follower that asks each node in turn could stop them all.
+    pub(crate) fn image(&mut self) -> Result<Image, Postponed> {
+        let snapshot = self.machine.snapshot().map_err(failed("snapshot")).map_err(Postponed)?;
+        Ok(Image::new(snapshot, self.files.applied))
+    }
+
+    /// Makes the files durably contain at least this image, as a state of the store of `founder`.
+    pub(crate) fn install(
+        &mut self,
+        image: impl Read + Send + 'static,
+        founder: DiskId,
+    ) -> Outcome<Result<(), Postponed>> {
+        let (header, reader) = match ImageReader::open(BufReader::with_capacity(READ_BUFFER, image)) {
+            Ok(opened) => opened,
+            Err(error) => return Ok(Err(Postponed(error.to_string()))),
+        };
+        if self.files.applied.covers(founder, header.index + 1) {
+            return self.sync().map(Ok); // the log has overtaken the image, and readers must not go back
+        }
+        let position = FilePosition { founder: Some(founder), index: header.index, time: header.time };
+        let (snapshot, end) = watched_snapshot(reader);
+        match (self.machine.install(snapshot, &position.encode()), end.get()) {
+            (Ok(()), Some(End::Complete)) => {
+                self.files = Files { applied: position, synced: position };
+                self.check_position("install").map(Ok)
+            }
+            (Ok(()), _) => {
+                self.assign_to(None)?; // the next process must not trust these files
+                Err("`install` has returned `Ok` although it has not received the whole snapshot. It must \
+                     iterate to the end, and return any error"
+                    .into())
+            }
+            (Err(error), end) if end == Some(&End::Failed) || is_disk_full(&error) => {
+                self.postpone(failed("install")(error)).map(Err)
+            }
+            (Err(error), _) => Err(failed("install")(error)),
+        }
+    }
+
+    /// A retry is safe only if the failed operation has had no effect.
+    fn postpone(&mut self, why: String) -> Outcome<Postponed> {
+        if self.stored_position() == Ok(self.files.applied) { Ok(Postponed(why)) } else { Err(why) }
+    }
+
+    fn stored_position(&mut self) -> Outcome<FilePosition> {
+        let bytes = self.machine.applied().map_err(failed("applied"))?;
+        bytes.map_or(Ok(FilePosition::default()), |bytes| FilePosition::decode(&bytes))
+    }
+
+    fn check_position(&mut self, method: &str) -> Outcome<()> {
+        if self.stored_position()? == self.files.applied {
+            return Ok(());
+        }
+        Err(format!(
+            "`applied` does not return the position that `{method}` was given. Always store it, even if no \
+             data has changed"
+        ))
+    }
+}
+
+/// How the records of an image have ended.
+#[derive(PartialEq)]
+enum End {
+    Complete,
+    Failed,
+}
+
+/// Returns the records of an image, and a cell that is set when they end.
+fn watched_snapshot(mut reader: ImageReader<impl Read + Send + 'static>) -> (Snapshot, Arc<OnceLock<End>>) {
+    let end = Arc::new(OnceLock::new());
+    let watched = end.clone();
+    let records = std::iter::from_fn(move || {
+        if end.get().is_some() {
+            return None;
+        }
+        let record = reader.next_record();
+        match record {
+            Ok(Some(_)) => {}
+            Ok(None) => _ = end.set(End::Complete),
+            Err(_) => _ = end.set(End::Failed),
+        }
+        record.map_err(Error::from).transpose()
+    });
+    (Snapshot::new(records), watched)
+}
+
+fn failed(method: &str) -> impl Fn(Error) -> String {
+    move |error| format!("`{method}` has failed: {}", describe(&error))
+}
+
+fn is_disk_full(error: &Error) -> bool {
+    error.chain().any(|cause| cause.downcast_ref::<io::Error>().is_some_and(is_full))
+}

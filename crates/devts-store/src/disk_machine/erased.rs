@@ -1,0 +1,50 @@
+//! Type erasure for a disk machine. All other code reaches the user's `DiskMachine` through this file.
+
+use super::DiskMachine;
+use super::snapshot::Snapshot;
+use crate::machine::At;
+use crate::machine::erased::AnyReply;
+use crate::machine::format::decode;
+use bytes::Bytes;
+use devts::{Error, Result};
+
+/// The object-safe counterpart of [`DiskMachine`].
+pub(crate) trait AnyDiskMachine: Send {
+    fn applied(&mut self) -> Result<Option<Vec<u8>>>;
+    fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>>;
+    fn sync(&mut self) -> Result;
+    fn snapshot(&mut self) -> Result<Snapshot>;
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
+}
+
+impl<D: DiskMachine> AnyDiskMachine for D {
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        DiskMachine::applied(self)
+    }
+
+    fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>> {
+        let batch = batch.into_iter().map(|(command, at)| match decode(&command) {
+            Ok(command) => Ok((command, at)),
+            Err(why) => Err(Error::msg(format!("this binary cannot decode command {}: {why}", at.index()))),
+        });
+        let replies = DiskMachine::apply(self, batch.collect::<Result<_>>()?, position)?;
+        Ok(replies.into_iter().map(|reply| Box::new(reply) as Box<dyn AnyReply>).collect())
+    }
+
+    fn sync(&mut self) -> Result {
+        DiskMachine::sync(self)
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        DiskMachine::snapshot(self)
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        DiskMachine::install(self, snapshot, position)
+    }
+}
+
+/// Formats an error of the user's machine and its causes on one line.
+pub(super) fn describe(error: &Error) -> String {
+    error.chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

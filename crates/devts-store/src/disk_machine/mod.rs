@@ -1,0 +1,101 @@
+//! A state machine that keeps its state in its own files, and the blocking operations on it.
+//!
+//! The store keeps no copy of that state. Its map has the commands that the machine has not synced yet, in
+//! the place where it has the commands that a `Machine` has not compacted yet. So checkpoints, snapshots and
+//! backups carry those commands without knowing the difference. `server::disk_machine` drives the machine.
+
+pub(crate) mod backlog;
+pub(crate) mod engine;
+pub(crate) mod erased;
+pub(crate) mod image;
+pub(crate) mod on_disk;
+pub(crate) mod position;
+pub(crate) mod snapshot;
+pub(crate) mod spool;
+pub(crate) mod transfer;
+
+use crate::machine::At;
+use devts::Result;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use snapshot::Snapshot;
+use std::fmt;
+
+/// A replicated state machine that keeps its state in a storage engine, such as SQLite or redb.
+///
+/// Open the engine, and pass it to [`Store::disk_machine`]. Write with [`StoreHandle::apply`]. To read, await
+/// [`StoreHandle::barrier`], and then use your own connection to the engine. `docs/disk-machines.md` has a
+/// complete program. For a state that fits into memory, a [`Machine`] is simpler.
+///
+/// The methods run on a blocking thread, one at a time. A slow one delays later commands, but causes no
+/// election.
+///
+/// # Positions
+///
+/// A *position* is a few opaque bytes that say which commands of which store the files contain. Store it in
+/// the same transaction as the data. After a crash, the store applies exactly the commands that follow it.
+///
+/// # Errors
+///
+/// An error or a panic stops this node, which resumes at the same command after a restart. So return an error
+/// only for a failure of this node, such as an I/O error. A command that is invalid would stop every node:
+/// refuse it in its [`Reply`](DiskMachine::Reply) instead.
+///
+/// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a
+/// [full disk](devts::rt::is_full), the node keeps running and retries.
+///
+/// [`Machine`]: crate::Machine
+/// [`Store::disk_machine`]: crate::Store::disk_machine
+/// [`StoreHandle::apply`]: crate::StoreHandle::apply
+/// [`StoreHandle::barrier`]: crate::StoreHandle::barrier
+pub trait DiskMachine: Send + 'static {
+    /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
+    /// `raft-store/<NAME>`.
+    const NAME: &'static str;
+    /// How much of the Raft log each node keeps on disk. A follower that has missed more receives a snapshot.
+    const LOG_BYTES: u64 = 512 << 20;
+    /// The input that changes the state. It is encoded as CBOR, and can have up to 1 MiB.
+    ///
+    /// Never change what a command does. Add a variant instead. Until all running nodes know it,
+    /// submitting it fails with [`NotYet`](crate::StoreError::NotYet).
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a command. The caller's node computes it, so it need not be serializable.
+    type Reply: fmt::Debug + Send + 'static;
+
+    /// Returns the position of the last `apply` or `install` that the files contain, or `None` for new files.
+    fn applied(&mut self) -> Result<Option<Vec<u8>>>;
+
+    /// Applies the commands in order, and returns one reply for each.
+    ///
+    /// Store their effects and `position` atomically, even if the batch is empty. Readers must see the
+    /// effects when this returns, but no fsync is needed.
+    ///
+    /// The effects may depend only on the state, the commands and their [`At`], which supplies the time and
+    /// random numbers but no timers. Each node divides the commands into batches differently.
+    fn apply(&mut self, batch: Vec<(Self::Command, At)>, position: &[u8]) -> Result<Vec<Self::Reply>>;
+
+    /// Makes everything that has been applied durable.
+    ///
+    /// The store calls this about once a second or after 8 MiB of commands, and keeps the commands until then.
+    fn sync(&mut self) -> Result;
+
+    /// Pins the current state, for a follower or a backup. Typically this starts a read transaction.
+    ///
+    /// The snapshot is read on other threads while the other methods continue, and must not show their
+    /// effects. Several snapshots can exist at once. One whose receiver stalls is dropped within a minute.
+    fn snapshot(&mut self) -> Result<Snapshot>;
+
+    /// Replaces the whole state with the records of a snapshot, and stores `position`.
+    ///
+    /// This must be atomic and durable: readers, and the files after a crash, have either the old state or
+    /// the new one. If the snapshot yields an error, keep the old state and return that error.
+    ///
+    /// Backups consist of these records, so keep accepting those that earlier releases of your program wrote.
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
+
+    /// Encodes the reply to a command from [`RemoteStore::apply`](crate::RemoteStore::apply). By default,
+    /// such a caller receives no bytes.
+    fn encode_reply(_reply: Self::Reply) -> Vec<u8> {
+        Vec::new()
+    }
+}

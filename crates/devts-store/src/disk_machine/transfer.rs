@@ -1,0 +1,71 @@
+//! The progress of an image that a node receives and installs.
+
+use devts::toolkit::format_size;
+use std::fmt;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// Shared by the task that receives an image, the thread that installs it, and the turns that report on it.
+#[derive(Debug, Default)]
+pub(crate) struct Transfer {
+    /// The sender's estimate of the size, or 0 if it has none.
+    expected: AtomicU64,
+    received: AtomicU64,
+    installed: AtomicU64,
+    is_cancelled: AtomicBool,
+}
+
+impl Transfer {
+    pub(crate) fn set_expected(&self, bytes: u64) {
+        self.expected.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn add_received(&self, bytes: u64) {
+        self.received.fetch_add(bytes, Relaxed);
+    }
+
+    /// Returns the bytes received plus the bytes installed.
+    pub(crate) fn progress(&self) -> u64 {
+        self.received.load(Relaxed) + self.installed.load(Relaxed)
+    }
+
+    /// Makes the installation fail at its next read.
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Relaxed);
+    }
+
+    /// Wraps the image that is being installed.
+    pub(crate) fn track<R: Read>(self: Arc<Self>, image: R) -> impl Read {
+        Tracked { image, transfer: self }
+    }
+}
+
+impl fmt::Display for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = |bytes: u64| format_size(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let received = size(self.received.load(Relaxed));
+        match (self.installed.load(Relaxed), self.expected.load(Relaxed)) {
+            (0, 0) => write!(f, "receiving a snapshot: {received}"),
+            (0, expected) => write!(f, "receiving a snapshot: {received} of about {}", size(expected)),
+            (installed, _) => write!(f, "installing a snapshot: {} of {received}", size(installed)),
+        }
+    }
+}
+
+struct Tracked<R> {
+    image: R,
+    transfer: Arc<Transfer>,
+}
+
+impl<R: Read> Read for Tracked<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.transfer.is_cancelled.load(Relaxed) {
+            return Err(io::Error::other("the node is stopping"));
+        }
+        let count = self.image.read(out)?;
+        self.transfer.installed.fetch_add(count as u64, Relaxed);
+        Ok(count)
+    }
+}

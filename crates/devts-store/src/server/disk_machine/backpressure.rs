@@ -1,0 +1,77 @@
+//! Bounds the backlog of a disk machine that is slower than the Raft log.
+//!
+//! A node first holds back its own callers, and as the leader those of all nodes. A follower that is slower
+//! than its leader stops taking entries, and later catches up like one that was absent. Its bound is the higher
+//! one, so when all machines are slow, the log keeps moving for leases and the map.
+
+use crate::error::StoreError;
+use crate::raft::message::{Body, Packet, Refusal};
+use crate::raft::timer::HEARTBEAT;
+use crate::server::Server;
+use crate::server::context::Cx;
+use std::time::Duration;
+
+/// The backlog beyond which a node accepts no further commands.
+const MAX_FOR_COMMANDS: usize = 8 << 20;
+/// The backlog beyond which a follower takes no further entries. It covers the leader's backlog and the
+/// commands that the leader has not committed yet.
+const MAX_FOR_ENTRIES: usize = 20 << 20;
+/// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
+/// were committed, which turns a definite failure into `Unknown`.
+const MAX_LAG: Duration = Duration::from_secs(3);
+
+impl Server {
+    pub(in crate::server) fn is_machine_disk_full(&self) -> bool {
+        self.worker.retry_at.is_some()
+    }
+
+    /// Returns why this node cannot add a command to its backlog.
+    pub(in crate::server) fn backlog_refusal(&self) -> Option<Refusal> {
+        let refusal = if self.is_machine_disk_full() { Refusal::StorageFull } else { Refusal::Busy };
+        (self.worker.backlog.bytes() > MAX_FOR_COMMANDS).then_some(refusal)
+    }
+
+    /// Returns why a local caller has to wait for the disk machine, as the error for its deadline.
+    pub(in crate::server) fn machine_delay(&self, now: Duration) -> Option<StoreError> {
+        if !self.has_machine_files() {
+            return Some(self.machine_timeout());
+        }
+        (self.backlog_refusal().is_some() || self.worker.backlog.lag(now) > MAX_LAG)
+            .then_some(StoreError::Busy)
+    }
+
+    /// Returns the error for a caller that has waited for the disk machine until its deadline.
+    pub(crate) fn machine_timeout(&self) -> StoreError {
+        if self.is_disk_full() {
+            StoreError::StorageFull
+        } else if self.has_machine_files() || self.transfer_progress().is_some() {
+            StoreError::Busy
+        } else if self.applied() == 0 {
+            StoreError::NoMajority
+        } else {
+            StoreError::Invalid {
+                text: "the files of the state machine are missing or outdated: see the node's log",
+            }
+        }
+    }
+
+    /// Removes the entries from an append while the backlog is full.
+    ///
+    /// The follower must still respond, so that the leader can confirm reads. But each response triggers a
+    /// retransmission, so it responds only as often as to heartbeats.
+    pub(in crate::server) fn throttle(&mut self, mut packet: Packet, cx: &Cx) -> Option<Packet> {
+        if self.worker.backlog.bytes() > MAX_FOR_ENTRIES
+            && self.replica.as_ref().is_some_and(|replica| replica.is_droppable(&packet))
+            && let Body::AppendEntries { entries, .. } = &mut packet.body
+        {
+            if cx.now() < self.worker.next_response {
+                return None;
+            }
+            self.worker.next_response = cx.now() + HEARTBEAT / 2;
+            entries.clear();
+            let text = "times that a follower has refused entries because its disk machine was behind";
+            cx.increment_counter("devts_store_machine_throttled_total", text, 1);
+        }
+        Some(packet)
+    }
+}

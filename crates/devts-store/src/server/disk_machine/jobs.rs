@@ -1,0 +1,149 @@
+//! Runs the operations of a disk machine on a blocking thread, one at a time.
+
+use crate::disk_machine::engine::{Engine, Files, Outcome};
+use crate::disk_machine::spool;
+use crate::machine::format::guard;
+use crate::server::Server;
+use crate::server::context::{Callback, Cx};
+use crate::support::logging::{log_line, with_store_name};
+use crate::support::sync::lock;
+use devts::toolkit::unblock_disk;
+use futures_util::future::BoxFuture;
+use log::Level;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::jobs";
+
+/// How long a stopping node waits for the machine to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs on the blocking thread, and returns the turn that handles its result.
+type Job = Box<dyn FnOnce(&mut Engine) -> Outcome<Callback<()>> + Send>;
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    /// `None` once the machine has failed or was closed. Turns never lock it.
+    engine: Arc<Mutex<Option<Engine>>>,
+    /// Only transfers and backups wait here. A batch or a sync starts when the machine is idle.
+    waiting: VecDeque<Job>,
+    /// Stays set after a failure or a close, so that no further job starts.
+    is_busy: bool,
+}
+
+impl Jobs {
+    pub(super) fn new(engine: Engine) -> Jobs {
+        Jobs { engine: Arc::new(Mutex::new(Some(engine))), ..Jobs::default() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_busy && self.waiting.is_empty()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+impl fmt::Debug for Jobs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Jobs").field("is_busy", &self.is_busy).finish_non_exhaustive()
+    }
+}
+
+/// Runs an operation, and drops the machine if that fails or panics.
+fn run<T>(slot: &Mutex<Option<Engine>>, work: impl FnOnce(&mut Engine) -> Outcome<T>) -> Outcome<(T, Files)> {
+    let mut slot = lock(slot);
+    guard(|| {
+        let mut engine = slot.take().ok_or("it is closed")?;
+        let output = work(&mut engine)?;
+        Ok((output, slot.insert(engine).files()))
+    })
+}
+
+impl Server {
+    /// Reads the position of the machine's files. The store's directory must be locked.
+    pub(in crate::server) async fn open_disk_machine(&mut self, cx: &mut Cx) -> devts::Result {
+        if !self.machine_type.is_on_disk() {
+            return Ok(());
+        }
+        let engine = self.worker.jobs.engine.clone();
+        let disk = self.disk.clone();
+        let opened = unblock_disk(cx, move || {
+            spool::remove_leftovers(&*disk);
+            run(&engine, Engine::resume)
+        });
+        ((), self.worker.files) = opened.await.map_err(|why| {
+            devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
+        })?;
+        Ok(())
+    }
+
+    /// Syncs the machine and drops it, so that its files can be opened again once the node has stopped.
+    pub(crate) fn close_disk_machine<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if !self.machine_type.is_on_disk() {
+                return;
+            }
+            self.worker.jobs.is_busy = true;
+            self.worker.waiters.clear();
+            self.worker.transfer.upgrade().inspect(|transfer| transfer.cancel());
+            let engine = self.worker.jobs.engine.clone();
+            let close = move || guard(|| lock(&engine).take().map_or(Ok(()), |mut engine| engine.sync()));
+            match cx.with_timeout(CLOSE_TIMEOUT, unblock_disk(cx, close)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(why)) => self.halt(format!("cannot close the state machine: {why}"), cx),
+                Err(_) => {
+                    let text = "stopping while the state machine is busy. It resumes from the Raft log";
+                    log_line(cx, Level::Warn, LOG_TARGET, text);
+                }
+            }
+        })
+    }
+
+    /// Runs `work` after the earlier jobs. `then` gets its result before the next job starts.
+    pub(super) fn run_job<T: Send + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        work: impl FnOnce(&mut Engine) -> Outcome<T> + Send + 'static,
+        then: impl FnOnce(&mut Server, &mut Cx, T) + Send + 'static,
+    ) {
+        self.worker.jobs.waiting.push_back(Box::new(|engine| {
+            let output = work(engine)?;
+            Ok(Box::new(|server, cx| then(server, cx, output)))
+        }));
+        self.start_next_job(cx);
+    }
+
+    fn start_next_job(&mut self, cx: &mut Cx) {
+        let jobs = &mut self.worker.jobs;
+        if !jobs.is_busy
+            && let Some(job) = jobs.waiting.pop_front()
+        {
+            jobs.is_busy = true;
+            let engine = jobs.engine.clone();
+            cx.then(unblock_disk(cx, move || run(&engine, job)), Server::finish_job);
+        }
+    }
+
+    fn finish_job(&mut self, cx: &mut Cx, outcome: Outcome<(Callback<()>, Files)>) {
+        let (then, files) = match outcome {
+            Ok(finished) => finished,
+            Err(why) => {
+                let index = self.worker.files.applied.index;
+                let advice = "Fix the cause and restart this node, which resumes from its files";
+                return self.halt(
+                    format!("the state machine has stopped after command {index}: {why}. {advice}"),
+                    cx,
+                );
+            }
+        };
+        self.worker.files = files;
+        then(self, cx);
+        self.worker.jobs.is_busy = false;
+        self.start_next_job(cx);
+        self.advance(cx);
+    }
+}

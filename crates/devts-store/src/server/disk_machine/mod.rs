@@ -1,0 +1,79 @@
+//! How the server drives a disk machine.
+//!
+//! The replica applies a committed command by adding it to its map, and the machine follows on another thread.
+//! The map has every command after the index of its base. The machine's files are therefore *usable* if they
+//! belong to this store and have reached that index, and these rules keep them so:
+//!
+//! * The base advances only to a position that the machine has synced.
+//! * A snapshot is installed in the machine, durably, before the replica gets its map. So a node acknowledges
+//!   no entry whose data it does not have.
+//! * The founder prepares its files before it creates the store.
+//!
+//! Files that are ahead of the replica are ordinary, for example after a crash during an installation. The
+//! commands that they already contain are skipped. Files that are not usable were deleted or replaced, or have
+//! lost synced data, and `repair` fetches a snapshot for them.
+
+mod applying;
+mod backpressure;
+mod founding;
+mod jobs;
+pub(crate) mod repair;
+mod reports;
+pub(super) mod transfers;
+
+use super::Server;
+use crate::disk_machine::backlog::Backlog;
+use crate::disk_machine::engine::{Engine, Files};
+use crate::disk_machine::erased::AnyDiskMachine;
+use crate::disk_machine::transfer::Transfer;
+use crate::storage::record::DiskId;
+use founding::Founding;
+use futures_channel::oneshot::Sender;
+use jobs::Jobs;
+use repair::Repair;
+use std::sync::Weak;
+use std::time::Duration;
+
+/// The state of the turns that drive a disk machine. In any other store it stays at its default.
+#[derive(Debug, Default)]
+pub(super) struct Worker {
+    jobs: Jobs,
+    /// The positions after the last job.
+    files: Files,
+    backlog: Backlog,
+    /// The size of the commands that were applied since the last sync.
+    unsynced_bytes: usize,
+    next_sync: Duration,
+    /// When to retry, while the machine's disk is full.
+    retry_at: Option<Duration>,
+    /// The local callers that wait for the machine, each with the index of a command.
+    waiters: Vec<(u64, Sender<u64>)>,
+    /// When a follower that refuses entries next responds to its leader.
+    next_response: Duration,
+    founding: Founding,
+    repair: Option<Repair>,
+    /// The image that is being received or installed.
+    transfer: Weak<Transfer>,
+    next_progress_line: Duration,
+}
+
+impl Server {
+    pub(crate) fn set_disk_machine(&mut self, machine: Box<dyn AnyDiskMachine>) {
+        self.worker.jobs = Jobs::new(Engine::new(machine));
+    }
+
+    /// Returns whether the machine's files are usable. That is always so without a disk machine.
+    pub(crate) fn has_machine_files(&self) -> bool {
+        !self.machine_type.is_on_disk()
+            || self.map_at(0).is_some_and(|map| self.files_cover(map.machine.base().index))
+    }
+
+    /// Returns whether the machine has applied the commands of this store up to `index`.
+    fn files_cover(&self, index: u64) -> bool {
+        self.founder().is_some_and(|founder| self.worker.files.applied.covers(founder, index))
+    }
+
+    fn founder(&self) -> Option<DiskId> {
+        self.replica.as_ref()?.founders().first().copied()
+    }
+}

@@ -1,0 +1,80 @@
+//! Reports on a disk machine: its gauges, its readiness, and the progress of long work.
+
+use crate::disk_machine::transfer::Transfer;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::support::logging::{log_line, warn_throttled};
+use log::Level;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::reports";
+
+/// The interval between two log lines about a transfer.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The lag at which a node warns about its machine.
+const WARN_LAG: Duration = Duration::from_secs(10);
+
+impl Server {
+    /// The part of a tick that concerns a disk machine.
+    pub(in crate::server) fn review_disk_machine(&mut self, cx: &mut Cx) {
+        self.worker.waiters.retain(|(_, waiter)| !waiter.is_canceled());
+        self.protect_foreign_files(cx);
+        self.review_repair(cx);
+        if cx.now() >= self.worker.next_progress_line {
+            self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
+            self.log_progress(cx);
+        }
+    }
+
+    fn log_progress(&self, cx: &Cx) {
+        let lag = self.worker.backlog.lag(cx.now());
+        if let Some(transfer) = self.worker.transfer.upgrade() {
+            log_line(cx, Level::Info, LOG_TARGET, transfer);
+        } else if lag >= WARN_LAG && self.machine_problem().is_none() {
+            let text = format!(
+                "the state machine is {lag:.0?} behind the Raft log, so calls on this node fail. Look for a slow \
+                 disk, or a slow command after index {}",
+                self.worker.files.applied.index
+            );
+            warn_throttled(cx, LOG_TARGET, "slow machine", text);
+        }
+    }
+
+    /// Reports on a transfer for as long as the result exists.
+    pub(super) fn begin_transfer(&mut self, cx: &Cx) -> Arc<Transfer> {
+        let transfer = Arc::default();
+        self.worker.transfer = Arc::downgrade(&transfer);
+        self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
+        transfer
+    }
+
+    /// Returns a number of bytes that grows while this node receives or installs an image.
+    pub(crate) fn transfer_progress(&self) -> Option<u64> {
+        self.worker.transfer.upgrade().map(|transfer| transfer.progress())
+    }
+
+    /// Returns why this node's disk machine cannot serve, although those of other nodes may.
+    pub(in crate::server) fn machine_problem(&self) -> Option<String> {
+        if let Some(transfer) = self.worker.transfer.upgrade() {
+            Some(format!("the store is {transfer}"))
+        } else if self.is_machine_disk_full() {
+            Some("the disk of the store's state machine is full".into())
+        } else {
+            self.needs_repair()
+                .then(|| "the files of the store's state machine are missing or outdated".into())
+        }
+    }
+
+    pub(in crate::server) fn publish_disk_machine_gauges(&self, cx: &Cx) {
+        let worker = &self.worker;
+        let text = "index of the last command that the disk machine has applied";
+        cx.set_gauge("devts_store_machine_applied", text, worker.files.applied.index);
+        let text = "size of the committed commands that wait for the disk machine";
+        cx.set_gauge("devts_store_machine_backlog_bytes", text, worker.backlog.bytes() as u64);
+        let text = "how long the oldest committed command has been waiting for the disk machine";
+        cx.set_gauge("devts_store_machine_lag_seconds", text, worker.backlog.lag(cx.now()).as_secs());
+        let text = "bytes received plus bytes installed of the snapshot in progress";
+        cx.set_gauge("devts_store_machine_transfer_bytes", text, self.transfer_progress().unwrap_or(0));
+    }
+}

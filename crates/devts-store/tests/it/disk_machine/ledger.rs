@@ -1,0 +1,94 @@
+//! A small disk machine for tests: a list of entries, which each `sync` writes to one file.
+
+use bytes::Bytes;
+use devts::Result;
+use devts::rt::Disk;
+use devts::sim::Shared;
+use devts_store::{At, DiskMachine, Snapshot};
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+pub(crate) const FILE: &str = "ledger";
+
+/// Runs at the start of each method with the method's name, and can make it fail.
+pub(crate) type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
+
+pub(crate) struct Ledger {
+    disk: Arc<dyn Disk>,
+    position: Option<Vec<u8>>,
+    pub(crate) entries: Shared<Vec<Bytes>>,
+    pub(crate) hook: Shared<Option<Hook>>,
+}
+
+impl Ledger {
+    pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Ledger> {
+        let (position, stored) = match disk.read(FILE) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+            content => postcard::from_bytes(&content?)?,
+        };
+        let entries = Shared::<Vec<Bytes>>::default();
+        entries.with(|entries| *entries = stored);
+        Ok(Ledger { disk, position, entries, hook: Shared::default() })
+    }
+
+    fn enter(&self, method: &str) -> Result {
+        self.hook.with(|hook| hook.clone()).map_or(Ok(()), |hook| hook(method))
+    }
+}
+
+/// Replaces the file atomically and durably.
+pub(crate) fn write(disk: &dyn Disk, position: Option<&[u8]>, entries: &[Bytes]) -> Result {
+    let file = disk.open("new")?;
+    file.set_len(0)?;
+    file.write_at(0, &postcard::to_allocvec(&(position, entries))?)?;
+    file.sync()?;
+    disk.rename("new", FILE)?;
+    Ok(disk.sync()?)
+}
+
+impl DiskMachine for Ledger {
+    const NAME: &'static str = "ledger";
+    const LOG_BYTES: u64 = 64 << 10;
+    type Command = Bytes;
+    /// The number of entries.
+    type Reply = usize;
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        Ok(self.position.clone())
+    }
+
+    fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<usize>> {
+        self.enter("apply")?;
+        self.position = Some(position.into());
+        Ok(self.entries.with(|entries| {
+            let before = entries.len();
+            entries.extend(batch.into_iter().map(|(entry, _)| entry));
+            (before + 1..=entries.len()).collect()
+        }))
+    }
+
+    fn sync(&mut self) -> Result {
+        self.enter("sync")?;
+        self.entries.with(|entries| write(&*self.disk, self.position.as_deref(), entries))
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        self.enter("snapshot")?;
+        let entries = self.entries.with(|entries| entries.clone());
+        let size = entries.iter().map(|entry| entry.len() as u64).sum();
+        Ok(Snapshot::new(entries.into_iter().map(|entry| Ok(entry.into()))).estimated_size(size))
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        self.enter("install")?;
+        let received: Vec<Bytes> = snapshot.map(|record| record.map(Bytes::from)).collect::<Result<_>>()?;
+        write(&*self.disk, Some(position), &received)?;
+        self.position = Some(position.into());
+        self.entries.with(|entries| *entries = received);
+        self.enter("installed")
+    }
+
+    fn encode_reply(count: usize) -> Vec<u8> {
+        count.to_string().into()
+    }
+}
