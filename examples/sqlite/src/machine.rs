@@ -1,0 +1,164 @@
+//! SQLite as the state machine of a store.
+
+use crate::files::{Files, store_position};
+use crate::session::{Failure, Request, Session};
+use devts::{Error, Result};
+use devts_store::{At, DiskMachine, Snapshot};
+use rusqlite::{Connection, ErrorCode};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A page has 4 KiB.
+const PAGES_PER_RECORD: usize = 64;
+/// How many pages a request may add, so that an endless `INSERT` fails before it fills all disks.
+const MAX_NEW_PAGES: i64 = 65_536;
+
+pub(crate) struct Sqlite {
+    files: Arc<Files>,
+    writer: Session,
+}
+
+impl DiskMachine for Sqlite {
+    const NAME: &'static str = "sqlite";
+    type Command = Request;
+    type Reply = Vec<Value>;
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        Ok(self.writer.connection.query_row("SELECT max(position) FROM _devts", [], |row| row.get(0))?)
+    }
+
+    fn apply(&mut self, batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
+        match self.commit(&batch, position) {
+            // SQLite has one error code for a full disk, which is local, and for `MAX_NEW_PAGES` or an
+            // exhausted AUTOINCREMENT, which are the caller's errors. Without spilling, only COMMIT writes to
+            // the disk, so a second attempt distinguishes them.
+            Err(error) if is_full(&error) => {
+                self.writer.set_spilling(false)?;
+                let replies = self.commit(&batch, position);
+                self.writer.set_spilling(true)?;
+                replies.map_err(retry_if_full)
+            }
+            replies => replies,
+        }
+    }
+
+    fn sync(&mut self) -> Result {
+        // A checkpoint is not enough, because it stops at the oldest reader. SQLite holds no lock on this
+        // file, so a second descriptor is harmless.
+        File::open(self.files.current().with_extension("db-wal"))?.sync_data()?;
+        // The short wait lets queries complete, which could otherwise keep the log from ever restarting.
+        let connection = &self.writer.connection;
+        connection.busy_timeout(Duration::from_millis(50))?;
+        let checkpoint = connection.pragma_update(None, "wal_checkpoint", "RESTART");
+        connection.busy_timeout(Duration::from_secs(5))?;
+        match checkpoint.map_err(Error::from) {
+            Err(error) if is_full(&error) => Ok(()), // the pages stay in the write-ahead log
+            result => result,
+        }
+    }
+
+    /// Streams the pages as a read transaction sees them, which needs no copy and blocks no write.
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        let reader = self.files.pin()?;
+        let pages = page_count(&reader)?;
+        let records = (1..=pages).step_by(PAGES_PER_RECORD).map(move |first| {
+            let mut select = reader.prepare_cached("SELECT data FROM sqlite_dbpage WHERE pgno = ?")?;
+            let mut record = Vec::new();
+            for page in (first..=pages).take(PAGES_PER_RECORD) {
+                record.append(&mut select.query_row([page], |row| row.get(0))?);
+            }
+            Ok(record)
+        });
+        Ok(Snapshot::new(records).estimated_size(u64::from(pages) * 4096))
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        let writer = self.files.receive(snapshot, position).and_then(|()| open_writer(&self.files));
+        let installed = writer.map(|writer| self.writer = writer);
+        self.files.remove_unused()?;
+        installed.map_err(retry_if_full)
+    }
+
+    fn encode_reply(results: Vec<Value>) -> Vec<u8> {
+        Value::from(results).to_string().into_bytes()
+    }
+}
+
+impl Sqlite {
+    pub(crate) fn open(directory: PathBuf) -> Result<Sqlite> {
+        let files = Arc::new(Files::open(directory)?);
+        Ok(Sqlite { writer: open_writer(&files)?, files })
+    }
+
+    pub(crate) fn files(&self) -> Arc<Files> {
+        self.files.clone()
+    }
+
+    /// Stores the effects of the batch and the position in one transaction.
+    fn commit(&self, batch: &[(Request, At)], position: &[u8]) -> Result<Vec<Vec<Value>>> {
+        let mut aborted = vec![None; batch.len()];
+        'attempt: loop {
+            let transaction = self.writer.connection.unchecked_transaction()?;
+            let mut replies = Vec::new();
+            for ((request, at), aborted) in batch.iter().zip(&mut aborted) {
+                if let Some(reason) = aborted {
+                    replies.push(vec![json!({ "error": format!("the request was rolled back: {reason}") })]);
+                    continue;
+                }
+                // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on how
+                // this node has cut its batches.
+                store_position(&transaction, None)?;
+                let max_pages = i64::from(page_count(&transaction)?) + MAX_NEW_PAGES;
+                transaction.pragma_update(None, "max_page_count", max_pages)?;
+                match self.writer.run(request, Some(at.clone())) {
+                    Ok(results) => replies.push(results),
+                    Err(Failure::Storage(error)) => return Err(error.into()),
+                    // The rollback also undoes the earlier requests of the batch, so they run again.
+                    Err(Failure::Aborted(reason)) => {
+                        *aborted = Some(reason);
+                        continue 'attempt;
+                    }
+                }
+            }
+            store_position(&transaction, Some(position))?;
+            transaction.commit()?;
+            return Ok(replies);
+        }
+    }
+}
+
+fn open_writer(files: &Files) -> Result<Session> {
+    let connection = Connection::open(files.current())?;
+    connection.execute_batch(
+        "PRAGMA journal_mode = WAL;
+         PRAGMA synchronous = NORMAL;          -- the Raft log has every command until the next `sync`
+         PRAGMA wal_autocheckpoint = 0;        -- `sync` runs the checkpoints
+         PRAGMA journal_size_limit = 33554432; -- shrinks the write-ahead log after a long snapshot
+         PRAGMA foreign_keys = OFF;            -- a deferred violation would fail the COMMIT of a whole batch
+         CREATE TABLE IF NOT EXISTS _devts (position BLOB);",
+    )?;
+    if connection.prepare("SELECT 1 FROM sqlite_dbpage").is_err() {
+        return Err(Error::msg("cannot read pages: build with LIBSQLITE3_FLAGS=SQLITE_ENABLE_DBPAGE_VTAB"));
+    }
+    Session::writer(connection)
+}
+
+fn page_count(connection: &Connection) -> Result<u32> {
+    Ok(connection.pragma_query_value(None, "page_count", |row| row.get(0))?)
+}
+
+fn is_full(error: &Error) -> bool {
+    error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code) == Some(ErrorCode::DiskFull)
+}
+
+/// The store retries after `StorageFull`. Any other error stops this node.
+fn retry_if_full(error: Error) -> Error {
+    if is_full(&error) { io::Error::from(io::ErrorKind::StorageFull).into() } else { error }
+}
+
+#[cfg(test)]
+mod tests;

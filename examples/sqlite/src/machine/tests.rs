@@ -1,0 +1,255 @@
+//! The state machine on real files, without a store.
+
+use super::*;
+use std::fs;
+
+const ENDLESS: &str = "WITH RECURSIVE r(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM r)";
+
+struct Replica {
+    machine: Sqlite,
+    directory: PathBuf,
+}
+
+impl Replica {
+    fn new() -> Replica {
+        let directory = std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..)));
+        let mut replica = Replica { machine: Sqlite::open(directory.clone()).unwrap(), directory };
+        replica.run("CREATE TABLE t (v UNIQUE)");
+        replica
+    }
+
+    fn reopen(&mut self) {
+        self.machine = Sqlite::open(self.directory.clone()).unwrap();
+    }
+
+    fn try_run(&mut self, statement: impl Into<Value>) -> Value {
+        let batch = vec![command(1, &json!([statement.into()]))];
+        self.machine.apply(batch, b"applied").unwrap().remove(0).remove(0)
+    }
+
+    fn run(&mut self, statement: impl Into<Value>) -> Value {
+        let mut result = self.try_run(statement);
+        assert_eq!(result["error"], Value::Null);
+        result["values"].take()
+    }
+
+    fn assert_fails(&mut self, sql: &str, reason: &str) {
+        let result = self.try_run(sql);
+        assert!(result["error"].as_str().is_some_and(|error| error.contains(reason)), "{sql}: {result}");
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}
+
+fn command(index: u64, statements: &Value) -> (Request, At) {
+    let request = Request { statements: statements.to_string(), is_transaction: true };
+    (request, At::new(index, Duration::from_millis(86_400_250)))
+}
+
+#[test]
+fn results_do_not_depend_on_batches_or_restarts() {
+    let requests = [
+        json!(["INSERT INTO t VALUES (1), (random()), (randomblob(9))"]),
+        json!(["INSERT INTO t VALUES (last_insert_rowid() || '/' || changes())"]),
+        json!(["INSERT INTO t VALUES (2)", "INSERT OR ROLLBACK INTO t VALUES (1)"]),
+        json!(["INSERT INTO t VALUES (3)", "INSERT INTO t VALUES (1)"]),
+        json!([
+            "CREATE TABLE c (v REFERENCES t (v) DEFERRABLE INITIALLY DEFERRED)",
+            "INSERT INTO c VALUES (9)"
+        ]),
+        json!(["CREATE TRIGGER no BEFORE DELETE ON t BEGIN SELECT RAISE(ROLLBACK, 'no'); END"]),
+        json!(["DELETE FROM t"]),
+        json!(["SELECT * FROM t"]),
+    ];
+    let commands = || (1..).zip(&requests).map(|(index, statements)| command(index, statements));
+    let together = Replica::new().machine.apply(commands().collect(), b"applied").unwrap();
+    assert_eq!(together[7][0]["values"].as_array().unwrap().len(), 4);
+
+    let mut replica = Replica::new();
+    for (command, expected) in commands().zip(together) {
+        replica.reopen();
+        assert_eq!(replica.machine.apply(vec![command], b"applied").unwrap(), [expected]);
+    }
+}
+
+#[test]
+fn the_current_time_is_that_of_the_command() {
+    let mut replica = Replica::new();
+    replica.run("CREATE TABLE d (a DEFAULT CURRENT_TIMESTAMP, b DEFAULT (unixepoch()), c)");
+    replica.run("CREATE TRIGGER stamp AFTER INSERT ON d BEGIN INSERT INTO t VALUES (date('now')); END");
+    replica.run(json!(["INSERT INTO d (c) VALUES (date(?, '+1 day'))", "NOW"]));
+    assert_eq!(
+        replica.run("SELECT * FROM d, t"),
+        json!([["1970-01-02 00:00:00", 86_400, "1970-01-03", "1970-01-02"]])
+    );
+    assert_eq!(
+        replica.run(
+            "SELECT unixepoch('subsec'), strftime('%Y'), date(x'6e6f770078'), timediff('now', '1970-01-02')"
+        ),
+        json!([[86_400.25, "1970", "1970-01-02", "+0000-00-00 00:00:00.250"]])
+    );
+    replica.assert_fails("SELECT time('now', 'localtime')", "can differ");
+    replica.assert_fails("SELECT total_changes()", "can differ");
+    replica.assert_fails("CREATE INDEX i ON t (date(v))", "non-deterministic");
+}
+
+#[test]
+fn other_files_the_position_and_connection_state_are_out_of_reach() {
+    let mut replica = Replica::new();
+    let other = replica.directory.join("other");
+    replica.assert_fails(&format!("ATTACH '{}' AS other", other.display()), "not authorized");
+    replica.assert_fails(&format!("VACUUM INTO '{}'", other.display()), "cannot VACUUM");
+    replica.assert_fails(&format!("SELECT load_extension('{}')", other.display()), "not authorized");
+    assert!(!other.exists());
+    replica.assert_fails("SELECT * FROM _devts", "prohibited");
+    replica.assert_fails("DELETE FROM sqlite_schema", "may not be modified");
+    for sql in [
+        "BEGIN",
+        "COMMIT",
+        "RELEASE atomic",
+        "ANALYZE",
+        "PRAGMA writable_schema = ON",
+        "SELECT * FROM pragma_database_list",
+        "CREATE TEMP TABLE u (v)",
+        "CREATE TABLE temp.u (v)",
+        "CREATE TRIGGER temp.u AFTER INSERT ON t BEGIN SELECT 1; END",
+        "CREATE VIRTUAL TABLE u USING sqlite_dbpage",
+        "UPDATE sqlite_dbpage SET data = zeroblob(4096)",
+        "DELETE FROM _DEVTS",
+        "DROP TABLE _devts",
+        "ALTER TABLE _devts RENAME TO u",
+        "CREATE TRIGGER u AFTER INSERT ON _devts BEGIN SELECT 1; END",
+    ] {
+        replica.assert_fails(sql, "not authorized");
+    }
+}
+
+#[test]
+fn schemas_can_change() {
+    let mut replica = Replica::new();
+    replica.run("INSERT INTO t SELECT value FROM json_each('[1, 2]')");
+    replica.run("ALTER TABLE t ADD COLUMN w NOT NULL DEFAULT 1 CHECK (w > 0)");
+    replica.run("ALTER TABLE t RENAME COLUMN w TO x");
+    replica.run("CREATE INDEX i ON t (x)");
+    replica.run("DROP INDEX i");
+    replica.run("ALTER TABLE t DROP COLUMN x");
+    replica.run("CREATE VIEW everything AS SELECT * FROM t");
+    replica.run("ALTER TABLE t RENAME TO u");
+    assert_eq!(replica.run("SELECT * FROM everything"), json!([[1], [2]]));
+    replica.run("DROP VIEW everything");
+    replica.run("DROP TABLE u");
+}
+
+#[test]
+fn bad_statements_are_errors_for_their_caller() {
+    let mut replica = Replica::new();
+    for sql in [
+        "",
+        "-- nothing",
+        "SELEKT",
+        "SELECT 1; SELECT 2",
+        "SELECT ?",
+        "SELECT * FROM pragma_table_info(x'ff')",
+    ] {
+        replica.assert_fails(sql, "");
+    }
+    for statement in [json!(1), json!([]), json!(["SELECT :a", { "b": 1 }]), json!(["SELECT ?", [256]])] {
+        assert!(replica.try_run(statement)["error"].is_string());
+    }
+    replica.assert_fails("SELECT json_extract('1', x'ff')", "path");
+    replica.assert_fails("SELECT date(CAST(x'ff' AS TEXT))", "");
+    replica.assert_fails("SELECT zeroblob(1e9)", "too big");
+    replica.assert_fails("INSERT INTO t (rowid) VALUES (9223372036854775807), (NULL)", "largest rowid");
+    replica.run("CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT)");
+    replica.run("INSERT INTO sqlite_sequence VALUES ('a', 9223372036854775807)");
+    replica.assert_fails("INSERT INTO a VALUES (NULL)", "AUTOINCREMENT");
+    assert_eq!(replica.run("SELECT count(*) FROM t"), json!([[0]]));
+}
+
+#[test]
+fn an_index_that_sql_has_invalidated_does_not_stop_the_node() {
+    let mut replica = Replica::new();
+    replica.run("INSERT INTO t VALUES (1)");
+    replica.run(r#"CREATE INDEX i ON t ("w")"#); // a string, until the column exists
+    replica.run("ALTER TABLE t ADD COLUMN w");
+    replica.assert_fails("DELETE FROM t WHERE v = 1", "REINDEX");
+    replica.run("REINDEX");
+    replica.run("DELETE FROM t WHERE v = 1");
+}
+
+#[test]
+fn a_failed_statement_outside_a_transaction_has_no_effect() {
+    let statements =
+        json!(["INSERT OR IGNORE INTO t (rowid) VALUES (1), ('text')", "SELECT count(*) FROM t"]);
+    let (mut request, at) = command(1, &statements);
+    request.is_transaction = false;
+    let results = Replica::new().machine.apply(vec![(request, at)], b"applied").unwrap().remove(0);
+    assert_eq!(results[0]["error"], "datatype mismatch");
+    assert_eq!(results[1]["values"], json!([[0]]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn endless_statements_are_rolled_back() {
+    let mut replica = Replica::new();
+    replica.run("CREATE TABLE u (v)");
+    replica.assert_fails(&format!("{ENDLESS} INSERT INTO u SELECT n FROM r WHERE n < 9"), "steps");
+    replica.assert_fails(&format!("{ENDLESS} INSERT INTO u SELECT zeroblob(1e6) FROM r"), "256 MiB");
+    replica.assert_fails(
+        &format!("{ENDLESS} INSERT INTO u SELECT n FROM r LIMIT 20 RETURNING zeroblob(1e6)"),
+        "16 MiB",
+    );
+    assert_eq!(replica.run("SELECT count(*) FROM u"), json!([[0]]));
+}
+
+#[test]
+fn a_damaged_file_is_an_error_of_the_node() {
+    let mut replica = Replica::new();
+    replica.machine.sync().unwrap();
+    let path = replica.machine.files.current();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[2 * 4096..].fill(0xff); // everything but the schema and the position
+    fs::write(path, bytes).unwrap();
+    replica.reopen();
+    assert!(replica.machine.apply(vec![command(1, &json!(["INSERT INTO t VALUES (1)"]))], b"later").is_err());
+    assert_eq!(replica.machine.applied().unwrap().unwrap(), b"applied");
+}
+
+#[test]
+fn overlapping_snapshots_outlive_writes_checkpoints_and_installs() {
+    let mut replica = Replica::new();
+    let mut snapshots = Vec::new();
+    for _ in 0..3 {
+        snapshots.push(replica.machine.snapshot().unwrap());
+        replica.run("INSERT INTO t VALUES (randomblob(200000 + (SELECT count(*) FROM t)))");
+        replica.machine.sync().unwrap();
+    }
+    for (rows, snapshot) in snapshots.into_iter().enumerate() {
+        replica.machine.install(snapshot, b"installed").unwrap();
+        replica.machine.sync().unwrap();
+        replica.reopen();
+        assert_eq!(replica.machine.applied().unwrap().unwrap(), b"installed");
+        assert_eq!(replica.run("SELECT count(*) FROM t"), json!([[rows]]));
+        assert_eq!(replica.run("PRAGMA integrity_check"), json!([["ok"]]));
+    }
+    assert_eq!(
+        fs::read_dir(&replica.directory).unwrap().count(),
+        3,
+        "the database, its log and the log's index"
+    );
+}
+
+#[test]
+fn an_interrupted_install_changes_nothing() {
+    let mut replica = Replica::new();
+    let cut = replica.machine.snapshot().unwrap().chain([Err(Error::msg("cut"))]);
+    replica.run("INSERT INTO t VALUES (1)");
+    assert!(replica.machine.install(Snapshot::new(cut), b"installed").is_err());
+    replica.reopen();
+    assert_eq!(replica.machine.applied().unwrap().unwrap(), b"applied");
+    assert_eq!(replica.run("SELECT * FROM t"), json!([[1]]));
+}

@@ -1,0 +1,88 @@
+//! What the SQL of a client may do. Every limit counts work instead of time, so all replicas agree on it.
+
+use devts_store::At;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::{Connection, limits::Limit};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+pub(crate) const MAX_VALUE_BYTES: i32 = 4 << 20;
+const MAX_STEPS: i32 = 100_000_000;
+const STEPS_PER_CHECK: i32 = 1000;
+const HIDDEN_TABLES: [&str; 4] = ["_devts", "sqlite_dbpage", "sqlite_stat1", "dbstat"];
+const PRAGMAS: [&str; 6] =
+    ["table_info", "table_xinfo", "index_list", "index_info", "quick_check", "integrity_check"];
+
+/// The request that a connection is running.
+#[derive(Default)]
+pub(crate) struct Running {
+    /// False while the program runs its own statements.
+    pub(crate) is_restricted: bool,
+    pub(crate) at: Option<At>,
+    pub(crate) steps: i32,
+    pub(crate) result_bytes: usize,
+    /// The first limit that the request has exceeded.
+    pub(crate) violation: Option<&'static str>,
+}
+
+/// Shares the running request with the callbacks of its connection.
+#[derive(Clone, Default)]
+pub(crate) struct Shared(Arc<Mutex<Running>>);
+
+impl Shared {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Running> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
+    let shared = Shared::default();
+    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
+
+    let running = shared.clone();
+    connection.authorizer(Some(move |context: AuthContext<'_>| {
+        let is_denied = running.lock().is_restricted && !is_allowed(context);
+        if is_denied { Authorization::Deny } else { Authorization::Allow }
+    }))?;
+
+    let running = shared.clone();
+    let should_interrupt = move || {
+        let mut running = running.lock();
+        running.steps += if running.is_restricted { STEPS_PER_CHECK } else { 0 };
+        if running.is_restricted && running.steps > MAX_STEPS {
+            running.violation.get_or_insert("it takes more than 100 million steps: split it");
+        }
+        running.violation.is_some()
+    };
+    connection.progress_handler(STEPS_PER_CHECK, Some(should_interrupt))?;
+
+    let running = shared.clone();
+    connection.update_hook(Some(move |_, _: &str, _: &str, rowid| {
+        if rowid == i64::MAX {
+            running.lock().violation.get_or_insert("after the largest rowid, SQLite would pick random ones");
+        }
+    }))?;
+    Ok(shared)
+}
+
+/// Refuses other files, transaction control, and state that lives in a connection instead of the database:
+/// temporary objects, settings, the statistics of `ANALYZE` and the buffers of virtual tables.
+fn is_allowed(context: AuthContext<'_>) -> bool {
+    use AuthAction::*;
+    let is_among = |names: &[&str], name: &str| names.iter().any(|listed| listed.eq_ignore_ascii_case(name));
+    match context.action {
+        Insert { .. } if context.database_name == Some("temp") => false,
+        Read { table_name, .. }
+        | Insert { table_name }
+        | Update { table_name, .. }
+        | Delete { table_name }
+        | CreateTable { table_name }
+        | AlterTable { table_name, .. }
+        | DropTable { table_name }
+        | CreateIndex { table_name, .. }
+        | CreateTrigger { table_name, .. } => !is_among(&HIDDEN_TABLES, table_name),
+        Pragma { pragma_name, .. } => is_among(&PRAGMAS, pragma_name),
+        Select | Recursive | Function { .. } | Reindex { .. } => true,
+        CreateView { .. } | DropView { .. } | DropIndex { .. } | DropTrigger { .. } => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,85 @@
+//! What clients see over HTTP.
+
+use crate::cluster::{Cluster, PROGRAM, report};
+use serde_json::json;
+use std::process::{Child, Command, Stdio};
+
+/// Stops the launcher with SIGTERM, because SIGKILL would leave its children running.
+struct Launcher(Child);
+
+impl Drop for Launcher {
+    fn drop(&mut self) {
+        Command::new("kill").arg(self.0.id().to_string()).status().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_command_starts_three_equal_sqlite_replicas_with_a_live_page() {
+    let mut cluster = Cluster::stopped();
+    let clients = cluster.clients;
+    let mut command = Command::new(PROGRAM);
+    command.arg(clients[0].0.to_string()).env("DEVTS_DATA", &cluster.directory).stderr(Stdio::null());
+    let launcher = Launcher(command.spawn().unwrap());
+    cluster.wait_until_ready();
+
+    clients[0].execute("CREATE TABLE t (a DEFAULT (random()), b DEFAULT (unixepoch('subsec')))");
+    clients[1].execute("INSERT INTO t DEFAULT VALUES");
+    assert_eq!(clients[2].query("SELECT abs(b - unixepoch()) < 600 FROM t"), json!([[1]]));
+    for client in clients {
+        assert_eq!(client.query("SELECT * FROM t"), clients[0].query("SELECT * FROM t"));
+    }
+
+    assert!(clients[0].get("/").unwrap().contains("raft-store/sqlite"));
+    cluster.wait_for("the store on the live page", || {
+        clients[0].get("/page/live").unwrap().contains("event: store")
+    });
+
+    drop(launcher);
+    assert!(clients.iter().all(|client| client.get("/readyz").is_err()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn sqlite_reports_bad_requests_and_keeps_serving() {
+    let cluster = Cluster::running();
+    let client = cluster.clients[0];
+    client.execute("CREATE TABLE t (v BLOB)");
+    let results = client
+        .post("/db/execute", json!(["SELEKT", ["INSERT INTO t VALUES (:v)", { "v": [1, 2] }]]))
+        .unwrap();
+    assert!(results[0]["error"].is_string());
+    assert_eq!(results[1], json!({ "last_insert_id": 1, "rows_affected": 1 }));
+    assert!(client.post("/db/execute", json!("no array")).unwrap()[0]["error"].is_string());
+    let too_large = client.post("/db/execute", json!([["SELECT ?", "x".repeat(1 << 20)]]));
+    assert!(too_large.unwrap_err().to_string().contains("400 Bad Request"));
+
+    let other = cluster.directory.join("other").display().to_string();
+    for statement in
+        [json!("DELETE FROM t"), json!(["ATTACH ? AS other", other]), json!(["VACUUM INTO ?", other])]
+    {
+        assert!(client.post("/db/query", json!([statement])).unwrap()[0]["error"].is_string());
+    }
+    for client in cluster.clients {
+        let expected = r#"{"results":[{"columns":["v"],"types":["blob"],"values":[["AQI="]]}]}"#;
+        assert_eq!(client.get("/db/query?q=SELECT+*+FROM+t").unwrap(), expected);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_for_rqlite_works_with_sqlite() {
+    let python = |script| {
+        let mut command = Command::new("python3");
+        command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python"));
+        command.env("no_proxy", "127.0.0.1").args(["-c", script]);
+        command
+    };
+    if !python("import rqdb").output().is_ok_and(|output| output.status.success()) {
+        return report("SKIPPED: a client for rqlite: there is no rqdb, which .ci/install installs");
+    }
+    let cluster = Cluster::running();
+    let addresses = cluster.clients.map(|client| format!("127.0.0.1:{}", client.0));
+    assert!(python(include_str!("client.py")).args(addresses).status().unwrap().success());
+}

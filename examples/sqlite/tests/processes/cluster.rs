@@ -1,0 +1,147 @@
+//! Three instances on loopback, and a minimal HTTP client for them.
+
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::thread;
+use std::time::{Duration, Instant};
+
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_devts-sqlite");
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(crate) struct Cluster {
+    pub(crate) directory: PathBuf,
+    pub(crate) clients: [Client; 3],
+    children: [Option<Child>; 3],
+}
+
+impl Cluster {
+    /// Chooses a directory and six consecutive ports below the ephemeral range.
+    pub(crate) fn stopped() -> Cluster {
+        let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+        let mut candidates = std::iter::repeat_with(|| 10_000 + 6 * fastrand::u16(..1600));
+        let first = candidates.find(|first| (*first..first + 6).all(is_free)).unwrap();
+        let directory = std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..)));
+        fs::create_dir(&directory).unwrap();
+        Cluster {
+            directory,
+            clients: [0, 1, 2].map(|index| Client(first + index)),
+            children: [None, None, None],
+        }
+    }
+
+    pub(crate) fn running() -> Cluster {
+        let mut cluster = Cluster::stopped();
+        (0..3).for_each(|index| cluster.start(index));
+        cluster.wait_until_ready();
+        cluster
+    }
+
+    pub(crate) fn data(&self, index: usize) -> PathBuf {
+        self.directory.join(index.to_string())
+    }
+
+    pub(crate) fn start(&mut self, index: usize) {
+        let seeds = self.clients.map(|client| format!("127.0.0.1:{}", client.0 + 3));
+        let log = File::options().create(true).append(true).open(self.data(index).with_extension("log"));
+        let child = Command::new(PROGRAM)
+            .args(["serve", &format!("127.0.0.1:{}", self.clients[index].0)])
+            .env("DEVTS_BIND", &seeds[index])
+            .env("DEVTS_SEEDS", seeds.join(","))
+            .env("DEVTS_EXPECT", "3")
+            .env("DEVTS_DATA", self.data(index))
+            .stderr(log.unwrap())
+            .spawn();
+        self.children[index] = Some(child.unwrap());
+    }
+
+    /// Sends SIGKILL.
+    pub(crate) fn kill(&mut self, index: usize) {
+        if let Some(mut child) = self.children[index].take() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    pub(crate) fn wait_until_ready(&mut self) {
+        for client in self.clients {
+            self.wait_for("readiness", || {
+                client.get("/readyz").is_ok() && client.try_query("SELECT 1").is_ok()
+            });
+        }
+    }
+
+    /// Polls a condition, and fails if an instance exits by itself meanwhile.
+    pub(crate) fn wait_for(&mut self, what: &str, condition: impl Fn() -> bool) {
+        let start = Instant::now();
+        while !condition() {
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for {what}");
+            for child in self.children.iter_mut().flatten() {
+                assert_eq!(child.try_wait().unwrap(), None, "an instance has exited");
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        (0..3).for_each(|index| self.kill(index));
+        if thread::panicking() {
+            eprintln!("the data and the logs are in {}", self.directory.display());
+        } else {
+            fs::remove_dir_all(&self.directory).unwrap();
+        }
+    }
+}
+
+/// The HTTP port of an instance.
+#[derive(Clone, Copy)]
+pub(crate) struct Client(pub(crate) u16);
+
+impl Client {
+    pub(crate) fn get(self, path: &str) -> io::Result<String> {
+        self.send("GET", path, "")
+    }
+
+    /// Returns the results of the statements.
+    pub(crate) fn post(self, path: &str, statements: Value) -> io::Result<Value> {
+        let mut response: Value = serde_json::from_str(&self.send("POST", path, &statements.to_string())?)?;
+        Ok(response["results"].take())
+    }
+
+    pub(crate) fn execute(self, sql: &str) {
+        assert_eq!(self.post("/db/execute", json!([sql])).unwrap()[0]["error"], Value::Null);
+    }
+
+    pub(crate) fn try_query(self, sql: &str) -> io::Result<Value> {
+        let mut results = self.post("/db/query", json!([sql]))?;
+        assert_eq!(results[0]["error"], Value::Null);
+        Ok(results[0]["values"].take())
+    }
+
+    pub(crate) fn query(self, sql: &str) -> Value {
+        self.try_query(sql).unwrap()
+    }
+
+    fn send(self, method: &str, path: &str, body: &str) -> io::Result<String> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.0))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+        stream.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        match response.split_once("\r\n\r\n") {
+            Some((head, body)) if head.starts_with("HTTP/1.1 200") => Ok(body.into()),
+            _ => Err(io::Error::other(response)),
+        }
+    }
+}
+
+/// Prints a line that the test harness does not capture.
+pub(crate) fn report(line: &str) {
+    writeln!(io::stderr(), "{line}").unwrap();
+}

@@ -1,0 +1,7 @@
+//! The example as real processes.
+
+#![allow(clippy::unwrap_used)]
+
+mod api;
+mod cluster;
+mod kills;
