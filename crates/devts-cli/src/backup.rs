@@ -2,11 +2,16 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::files;
+use crate::files::{self, Replacement};
 use crate::output::note;
 use devts::errors::RequestError;
-use devts_nodes::backup::{BackupError, Backups};
+use devts::toolkit::unblock_disk;
+use devts_nodes::backup::{self, BackupError, Backups};
+use futures_util::future::{Either, select};
+use std::fmt::Display;
+use std::fs::{self, File};
 use std::path::PathBuf;
+use std::pin::pin;
 
 /// Back up the sessions, maps, queues, leases and state machines of a cluster to a file
 ///
@@ -26,33 +31,62 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        self.access.run_as_guest(async |guest| self.back_up(guest).await).await
+        // A signal drops the backup instead of terminating the process, so that its partial file is removed.
+        let command =
+            async |guest: &Guest| match select(pin!(devts::ctrl_c()), pin!(self.back_up(guest))).await {
+                Either::Left(_) => Err(Failure::other("interrupted before the backup was complete")),
+                Either::Right((result, _)) => result,
+            };
+        self.access.run_as_guest(command).await
     }
 
     async fn back_up(&self, guest: &Guest) -> Result<(), Failure> {
+        let replacement = Replacement::of(&self.file).map_err(|error| self.cannot_write(error))?;
+        // The checksum is at the start of the file, so a pipe gets nothing until the backup is complete.
+        let spool = if replacement.is_none() { files::spool() } else { None };
+        let file = replacement.as_ref().map(|replacement| &replacement.file).or(spool.as_ref());
+        let backup = self.take(guest, file.map(File::try_clone).transpose()?).await?;
+        let contents = backup.to_string();
+        let path = self.file.clone();
+        let written = unblock_disk(guest, move || match (replacement, spool) {
+            (Some(replacement), _) => replacement.commit(),
+            (None, Some(spool)) => files::drain(spool, &path),
+            (None, None) => fs::write(path, backup.into_bytes()),
+        });
+        written.await.map_err(|error| self.cannot_write(error))?;
+        // The backup itself may have gone to stdout.
+        contents.lines().for_each(note);
+        Ok(())
+    }
+
+    async fn take(&self, guest: &Guest, file: Option<File>) -> Result<backup::Backup, Failure> {
         let backups = backups(guest, &self.access);
-        let taken = if self.stale { backups.take_stale().await } else { backups.take().await };
-        let backup = taken.map_err(|error| match &error {
+        let taken = match file {
+            Some(file) if self.stale => backups.take_stale_into(Box::new(file)).await,
+            Some(file) => backups.take_into(Box::new(file)).await,
+            None if self.stale => backups.take_stale().await,
+            None => backups.take().await,
+        };
+        taken.map_err(|error| match &error {
             BackupError::Request { kind, source: RequestError::Remote { text, .. } } if !self.stale => {
                 Failure::other(format!(
                     "cannot back up `{kind}`: {text}. If the store has lost its quorum, pass `--stale`"
                 ))
             }
+            BackupError::File { why } => self.cannot_write(why),
             _ => explain(error).context("cannot take a backup"),
-        })?;
-        let contents = backup.to_string();
-        files::replace(&self.file, &backup.into_bytes()).map_err(|error| {
-            Failure::other(format!("cannot write the backup {}: {error}", self.file.display()))
-        })?;
-        // The backup itself may have gone to stdout.
-        contents.lines().for_each(note);
-        Ok(())
+        })
+    }
+
+    fn cannot_write(&self, why: impl Display) -> Failure {
+        Failure::other(format!("cannot write the backup {}: {why}", self.file.display()))
     }
 }
 
 /// Returns a client for the node kinds and the instance that the command line selects.
 pub(crate) fn backups(guest: &Guest, access: &Access) -> Backups {
     let backups = Backups::new(guest).within(access.timeout()).prefer(guest.hosts[0].address);
+    let backups = backups.on_progress(|line| note(line));
     match &guest.via {
         Some(kind) => backups.only(kind),
         None => backups,

@@ -1,36 +1,68 @@
-//! Writes files durably.
+//! Writes files durably, and buffers pipes in temporary files.
 
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 /// Linux follows this many symbolic links before it reports a loop.
 const MAX_LINKS: usize = 40;
 
-/// Creates or replaces a file atomically. A new file is private, and a replaced one keeps its permissions.
-/// Symbolic links are followed, even if their target does not exist yet.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let existing = match fs::metadata(path) {
-        Ok(existing) => Some(existing),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
-    };
-    let target = follow_links(path)?;
-    if existing.is_some() && !target.is_file() {
-        // The path is a pipe, a device or an unlinked file (`/dev/stdout` can be any of these), so it cannot
-        // be replaced by a rename.
-        return fs::write(path, content);
+/// A temporary file that atomically creates or replaces another one. It is removed if it is dropped first.
+pub(crate) struct Replacement {
+    pub(crate) file: File,
+    temporary: PathBuf,
+    target: PathBuf,
+}
+
+impl Replacement {
+    /// A new file is private, and a replaced one keeps its permissions. Symbolic links are followed, even if
+    /// their target does not exist yet.
+    ///
+    /// Returns `None` for a pipe, a device or an unlinked file (`/dev/stdout` can be any of these), which a
+    /// rename cannot replace.
+    pub(crate) fn of(path: &Path) -> io::Result<Option<Replacement>> {
+        let existing = match fs::metadata(path) {
+            Ok(existing) if existing.is_dir() => return Err(ErrorKind::IsADirectory.into()),
+            Ok(existing) => Some(existing),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(error),
+        };
+        let target = follow_links(path)?;
+        if existing.is_some() && !target.is_file() {
+            return Ok(None);
+        }
+        let temporary = temporary_name(&target);
+        let replacement = Replacement { file: create(&temporary)?, temporary, target };
+        existing.map_or(Ok(()), |existing| copy_permissions(&existing, &replacement.file))?;
+        Ok(Some(replacement))
     }
-    let temporary = temporary_name(&target);
-    let mut file = create(&temporary)?;
-    let written = existing
-        .map_or(Ok(()), |existing| copy_permissions(&existing, &file))
-        .and_then(|()| file.write_all(content))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&temporary, &target));
-    written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    sync_parent(&target)
+
+    pub(crate) fn commit(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.temporary, &self.target)?;
+        sync_parent(&self.target)
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Creates a private file without a name, as a buffer for a pipe. Returns `None` if there is no writable
+/// directory for temporary files, as in many containers.
+pub(crate) fn spool() -> Option<File> {
+    let path = temporary_name(&std::env::temp_dir().join("devts"));
+    let file = create(&path).ok()?;
+    fs::remove_file(path).ok().map(|()| file)
+}
+
+/// Writes the whole content of `spool` to a pipe or a device.
+pub(crate) fn drain(mut spool: File, path: &Path) -> io::Result<()> {
+    spool.rewind()?;
+    io::copy(&mut spool, &mut File::create(path)?).map(drop)
 }
 
 /// Fsyncs the directory that contains an existing file, so that its name survives a power loss.
@@ -71,7 +103,7 @@ fn temporary_name(target: &Path) -> PathBuf {
 /// it before its permissions are set would keep access.
 fn create(path: &Path) -> io::Result<File> {
     let mut options = File::options();
-    options.write(true).create_new(true);
+    options.read(true).write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)

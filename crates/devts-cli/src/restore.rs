@@ -3,10 +3,13 @@
 use crate::access::{Access, Guest};
 use crate::backup::{backups, explain};
 use crate::failure::Failure;
+use crate::files;
 use crate::output::{json, line, note};
 use devts_nodes::backup::{Backup, RestoredMap};
 use serde_json::json;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
 /// Restore a file of `devts backup` into a running cluster
 ///
@@ -23,16 +26,43 @@ pub(crate) struct Restore {
     replace: bool,
 }
 
+/// A backup that can be read more than once.
+enum Input {
+    File(File),
+    Memory(Vec<u8>),
+}
+
+impl Input {
+    fn open(path: &Path) -> io::Result<Input> {
+        let mut file = File::open(path)?;
+        if file.metadata()?.is_file() {
+            return Ok(Input::File(file));
+        }
+        if let Some(mut spool) = files::spool() {
+            return io::copy(&mut file, &mut spool).map(|_| Input::File(spool));
+        }
+        let mut content = Vec::new();
+        file.read_to_end(&mut content).map(|_| Input::Memory(content))
+    }
+}
+
 impl Restore {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let read = || Ok::<_, Failure>(Backup::from_bytes(std::fs::read(&self.file)?)?);
-        let backup =
-            read().map_err(|failure| failure.context(format!("cannot read {}", self.file.display())))?;
-        self.access.run_as_guest(async |guest| self.restore(&backup, guest).await).await
+        let input = Input::open(&self.file).map_err(|error| self.cannot_read(error))?;
+        self.access.run_as_guest(async |guest| self.restore(input, guest).await).await
     }
 
-    async fn restore(&self, backup: &Backup, guest: &Guest) -> Result<(), Failure> {
+    fn cannot_read(&self, error: impl Into<Failure>) -> Failure {
+        error.into().context(format!("cannot read {}", self.file.display()))
+    }
+
+    async fn restore(&self, input: Input, guest: &Guest) -> Result<(), Failure> {
         let backups = backups(guest, &self.access);
+        let checked = match input {
+            Input::File(file) => backups.open(Box::new(file)).await,
+            Input::Memory(content) => Backup::from_bytes(content),
+        };
+        let backup = &checked.map_err(|error| self.cannot_read(error))?;
         let restored =
             if self.replace { backups.replace(backup).await } else { backups.restore(backup).await };
         let restored = restored.map_err(|error| explain(error).context("cannot restore the backup"))?;

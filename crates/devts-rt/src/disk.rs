@@ -19,8 +19,13 @@ pub trait Disk: Send + Sync + Debug + 'static {
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
     /// Reads a whole file. Fails with `NotFound` if the file does not exist.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        self.open_read_only(name)?.read()
+    }
+    /// Opens an existing file for reading, which needs no write permission. Fails with `NotFound` if the file
+    /// does not exist.
+    fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
         match self.list()?.iter().any(|existing| existing == name) {
-            true => self.open(name)?.read(),
+            true => self.open(name),
             false => Err(ErrorKind::NotFound.into()),
         }
     }
@@ -173,6 +178,16 @@ impl Disk for Directory {
         let path = self.path.join(name);
         // Not all systems use this error kind for a directory.
         fs::read(&path).map_err(|error| if path.is_dir() { ErrorKind::IsADirectory.into() } else { error })
+    }
+
+    fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
+        let path = self.path.join(name);
+        match fs::metadata(&path)? {
+            found if found.is_file() => Ok(Box::new(fs::File::open(path)?)),
+            found if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
+            // Opening a named pipe would block until it has a writer.
+            _ => Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file")),
+        }
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -336,6 +351,8 @@ mod tests {
         disk.sync().unwrap();
         assert_eq!(disk.open("b").unwrap().read().unwrap(), b"a\0bc");
         assert_eq!(disk.read("a").unwrap_err().kind(), ErrorKind::NotFound);
+        assert_eq!(disk.open_read_only("a").unwrap_err().kind(), ErrorKind::NotFound);
+        disk.open_read_only("b").unwrap().write_at(0, b"x").unwrap_err();
         assert_eq!(disk.list().unwrap(), ["b"]);
         let held = disk.lock("lock").unwrap();
         assert_eq!(disk.lock("lock").unwrap_err().kind(), ErrorKind::WouldBlock);

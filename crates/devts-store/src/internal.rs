@@ -3,10 +3,11 @@
 //! These items may change in any release, so `devts-nodes` depends on an exact version of this crate.
 
 pub use crate::api::node::store_in_process;
-pub use crate::remote::stale_backup;
-pub use crate::server::restore::replace::{Condition, Replace, Upload};
+pub use crate::remote::download::Download;
+pub use crate::server::restore::replace::{Condition, Replace};
 pub use crate::server::restore::survey::{Survey, SurveyRequest};
+pub use crate::server::restore::upload::Upload;
 pub use crate::status::{status_rank, status_within};
-pub use crate::storage::archive::{Archive, KV, Section};
+pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
 pub use crate::support::logging::escape_controls;
 pub use crate::support::{attempt, feed, hash, limits, network, remote, stamp, sync};

@@ -1,10 +1,15 @@
 //! `Backups`: the settings that all operations share, and the selection of nodes.
 
-use devts::{Cluster, Member};
-use devts_store::Store;
-use devts_store::internal::Section;
+use super::error::BackupError;
+use super::progress::Callback;
+use devts::toolkit::unblock_disk;
+use devts::{Cluster, Member, NodeId};
+use devts_store::internal::{Download, Section};
+use devts_store::{RemoteStore, Store};
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,13 +46,15 @@ pub(super) fn has_backups(kind: &str) -> bool {
 /// # Cancel safety
 ///
 /// Taking a backup has no side effects. A restore or a recovery that is dropped can leave a store without a
-/// quorum until the operation is repeated. No node deletes the files of its previous replica.
+/// quorum until the operation is repeated. Each node keeps the files of its previous replica, except those of
+/// a [`DiskMachine`](devts_store::DiskMachine).
 #[derive(Clone, Debug)]
 pub struct Backups {
     pub(super) cluster: Cluster,
     pub(super) timeout: Duration,
     pub(super) only: Option<String>,
     pub(super) preferred: SocketAddr,
+    pub(super) progress: Option<Callback>,
 }
 
 impl Backups {
@@ -58,10 +65,13 @@ impl Backups {
             timeout: DEFAULT_TIMEOUT,
             only: None,
             preferred: cluster.address(),
+            progress: None,
         }
     }
 
     /// Sets the timeout of each request, and of the wait for a ready node. Default: 10 s.
+    ///
+    /// A transfer makes one request per MiB, and has no time limit as a whole.
     #[must_use]
     pub fn within(mut self, timeout: Duration) -> Backups {
         self.timeout = timeout;
@@ -83,6 +93,26 @@ impl Backups {
         self
     }
 
+    /// Calls `report` every few seconds during a long transfer, check or install, with a line for an operator
+    /// such as `uploading raft-store/sql: 512.0 MiB of about 4800.0 MiB`. The callback must not block.
+    #[must_use]
+    pub fn on_progress(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Backups {
+        self.progress = Some(Callback(Arc::new(report)));
+        self
+    }
+
+    /// Runs blocking work on a backup file.
+    pub(super) async fn with_file<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        unblock_disk(&self.cluster, work).await.map_err(|error| BackupError::file(&error))
+    }
+
+    pub(super) fn download(&self, node: NodeId, is_stale: bool) -> Download {
+        Download::new(RemoteStore::new(&self.cluster, node).within(self.timeout), is_stale)
+    }
+
     pub(super) fn includes(&self, kind: &str) -> bool {
         has_backups(kind) && self.only.as_ref().is_none_or(|only| only == kind)
     }
@@ -102,14 +132,15 @@ impl Backups {
         members
     }
 
-    /// Returns the members of a kind that have their state. Waits for the first one until the timeout.
-    pub(super) async fn ready_members(&self, kind: &str) -> Vec<Member> {
+    /// Returns a member of a kind that has its state. Waits for the first one until the timeout.
+    pub(super) async fn ready_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
         let deadline = self.cluster.now().saturating_add(self.timeout);
         loop {
-            let mut members = self.members(kind);
-            members.retain(|member| member.ready);
-            if !members.is_empty() || self.cluster.now() >= deadline {
-                return members;
+            if let Some(member) = self.members(kind).iter().find(|member| member.ready) {
+                return Ok(member.id);
+            }
+            if self.cluster.now() >= deadline {
+                return Err(BackupError::Down { kind: kind.into() });
             }
             self.cluster.sleep(POLL).await;
         }

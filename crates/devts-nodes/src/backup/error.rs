@@ -1,7 +1,7 @@
 //! The error type of backups, restores and recoveries.
 
 use devts::errors::RequestError;
-use std::fmt;
+use std::{fmt, io};
 
 /// The reason why a backup, a restore or a recovery has failed. `kind` is the node kind that is affected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +38,21 @@ pub enum BackupError {
         /// The node kind.
         kind: String,
     },
+    /// The local backup file cannot be read or written.
+    File {
+        /// The text of the I/O error.
+        why: String,
+    },
 }
 
 impl BackupError {
+    pub(super) fn file(error: &io::Error) -> BackupError {
+        match error.kind() {
+            io::ErrorKind::InvalidData => BackupError::Damaged,
+            _ => BackupError::File { why: error.to_string() },
+        }
+    }
+
     pub(super) fn request(kind: &str) -> impl Fn(RequestError) -> BackupError {
         move |source| BackupError::Request { kind: kind.into(), source }
     }
@@ -57,6 +69,7 @@ impl fmt::Display for BackupError {
                 write!(f, "no node of the kind `{kind}` is ready: start them, or select another kind")
             }
             BackupError::NotEmpty { kind } => write!(f, "the store `{kind}` already has data"),
+            BackupError::File { why } => write!(f, "cannot access the backup file: {why}"),
             BackupError::Refused { why } => f.write_str(why),
             BackupError::Request { kind, source: RequestError::NoHandler { to, .. } } => {
                 write!(f, "node {to} of the kind `{kind}` runs a release without this operation: upgrade it")

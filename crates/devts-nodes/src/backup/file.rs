@@ -1,19 +1,29 @@
-//! `Backup`: a backup in memory, and the description of its contents.
+//! `Backup`: a backup in memory or in a file, and the description of its contents.
 
+use super::client::Backups;
 use super::error::BackupError;
+use super::progress::{INTERVAL, Progress};
 use bytes::Bytes;
+use devts::rt::File;
 use devts::toolkit::format_size;
 use devts_store::internal::{Archive, KV, Section};
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A backup of a cluster. It contains sessions, which are credentials, and is not encrypted.
 ///
 /// Its `Display` output has one line for each part, and one for each node kind that is left out.
 #[derive(Clone)]
 pub struct Backup {
-    file: Bytes,
     pub(super) archive: Archive,
 }
+
+// A backup only reads its file, so a panic cannot leave it inconsistent.
+impl UnwindSafe for Backup {}
+impl RefUnwindSafe for Backup {}
 
 /// The data of one node kind in a [`Backup`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +49,30 @@ pub struct Omitted {
     pub reason: String,
 }
 
+impl Backups {
+    /// Checks a backup file of any size, without loading it into memory.
+    ///
+    /// The result keeps reading from `file`, which must not change meanwhile. [`take_into`](Backups::take_into)
+    /// has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, or is [not a complete backup](BackupError::Damaged).
+    pub async fn open(&self, file: Box<dyn File>) -> Result<Backup, BackupError> {
+        let mut progress = Progress::start(self, "checking the file".into());
+        let (len, file) = self.with_file(move || Ok((file.size()?, file))).await?;
+        let checked = Arc::new(AtomicU64::default());
+        let counter = checked.clone();
+        let mut opened = pin!(self.with_file(move || Archive::from_file(file, &counter)));
+        loop {
+            match self.cluster.with_timeout(INTERVAL, &mut opened).await {
+                Ok(archive) => return Ok(Backup { archive: archive? }),
+                Err(_) => progress.report(checked.load(Ordering::Relaxed), Some(len)),
+            }
+        }
+    }
+}
+
 impl Backup {
     /// Checks the contents of a backup file, which any release may have written.
     ///
@@ -46,13 +80,17 @@ impl Backup {
     ///
     /// Returns [`BackupError::Damaged`] if the file is incomplete or is not a backup.
     pub fn from_bytes(file: impl Into<Bytes>) -> Result<Backup, BackupError> {
-        let file = file.into();
-        Ok(Backup { archive: Archive::decode(&file).ok_or(BackupError::Damaged)?, file })
+        Ok(Backup { archive: Archive::from_bytes(file.into()).map_err(|_| BackupError::Damaged)? })
     }
 
     /// Returns the contents of the backup file.
+    ///
+    /// # Panics
+    ///
+    /// This method is meant for a backup in memory. For one that is [in a file](Backups::take_into), it blocks
+    /// while it reads the whole file, and panics if that fails.
     pub fn into_bytes(self) -> Bytes {
-        self.file
+        self.archive.into_bytes().expect("cannot read the backup file")
     }
 
     /// Returns what the backup contains.
@@ -68,11 +106,10 @@ impl Backup {
 
 impl Part {
     fn of(section: &Section) -> Part {
-        // The section of a store starts with its index, and that of a `Kv` with the length of its list.
-        let number = postcard::from_bytes::<u64>(&section.data).ok();
+        let number = section.first_number;
         Part {
             kind: section.kind.clone(),
-            bytes: section.data.len(),
+            bytes: usize::try_from(section.size()).unwrap_or(usize::MAX),
             index: number.filter(|_| section.is_store()),
             keys: number.filter(|_| !section.is_store()),
         }

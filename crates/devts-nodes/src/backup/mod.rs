@@ -10,7 +10,7 @@
 //! that does not have one.
 //!
 //! 1. Stop all instances, and remove the store's subdirectory on each. For `Services`, that is `queues`.
-//!    Leave `kv` alone, because it has the sessions.
+//!    Leave `kv` alone, because it has the sessions. Also remove the files of a `DiskMachine`.
 //! 2. On one instance, create that subdirectory again, and copy the file into it under the name `backup`.
 //! 3. Start all instances, and delete the file once they are ready.
 //!
@@ -24,11 +24,13 @@
 mod client;
 mod error;
 mod file;
+mod progress;
 mod recover;
 mod replace;
 mod restore;
 mod survey;
 mod take;
+mod upload;
 
 pub use client::Backups;
 pub use error::BackupError;

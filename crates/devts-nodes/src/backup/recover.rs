@@ -3,10 +3,10 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
+use super::upload::Source;
 use devts::NodeId;
 use devts::remote::Names;
-use devts_store::RemoteStore;
-use devts_store::internal::{Condition, Survey, stale_backup};
+use devts_store::internal::{Condition, Survey};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -151,12 +151,10 @@ impl Backups {
     /// Fails if the store has made progress since it was planned, or if a node fails meanwhile. No data is
     /// lost by that: plan the recovery again, and repeat the call.
     pub async fn recover(&self, plan: &Recovery) -> Result<(), BackupError> {
-        let source = RemoteStore::new(&self.cluster, plan.source.member.id).within(self.timeout);
-        let file = stale_backup(&source).await.map_err(BackupError::request(&plan.kind))?;
         let condition = |survey: &Survey| match plan.is_worth_keeping(survey) || !survey.sees_quorum {
             true => Condition::EndsAt(survey.last),
             false => Condition::NoData,
         };
-        self.replace_store(&plan.kind, &plan.nodes, &file, condition).await
+        self.replace_store(&plan.kind, &plan.nodes, Source::Node(plan.source.member.id), condition).await
     }
 }

@@ -5,24 +5,25 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
+use super::progress::Progress;
 use super::survey::SurveyedNode;
-use bytes::Bytes;
+use super::upload::Source;
 use devts::NodeId;
-use devts::errors::RequestError;
-use devts_store::internal::{Condition, Replace, Survey, SurveyRequest, Upload};
-use std::collections::BTreeSet;
+use devts_store::internal::{Condition, Replace, Survey, SurveyRequest};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Duration;
 
-/// The size of the pieces in which a backup is uploaded.
-const PIECE: usize = 1 << 20;
-/// The time that each step gets on top of the request timeout, since nodes decode the whole state in it.
+/// How long a step may show no progress, on top of the request timeout. Decoding a `Machine` shows none.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The replacement of one store.
 struct Replacement<'a> {
     client: &'a Backups,
     kind: &'a str,
-    file: &'a Bytes,
+    source: Source<'a>,
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<Founders>,
     /// The stores without a quorum. If one regains it, the replacement fails instead of overwriting it.
@@ -35,12 +36,12 @@ struct Replacement<'a> {
 type Founders = BTreeSet<u64>;
 
 impl Backups {
-    /// Replaces a store with `file`, and waits until the new store has a leader.
+    /// Replaces a store with the data of `source`, and waits until the new store has a leader.
     pub(super) async fn replace_store(
         &self,
         kind: &str,
         nodes: &[SurveyedNode],
-        file: &Bytes,
+        source: Source<'_>,
         condition: impl Fn(&Survey) -> Condition,
     ) -> Result<(), BackupError> {
         // Only a store without a quorum stands still, so only its log can be required to end at a position.
@@ -51,7 +52,7 @@ impl Backups {
         let mut replacement = Replacement {
             client: self,
             kind,
-            file,
+            source,
             abandoned: founders(running),
             lost: founders(lost),
             new_disks: BTreeSet::new(),
@@ -65,49 +66,57 @@ impl Backups {
         // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as
         // the last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
-        for node in targets {
-            replacement.replace(node, condition(&node.survey)).await?;
-        }
+        let len = self.upload(kind, source, &targets).await?;
+        replacement.replace_all(&targets, len, condition).await?;
         replacement.wait_for_leader().await
     }
 }
 
 impl Replacement<'_> {
-    fn step_timeout(&self) -> Duration {
-        self.client.timeout.saturating_add(STEP_TIMEOUT)
-    }
-
-    fn not_started(&self) -> BackupError {
-        BackupError::NotStarted { kind: self.kind.into() }
+    /// Replaces the replicas of nodes that have an upload of `len` bytes, one after the other.
+    async fn replace_all(
+        &mut self,
+        mut nodes: &[&SurveyedNode],
+        len: u64,
+        condition: impl Fn(&Survey) -> Condition,
+    ) -> Result<(), BackupError> {
+        let Replacement { client, kind, .. } = *self;
+        while let Some(node) = nodes.split_off_first() {
+            let mut replaced = pin!(self.replace(node, condition(&node.survey)));
+            loop {
+                let outcome =
+                    client.cluster.with_timeout(KEEP_ALIVE, &mut replaced).await.ok().transpose()?;
+                client.confirm_upload(kind, nodes, len).await?;
+                if outcome.is_some() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Replaces the replica of one node, and waits until the node has reopened its directory.
     async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
-        let cluster = &self.client.cluster;
+        let Replacement { client, kind, .. } = *self;
         let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
         let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
-        self.upload(node.member.id, replace).await.map_err(BackupError::request(self.kind))?;
-        let deadline = cluster.now().saturating_add(self.step_timeout());
-        while cluster.now() < deadline {
-            let survey = cluster.request(node.member.id, SurveyRequest {}).timeout(self.client.timeout).await;
-            if let Some(new) =
-                survey.map_err(BackupError::request(self.kind))?.disk.filter(|new| *new != disk)
-            {
+        let request = client.cluster.request(node.member.id, replace).timeout(step_timeout(client));
+        request.await.map_err(BackupError::request(kind))?;
+        let mut wait = Wait::start(client, kind, format!("checking {kind} at {}", node.member.address));
+        loop {
+            let survey = self.survey(node.member.id).await?;
+            if let Some(new) = survey.disk.filter(|new| *new != disk) {
                 self.new_disks.insert(new);
                 return Ok(());
             }
-            cluster.sleep(POLL).await;
+            wait.observe(node.member.id, &survey);
+            wait.pause().await?;
         }
-        Err(self.not_started())
     }
 
-    async fn upload(&self, node: NodeId, replace: Replace) -> Result<(), RequestError> {
-        let cluster = &self.client.cluster;
-        for (number, piece) in self.file.chunks(PIECE).enumerate() {
-            let upload = Upload { offset: number * PIECE, bytes: self.file.slice_ref(piece) };
-            cluster.request(node, upload).timeout(self.client.timeout).await?;
-        }
-        cluster.request(node, replace).timeout(self.step_timeout()).await
+    async fn survey(&self, node: NodeId) -> Result<Survey, BackupError> {
+        let request = self.client.cluster.request(node, SurveyRequest {}).timeout(self.client.timeout);
+        request.await.map_err(BackupError::request(self.kind))
     }
 
     /// Waits until the restored store has a leader.
@@ -115,9 +124,8 @@ impl Replacement<'_> {
     /// Nodes that were blank in the survey may have started or joined an empty store since. They would block
     /// the first start, so they are replaced too.
     async fn wait_for_leader(&mut self) -> Result<(), BackupError> {
-        let cluster = &self.client.cluster;
-        let deadline = cluster.now().saturating_add(self.step_timeout());
-        while cluster.now() < deadline {
+        let mut wait = Wait::start(self.client, self.kind, format!("installing {}", self.kind));
+        loop {
             // A node that does not respond may be restarting, and the store can start after that.
             let mut nodes = self.client.survey(self.kind).await.unwrap_or_default();
             let is_restored =
@@ -125,15 +133,65 @@ impl Replacement<'_> {
             if nodes.iter().any(|node| node.survey.leads && is_restored(&node.survey)) {
                 return Ok(());
             }
+            nodes.iter().for_each(|node| wait.observe(node.member.id, &node.survey));
             nodes.retain(|SurveyedNode { survey, .. }| {
                 !survey.founders.is_empty() && !is_restored(survey) && !self.lost.contains(&survey.founders)
             });
-            self.abandoned.extend(nodes.iter().map(|node| node.survey.founders.clone()));
-            for node in &nodes {
-                self.replace(node, Condition::NoData).await?;
+            if !nodes.is_empty() {
+                let started = self.client.cluster.now();
+                self.replace_empty_store(&Vec::from_iter(&nodes)).await?;
+                wait.deadline = wait.deadline.saturating_add(self.client.cluster.now() - started);
             }
-            cluster.sleep(POLL).await;
+            wait.pause().await?;
         }
-        Err(self.not_started())
+    }
+
+    async fn replace_empty_store(&mut self, nodes: &[&SurveyedNode]) -> Result<(), BackupError> {
+        self.abandoned.extend(nodes.iter().map(|node| node.survey.founders.clone()));
+        let len = self.client.upload(self.kind, self.source, nodes).await?;
+        // A source that has joined a store since it was replaced may have sent the data of that store.
+        if let Source::Node(source) = self.source
+            && self.survey(source).await?.backup.is_none()
+        {
+            return Err(BackupError::NotStarted { kind: self.kind.into() });
+        }
+        self.replace_all(nodes, len, |_| Condition::NoData).await
+    }
+}
+
+fn step_timeout(client: &Backups) -> Duration {
+    client.timeout.saturating_add(STEP_TIMEOUT)
+}
+
+/// A wait for the nodes of a store, which times out only if none of them makes progress.
+struct Wait<'a> {
+    client: &'a Backups,
+    kind: &'a str,
+    progress: Progress<'a>,
+    /// The last [`Survey::progress`] of each node.
+    seen: BTreeMap<NodeId, Option<u64>>,
+    deadline: Duration,
+}
+
+impl<'a> Wait<'a> {
+    fn start(client: &'a Backups, kind: &'a str, step: String) -> Wait<'a> {
+        let deadline = client.cluster.now().saturating_add(step_timeout(client));
+        Wait { client, kind, progress: Progress::start(client, step), seen: BTreeMap::new(), deadline }
+    }
+
+    fn observe(&mut self, node: NodeId, survey: &Survey) {
+        if self.seen.insert(node, survey.progress).flatten() != survey.progress {
+            self.deadline = self.client.cluster.now().saturating_add(step_timeout(self.client));
+        }
+    }
+
+    /// Sleeps until the next survey is due.
+    async fn pause(&mut self) -> Result<(), BackupError> {
+        if self.client.cluster.now() >= self.deadline {
+            return Err(BackupError::NotStarted { kind: self.kind.into() });
+        }
+        self.progress.report(self.seen.values().flatten().copied().max().unwrap_or(0), None);
+        self.client.cluster.sleep(POLL).await;
+        Ok(())
     }
 }

@@ -3,10 +3,10 @@
 use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
+use super::upload::Source;
 use crate::kv::backup::{Import, SavedEntry};
 use crate::streams::History;
-use devts::toolkit::unblock_disk;
-use devts::{Node, NodeId};
+use devts::Node;
 use devts_store::Store;
 use devts_store::internal::{Condition, Section};
 use std::fmt;
@@ -124,11 +124,9 @@ impl Backups {
         selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
         for (kind, section) in selected {
             if section.is_store() {
-                let section = section.clone();
-                let file = unblock_disk(&self.cluster, move || section.to_file()).await;
                 let nodes = self.survey_for_first_start(&kind).await?;
                 let condition = if overwrites(&kind) { Condition::Always } else { Condition::NoData };
-                self.replace_store(&kind, &nodes, &file, |_| condition).await?;
+                self.replace_store(&kind, &nodes, Source::Section(section), |_| condition).await?;
             } else {
                 restored.add_map(self.import(&kind, section, overwrite).await?);
             }
@@ -151,11 +149,6 @@ impl Backups {
         kinds.pop_first().ok_or(BackupError::NoNodes)
     }
 
-    async fn ready_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
-        let members = self.ready_members(kind).await;
-        Ok(members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?.id)
-    }
-
     async fn import(
         &self,
         kind: &str,
@@ -164,9 +157,9 @@ impl Backups {
     ) -> Result<RestoredMap, BackupError> {
         let node = self.ready_replica(kind).await?;
         let mut total = RestoredMap { kind: kind.into(), ..RestoredMap::default() };
-        let data = section.data.clone();
+        let section = section.clone();
         let entries =
-            unblock_disk(&self.cluster, move || postcard::from_bytes::<Vec<SavedEntry>>(&data)).await;
+            self.with_file(move || Ok(postcard::from_bytes::<Vec<SavedEntry>>(&section.read()?))).await?;
         let mut entries = entries.map_err(|_| BackupError::Damaged)?.into_iter();
         let timeout = self.timeout.saturating_add(CONFIRMATION_TIMEOUT);
         while let Some(import) = Import::next(&mut entries, overwrite) {

@@ -79,5 +79,11 @@ pub(super) fn newest<'a>(kind: &str, nodes: &'a [SurveyedNode]) -> Result<&'a Su
     }
     // Within one store, the most recent log by Raft's order has all committed entries of the other logs.
     let peers = holders.filter(|node| node.survey.founders == furthest.survey.founders);
-    Ok(peers.max_by_key(|node| node.survey.last).unwrap_or(furthest))
+    let intact = peers.filter(|node| !node.survey.is_missing_machine_files);
+    intact.max_by_key(|node| node.survey.last).ok_or_else(|| BackupError::Refused {
+        why: format!(
+            "the files of the state machine are missing or outdated on every running node of `{kind}`: start a \
+             node that has them, or restore a backup"
+        ),
+    })
 }

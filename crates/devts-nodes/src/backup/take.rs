@@ -3,17 +3,17 @@
 use super::client::{Backups, has_backups};
 use super::error::BackupError;
 use super::file::Backup;
+use super::progress::Progress;
 use super::survey::newest;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
-use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::remote::NodeState;
-use devts::toolkit::unblock_disk;
+use devts::rt::File;
 use devts::{Node, NodeId};
-use devts_store::RemoteStore;
-use devts_store::internal::{Archive, Section, stale_backup};
+use devts_store::internal::{ArchiveWriter, Section};
+use futures_util::future::join;
 use std::collections::BTreeMap;
 
 /// The number of members that are asked for the nodes that are down, if the first ones do not respond.
@@ -28,8 +28,16 @@ enum KindState {
     Running,
 }
 
+/// The node kinds of a cluster, divided by whether a backup includes them.
+struct Selection {
+    /// In the order of the file.
+    included: Vec<String>,
+    /// Each with the reason.
+    omitted: Vec<(String, String)>,
+}
+
 impl Backups {
-    /// Takes a backup. Each store includes every write that was acknowledged before the call.
+    /// Takes a backup in memory. Each store includes every write that was acknowledged before the call.
     ///
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
     /// [`Backup::omitted`] names the other node kinds of the cluster.
@@ -38,7 +46,7 @@ impl Backups {
     ///
     /// Fails if a store has no quorum, or if all nodes of a `Kv` or `Store` have failed.
     pub async fn take(&self) -> Result<Backup, BackupError> {
-        self.take_all(false).await
+        self.take_all(false, None).await
     }
 
     /// Takes a backup without needing a quorum, from the most recent replica of each store that is running.
@@ -50,44 +58,89 @@ impl Backups {
     ///
     /// Fails if no running node of a store has a replica, or if a node does not respond.
     pub async fn take_stale(&self) -> Result<Backup, BackupError> {
-        self.take_all(true).await
+        self.take_all(true, None).await
     }
 
-    async fn take_all(&self, is_stale: bool) -> Result<Backup, BackupError> {
+    /// Like [`take`](Backups::take), but streams the backup into a file, so a store may be larger than memory.
+    ///
+    /// `file` must be open for reading and writing. It is overwritten, and fsynced at the end.
+    ///
+    /// ```no_run
+    /// use std::fs::File;
+    ///
+    /// # async fn example(backups: devts_nodes::backup::Backups) -> devts::Result {
+    /// backups.take_into(Box::new(File::create_new("monday.backup")?)).await?;
+    ///
+    /// let backup = backups.open(Box::new(File::open("monday.backup")?)).await?;
+    /// backups.replace(&backup).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Also fails if the file cannot be written. After an error or a cancellation the file is not a valid
+    /// backup, so do not pass the file of the previous backup.
+    pub async fn take_into(&self, file: Box<dyn File>) -> Result<Backup, BackupError> {
+        self.take_all(false, Some(file)).await
+    }
+
+    /// Like [`take_stale`](Backups::take_stale), but streams the backup into a file, as
+    /// [`take_into`](Backups::take_into) does.
+    ///
+    /// # Errors
+    ///
+    /// Also fails if the file cannot be written.
+    pub async fn take_stale_into(&self, file: Box<dyn File>) -> Result<Backup, BackupError> {
+        self.take_all(true, Some(file)).await
+    }
+
+    async fn take_all(&self, is_stale: bool, file: Option<Box<dyn File>>) -> Result<Backup, BackupError> {
+        let Selection { included, omitted } = self.select_kinds().await;
+        if included.is_empty() {
+            return Err(BackupError::NoNodes);
+        }
+        let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
+        for kind in included {
+            writer = match Section::is_map_kind(&kind) {
+                true => self.add_map(writer, kind).await?,
+                false => self.add_store(writer, kind, is_stale).await?,
+            };
+        }
+        Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await? })
+    }
+
+    async fn select_kinds(&self) -> Selection {
         let kinds = self.known_kinds().await;
         let has_store = !self.store_kinds().is_empty();
         let has_map = kinds.iter().any(|(kind, state)| {
             *state == KindState::Running && Section::is_map_kind(kind) && self.includes(kind)
         });
-        let mut archive = Archive::default();
+        let mut included = Vec::new();
+        let mut omitted = Vec::new();
         for (kind, state) in kinds {
             let is_map = Section::is_map_kind(&kind);
-            let data = match state {
+            let reason = match state {
                 _ if kind == GUEST || kind.split('#').next() == Some(Hub::kind()) => continue, // they store nothing
                 KindState::Left if !self.includes(&kind) => continue,
                 _ if !has_backups(&kind) => {
-                    Err("if these nodes keep data with `.data(..)`, copy their directories")
+                    Some("if these nodes keep data with `.data(..)`, copy their directories")
                 }
-                _ if !self.includes(&kind) => Err("another kind was selected"),
-                KindState::Left if has_store || is_map && has_map => Err("all its nodes have stopped"),
-                _ if is_map => Ok(self.read_kv(&kind).await?),
-                _ => Ok(self.read_store(&kind, is_stale).await?),
+                _ if !self.includes(&kind) => Some("another kind was selected"),
+                KindState::Left if has_store || is_map && has_map => Some("all its nodes have stopped"),
+                _ => None,
             };
-            match data {
-                Ok(data) => archive.sections.push(Section { kind: Some(kind), data }),
-                Err(reason) => archive.omitted.push((kind, reason.into())),
+            match reason {
+                Some(reason) => omitted.push((kind, reason.into())),
+                None => included.push(kind),
             }
-        }
-        if archive.sections.is_empty() {
-            return Err(BackupError::NoNodes);
         }
         // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
         // That should be the store of the instance that was addressed.
-        archive.sections.sort_by_key(|section| {
-            let first = self.members(section.kind.as_deref().unwrap_or_default()).into_iter().next();
-            (!section.is_store(), first.map(|member| member.address) != Some(self.preferred))
+        included.sort_by_cached_key(|kind| {
+            let first = self.members(kind).into_iter().next();
+            (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))
         });
-        unblock_disk(&self.cluster, move || Backup::from_bytes(archive.encode())).await
+        Selection { included, omitted }
     }
 
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.
@@ -109,26 +162,40 @@ impl Backups {
         kinds
     }
 
-    async fn read_store(&self, kind: &str, is_stale: bool) -> Result<Bytes, BackupError> {
-        let remote = |node| RemoteStore::new(&self.cluster, node).within(self.timeout);
-        let file = if is_stale {
-            let nodes = self.survey(kind).await?;
-            stale_backup(&remote(newest(kind, &nodes)?.member.id)).await
-        } else {
-            let members = self.ready_members(kind).await;
-            remote(members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?.id).backup().await
+    async fn add_store(
+        &self,
+        mut writer: ArchiveWriter,
+        kind: String,
+        is_stale: bool,
+    ) -> Result<ArchiveWriter, BackupError> {
+        let node = match is_stale {
+            true => newest(&kind, &self.survey(&kind).await?)?.member.id,
+            false => self.ready_replica(&kind).await?,
         };
-        let file = file.map_err(BackupError::request(kind))?;
-        let archive = unblock_disk(&self.cluster, move || Archive::decode(&file)).await;
-        archive.and_then(|mut archive| Some(archive.sections.pop()?.data)).ok_or(BackupError::Damaged)
+        let mut progress = Progress::start(self, format!("downloading {kind}"));
+        let mut download = self.download(node, is_stale);
+        let mut received = download.next_piece().await;
+        let mut len = 0;
+        loop {
+            let (piece, is_last) = received.map_err(BackupError::request(&kind))?;
+            len += piece.len() as u64;
+            let write = self.with_file(move || writer.add_store_piece(&piece).map(|()| writer));
+            if is_last {
+                let mut writer = write.await?;
+                return self.with_file(move || writer.end_store(kind).map(|()| writer)).await;
+            }
+            progress.report(len, download.estimated_len());
+            let written;
+            (written, received) = join(write, download.next_piece()).await;
+            writer = written?;
+        }
     }
 
-    async fn read_kv(&self, kind: &str) -> Result<Bytes, BackupError> {
-        let members = self.ready_members(kind).await;
-        let member = members.first().ok_or_else(|| BackupError::Down { kind: kind.into() })?;
-        let entries = self.export(member.id).await.map_err(BackupError::request(kind))?;
+    async fn add_map(&self, mut writer: ArchiveWriter, kind: String) -> Result<ArchiveWriter, BackupError> {
+        let node = self.ready_replica(&kind).await?;
+        let entries = self.export(node).await.map_err(BackupError::request(&kind))?;
         let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
-        Ok(unblock_disk(&self.cluster, encode).await.into())
+        self.with_file(move || writer.add_map(kind, &encode()).map(|()| writer)).await
     }
 
     async fn export(&self, node: NodeId) -> Result<Vec<SavedEntry>, RequestError> {

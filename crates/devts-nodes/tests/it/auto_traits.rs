@@ -5,6 +5,8 @@
 
 #![allow(dead_code, reason = "the functions only have to compile")]
 
+use devts::rt::File;
+use devts_nodes::backup::{Backup, BackupError, Backups, Recovery};
 use devts_nodes::store::{self, RemoteStore, StoreHandle};
 use devts_nodes::{self as nodes, KvHandle, RemoteKv};
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,7 @@ macro_rules! assert_types {
 assert_types! { is_plain:
     nodes::Applied, nodes::Change, nodes::Entry, nodes::KvConfig, nodes::KvError, nodes::KvInfo, nodes::KvMap,
     nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::CausalContext, nodes::Snapshot,
+    Backup, BackupError,
     nodes::Stamp, nodes::Version, nodes::Write, nodes::WriteError, nodes::Written,
     store::At, store::Change, store::Check<Counter>, store::Due, store::LeaseInfo, store::Leases, store::Missed,
     store::ScheduleError, store::Status, store::StoreError, store::TimerError, store::Versioned,
@@ -87,6 +90,14 @@ fn futures_of_a_store(store: &StoreHandle, remote: &RemoteStore, lease: &store::
     send(remote.forget_lease(""));
     send(remote.renumber_lease(""));
     send(remote.backup());
+}
+
+fn futures_of_backups(backups: &Backups, backup: &Backup, plan: &Recovery, file: fn() -> Box<dyn File>) {
+    send(backups.take());
+    send(backups.take_into(file()));
+    send(backups.open(file()));
+    send(backups.restore(backup));
+    send(backups.recover(plan));
 }
 
 fn futures_of_a_machine(store: &StoreHandle<Counter>) {

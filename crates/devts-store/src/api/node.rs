@@ -21,8 +21,9 @@ use crate::server::disk_machine::repair::SnapshotRequest;
 use crate::server::election::CONFIRMED;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
 use crate::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
-use crate::server::restore::replace::{Replace, Upload};
+use crate::server::restore::replace::Replace;
 use crate::server::restore::survey::{Survey, SurveyRequest};
+use crate::server::restore::upload::Upload;
 use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
 use crate::server::shutdown::standby::{Activity, ActivityRequest};
@@ -338,8 +339,10 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn upload(&mut self, upload: Upload, cx: &mut Context<Self>) -> Result {
-        self.server().on_upload(upload, cx)
+    fn upload(&mut self, upload: Upload, cx: &mut Context<Self>) -> Deferred<()> {
+        let (reply, deferred) = cx.defer();
+        self.server().on_upload(upload, reply, cx);
+        deferred
     }
 
     #[on]

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 mod connect;
+pub(crate) mod download;
 pub(crate) mod handlers;
 pub(crate) mod machine;
 mod refusals;
@@ -13,13 +14,12 @@ use crate::error::StoreError;
 use crate::id::store_id;
 use crate::server::restore::survey::SurveyRequest;
 use crate::status::StatusRequest;
-use crate::storage::backup::Piece;
 use crate::storage::map::Versioned;
 use crate::support::remote::{self, RETRY_DELAY, RemoteChanges};
-use backup::{BackupRequest, StaleBackupRequest};
 use bytes::Bytes;
 use devts::errors::{ChannelError, RequestError};
 use devts::{Cluster, NodeId};
+use download::Download;
 use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
 use route::{Effect, Replicas, Route};
 use std::sync::Arc;
@@ -199,34 +199,22 @@ impl RemoteStore {
         self.request(Effect::Write, forget).await
     }
 
-    /// Returns a backup of the map, the leases and the state machine.
+    /// Returns a backup of the map, the leases and the state machine, in memory.
     ///
     /// `devts_nodes::backup::Backups` covers all nodes of a cluster, and can restore these bytes too. So
     /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
-    /// [timeout](RemoteStore::within) applies to each piece of 4 MiB.
+    /// [timeout](RemoteStore::within) applies to each piece of 1 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        let store = self.pinned().await?;
-        store.download(store.piece(None).await?).await
-    }
-
-    /// Returns a client that stays with one node, because only that node has the further pieces of a backup.
-    async fn pinned(&self) -> Result<RemoteStore, RequestError> {
-        Ok(RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout))
-    }
-
-    async fn download(&self, mut piece: Piece) -> Result<Bytes, RequestError> {
+        let pinned = RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout);
+        let mut download = Download::new(pinned, false);
         let mut file = Vec::new();
         loop {
-            file.extend_from_slice(&piece.bytes);
-            if piece.next.is_none() {
+            let (piece, is_last) = download.next_piece().await?;
+            file.extend_from_slice(&piece);
+            if is_last {
                 return Ok(file.into());
             }
-            piece = self.piece(piece.next).await?;
         }
-    }
-
-    async fn piece(&self, from: Option<(u64, usize)>) -> Result<Piece, RequestError> {
-        self.request(Effect::Read, |timeout_millis| BackupRequest { timeout_millis, from }).await
     }
 
     /// Streams all later changes of keys that start with `prefix`, like
@@ -257,10 +245,4 @@ impl RemoteStore {
             |timeout_millis| ReadRequest { key: key.into(), is_prefix, after: after.clone(), timeout_millis };
         self.request(Effect::Read, read).await
     }
-}
-
-/// Returns a backup of the node's own replica, with all entries of its Raft log. This needs no quorum.
-pub async fn stale_backup(store: &RemoteStore) -> Result<Bytes, RequestError> {
-    let store = store.pinned().await?;
-    store.download(store.request(Effect::Read, |_| StaleBackupRequest {}).await?).await
 }

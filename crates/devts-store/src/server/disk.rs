@@ -64,7 +64,10 @@ impl Server {
         let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
-        cx.open_when_unlocked(self.directory.clone(), move || open(machine_type, disk.clone(), new, now))
+        let checked = self.replacement.checked.clone();
+        cx.open_when_unlocked(self.directory.clone(), move || {
+            open(machine_type, disk.clone(), new, now, &checked)
+        })
     }
 
     /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes

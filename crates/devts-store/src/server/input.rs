@@ -4,7 +4,6 @@ use super::Server;
 use super::context::Cx;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Packet;
-use crate::storage::discard::discard;
 
 impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
@@ -26,9 +25,6 @@ impl Server {
         self.publish_readiness(cx);
         self.review_progress(cx);
         self.review_replacement(cx);
-        if let Some(open) = self.open_backup.take_if(|open| open.has_expired(cx.now())) {
-            discard(cx, open);
-        }
     }
 
     /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken

@@ -37,7 +37,6 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::voters::Reconfiguration;
-use crate::storage::backup::OpenBackup;
 use crate::storage::journal::JournalState;
 use crate::storage::map::{Map, Versioned};
 use crate::storage::record::{DiskId, DurableState};
@@ -50,6 +49,7 @@ use devts::{Feed, NodeId};
 use disk_machine::Worker;
 use machine::timers::Ticker;
 use readiness::Readiness;
+use restore::downloads::Downloads;
 use restore::replace::Replacement;
 use rollback::Rollback;
 use std::collections::BTreeSet;
@@ -80,8 +80,7 @@ pub(crate) struct Server {
     backup_index: Option<u64>,
     replacement: Replacement,
     rollback: Rollback,
-    /// A backup that another node is reading.
-    open_backup: Option<OpenBackup>,
+    downloads: Downloads,
     /// Whether the disk has persisted which store it belongs to.
     has_joined_store: bool,
     /// Whether the program has overridden [`Builder::bootstrap`](devts::Builder::bootstrap) since the start.
@@ -123,7 +122,7 @@ impl Server {
             backup_index: None,
             replacement: Replacement::default(),
             rollback: Rollback::default(),
-            open_backup: None,
+            downloads: Downloads::default(),
             has_joined_store: false,
             is_bootstrap_allowed: false,
             readiness: Readiness::default(),
@@ -242,7 +241,7 @@ impl Server {
         &mut self.machine
     }
 
-    pub(crate) fn open_backup(&mut self) -> &mut Option<OpenBackup> {
-        &mut self.open_backup
+    pub(crate) fn downloads(&mut self) -> &mut Downloads {
+        &mut self.downloads
     }
 }

@@ -3,14 +3,16 @@
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
-use crate::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
+use crate::storage::backup::{self, MAX_DISK_ID, RECEIVED};
 use crate::storage::blob::Blob;
+use crate::storage::incoming::remove_partial_uploads;
 use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{DurableState, RecoveredState, read};
 use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 pub(super) struct Opened {
@@ -44,14 +46,16 @@ pub(super) fn open(
     disk: Arc<dyn Disk>,
     new: Identity,
     now: Duration,
+    checked: &AtomicU64,
 ) -> Result<Opened, DataError> {
     let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
     let mut file = backup::find(&*disk);
     let name = file.as_ref().map(|file| file.name);
     let new = if file.is_some() { Identity { disk: new.disk & MAX_DISK_ID, ..new } } else { new };
     let (mut journal, (stored, logged, archive)) = Journal::open_with(disk.clone(), &owner, new, |found| {
+        remove_partial_uploads(&*disk);
         let stored = read(&found)?;
-        let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
+        let archive = file.take_if(|_| stored.is_none()).map(|file| file.decode(checked)).transpose()?;
         Ok((stored, found.commits.iter().map(Bytes::len).sum(), archive))
     })?;
     if archive.is_some() && journal.identity().disk > MAX_DISK_ID {
@@ -59,11 +63,10 @@ pub(super) fn open(
         // founder.
         journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
         drop((journal, archive));
-        return open(machine_type, disk, new, now);
+        return open(machine_type, disk, new, now, checked);
     }
     let has_received = name == Some(RECEIVED);
-    let received = file.filter(|_| has_received).and_then(|file| file.read(machine_type.kind));
-    let mut backup_index = received.map(|data| data.index);
+    let mut backup_index = file.filter(|_| has_received).and_then(|file| file.index(machine_type.kind));
     let contents = match (stored, archive.zip(name)) {
         (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
             Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)

@@ -3,18 +3,19 @@
 //! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
 //! twice.
 
-use super::archive::{Archive, Section, encode_store};
+use super::archive::{Archive, Section, StoreFile, take_end, take_number};
 use super::blob::Blob;
 use super::map::Map;
-use super::record::{DiskId, DurableState, Position};
+use super::record::{DiskId, DurableState, Position, encode};
 use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::Cluster;
 use devts::data::DataError;
-use devts::rt::Disk;
+use devts::rt::{Disk, File};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::storage::backup";
@@ -32,51 +33,22 @@ pub(crate) const DAMAGED: &str = "is not a complete backup of a store: copy it a
 const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 /// Without a usable clock, a restored store skips at least this many versions.
 const SKIPPED_VERSIONS: u64 = 1 << 32;
-/// The size of the pieces in which a backup is transferred.
-const PIECE: usize = 4 << 20;
 /// How long a node keeps a partly transferred backup after the last request.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A piece of a backup.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) bytes: Bytes,
     /// The `from` of the next piece, unless this is the last.
-    pub(crate) next: Option<(u64, usize)>,
+    pub(crate) next: Option<(u64, u64)>,
+    /// The approximate length of the whole backup.
+    pub(crate) estimated_len: Option<u64>,
 }
 
-/// A backup that another node is downloading. A node keeps only one, because it can be large.
-#[derive(Debug)]
-pub(crate) struct OpenBackup {
-    id: u64,
-    file: Bytes,
-    expires_at: Duration,
-}
-
-impl OpenBackup {
-    pub(crate) fn new(id: u64, file: Bytes) -> OpenBackup {
-        OpenBackup { id, file, expires_at: Duration::ZERO }
-    }
-
-    pub(crate) fn id(&self) -> u64 {
-        self.id
-    }
-
-    pub(crate) fn has_expired(&self, now: Duration) -> bool {
-        now >= self.expires_at
-    }
-
-    pub(crate) fn piece(&mut self, offset: usize, now: Duration) -> Piece {
-        let end = self.file.len().min(offset.saturating_add(PIECE));
-        let next = (end < self.file.len()).then_some((self.id, end));
-        self.expires_at = if next.is_some() { now + IDLE_TIMEOUT } else { now };
-        Piece { bytes: self.file.slice(offset.min(end)..end), next }
-    }
-}
-
-/// Encodes a backup file with one store. `index` is that of the last entry that `map` includes.
-pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
-    encode_store(&(index, map))
+/// Encodes a store's section, up to its image. `index` is that of the last entry that the section includes.
+pub(crate) fn encode_start(index: u64, map: &Map) -> Vec<Blob> {
+    [Blob::Memory(encode(&index).into())].into_iter().chain(map.to_blobs()).collect()
 }
 
 /// A store's data, decoded from a backup file.
@@ -103,60 +75,79 @@ impl StoreData {
 }
 
 /// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
+pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
+    let data = decode(section_for(archive, kind)?).map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => DAMAGED.into(),
+        _ => format!("cannot be read: {error}"),
+    })?;
+    let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
+    Ok(StoreData { other_kinds: kinds.filter(|other| other != kind).collect(), ..data })
+}
+
+fn decode(section: &Section) -> io::Result<StoreData> {
+    let mut rest = section.data.clone();
+    let index = take_number(&mut rest)?.ok_or(ErrorKind::InvalidData)?;
+    let map = Map::take_from(&mut rest)?;
+    if section.has_image {
+        take_end(&mut rest, size_of::<u32>() as u64)?; // the CRC
+    }
+    Ok(StoreData { index, map, image: section.has_image.then_some(rest), other_kinds: Vec::new() })
+}
+
+/// Returns the section from which a store of this kind is restored.
 ///
 /// If the file has no store of this kind, its first one is used. That is how a store gains a state machine.
 /// The data of another state machine is refused when it is decoded. Stores that differ only in their names
 /// would accept each other's data, so there is no such guess among several stores if one of them has a name.
-pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
+fn section_for<'a>(archive: &'a Archive, kind: &str) -> Result<&'a Section, String> {
     let stores: Vec<&Section> = archive.sections.iter().filter(|section| section.is_store()).collect();
     let exact = stores.iter().find(|section| section.kind.as_deref() == Some(kind));
     let has_name = |section: &&Section| section.kind.as_ref().is_some_and(|kind| kind.contains('#'));
     let is_ambiguous = stores.len() > 1 && (kind.contains('#') || stores.iter().any(has_name));
     let section = exact.or(stores.first().filter(|_| !is_ambiguous));
-    let section = section.ok_or_else(|| format!("has no store of the kind `{kind}`"))?;
-    let (index, map) = postcard::from_bytes(&section.data).map_err(|_| DAMAGED)?;
-    let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
-    Ok(StoreData { index, map, image: None, other_kinds: kinds.filter(|other| other != kind).collect() })
+    section.copied().ok_or_else(|| format!("has no store of the kind `{kind}`"))
 }
 
 /// A backup file in a store's directory.
 pub(crate) struct BackupFile {
     pub(crate) name: &'static str,
-    /// A read error is deferred, because the file matters only if the directory holds no store yet.
-    content: io::Result<Vec<u8>>,
+    /// An error is deferred, because the file matters only if the directory holds no store yet.
+    file: io::Result<Box<dyn File>>,
 }
 
 /// Looks for a backup to restore. An uploaded one takes precedence over one that was copied there.
 pub(crate) fn find(disk: &dyn Disk) -> Option<BackupFile> {
     // A dangling symbolic link is listed but not found. The user meant to restore from it.
     let is_listed = |name| disk.list().is_ok_and(|names| names.iter().any(|listed| listed == name));
-    let read = |name| match disk.read(name) {
+    let open = |name| match disk.open_read_only(name) {
         Err(error) if error.kind() == ErrorKind::IsADirectory => None,
         Err(error) if error.kind() == ErrorKind::NotFound && !is_listed(name) => None,
-        content => Some(BackupFile { name, content }),
+        file => Some(BackupFile { name, file }),
     };
-    is_listed(RECEIVED).then_some(RECEIVED).and_then(read).or_else(|| read(FILE))
+    is_listed(RECEIVED).then_some(RECEIVED).and_then(open).or_else(|| open(FILE))
 }
 
 impl BackupFile {
-    pub(crate) fn decode(self) -> Result<Archive, DataError> {
-        let content = self.content.map_err(|source| DataError::Io { file: self.name.into(), source })?;
-        Archive::decode(&content.into()).ok_or_else(|| DataError::Damaged { file: self.name.into(), at: 0 })
+    /// Verifies the whole file, and counts its bytes in `checked`.
+    pub(crate) fn decode(self, checked: &AtomicU64) -> Result<Archive, DataError> {
+        self.file.and_then(|file| Archive::from_file(file, checked)).map_err(|source| match source.kind() {
+            ErrorKind::InvalidData => DataError::Damaged { file: self.name.into(), at: 0 },
+            _ => DataError::Io { file: self.name.into(), source },
+        })
     }
 
-    /// Decodes the data for a store of this kind, where the reason for a failure does not matter.
-    pub(crate) fn read(self, kind: &str) -> Option<StoreData> {
-        select(&self.decode().ok()?, kind).ok()
+    /// Returns the index of the data for a store of this kind, without reading or verifying that data.
+    pub(crate) fn index(self, kind: &str) -> Option<u64> {
+        section_for(&self.file.and_then(Archive::parse_file).ok()?, kind).ok()?.first_number
     }
-}
 
-/// Writes an uploaded backup to the directory, atomically and durably.
-pub(crate) fn store_received(disk: &dyn Disk, content: &[u8]) -> io::Result<()> {
-    let temporary = format!("{RECEIVED}.new");
-    let file = disk.open(&temporary)?;
-    let written = file.set_len(0).and_then(|()| file.write_at(0, content)).and_then(|()| file.sync());
-    written.and_then(|()| disk.rename(&temporary, RECEIVED)).inspect_err(|_| _ = disk.remove(&temporary))?;
-    disk.sync()
+    /// Returns the data for a store of this kind as a file of its own.
+    pub(crate) fn extract(self, kind: &str) -> io::Result<StoreFile> {
+        let archive = Archive::from_file(self.file?, &AtomicU64::default())?;
+        section_for(&archive, kind)
+            .map_err(|why| io::Error::other(format!("`{}` {why}", self.name)))?
+            .to_file()
+    }
 }
 
 /// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.

@@ -1,10 +1,8 @@
 //! Finds backup files that are near a store's data, but not where the store restores them from.
 
-use super::archive::{HEAD_LEN, has_head};
+use super::archive::header::{HEAD_LEN, Head};
 use super::backup::{FILE, RECEIVED};
 use devts::rt::Disk;
-use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Returns the backups in a store's own directory that have another name than the store looks for.
@@ -18,7 +16,7 @@ pub(crate) fn misnamed_backups(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf
 pub(crate) fn backups_in(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
     let mut names = disk.list().unwrap_or_default();
     // A simulated disk also lists the files of subdirectories.
-    names.retain(|name| !name.contains('/') && !is_journal_file(name) && is_backup(disk, directory, name));
+    names.retain(|name| !name.contains('/') && !is_journal_file(name) && is_backup(disk, name));
     names.sort();
     names.into_iter().map(|name| directory.join(name)).collect()
 }
@@ -29,16 +27,8 @@ fn is_journal_file(name: &str) -> bool {
 }
 
 /// Returns whether a file starts like a backup.
-///
-/// A [`Disk`] can only read whole files, and an unrelated file can be huge. So this uses the file system
-/// directly if the file is there.
-pub(crate) fn is_backup(disk: &dyn Disk, directory: &Path, name: &str) -> bool {
-    let path = directory.join(name);
-    let Some(metadata) = fs::metadata(&path).ok().filter(|_| !directory.as_os_str().is_empty()) else {
-        return disk.read(name).is_ok_and(|content| has_head(&content));
-    };
+pub(crate) fn is_backup(disk: &dyn Disk, name: &str) -> bool {
     let mut head = [0; HEAD_LEN];
-    metadata.is_file()
-        && fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok()
-        && has_head(&head)
+    disk.open_read_only(name).and_then(|file| file.read_into(0, &mut head)).is_ok()
+        && Head::of(&head).is_some()
 }

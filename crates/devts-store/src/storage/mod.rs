@@ -1,10 +1,12 @@
 //! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
 
+mod appender;
 pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod blob;
 pub(crate) mod discard;
 pub(crate) mod encoded;
+pub(crate) mod incoming;
 pub(crate) mod journal;
 pub(crate) mod map;
 pub(crate) mod misplaced;

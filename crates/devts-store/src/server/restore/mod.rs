@@ -1,5 +1,8 @@
-//! Restores a backup into a running node, and reports the backups that a node does not restore.
+//! Serves backups, restores one into a running node, and reports the backups that a node does not restore.
 
+pub(crate) mod downloads;
+mod prepare;
 pub(crate) mod replace;
 pub(crate) mod survey;
 mod unused;
+pub(crate) mod upload;

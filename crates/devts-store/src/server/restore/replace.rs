@@ -1,46 +1,37 @@
 //! Replaces a running node's replica with a backup that another node uploads.
 //!
-//! The node checks the backup, writes it to its directory, sets its journal aside, and reopens as a new disk.
+//! The node receives the backup into its directory, checks it, sets its journal aside, and reopens as a new disk.
 //! From there on it is an ordinary first start with a backup. The backup is durable before the journal is set
 //! aside, so after a crash at any point the disk has either its replica or the backup.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
 use super::survey::Survey;
+use super::upload::OpenUpload;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Hello;
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::archive::Archive;
-use crate::storage::backup::{self, IDLE_TIMEOUT};
+use crate::storage::backup::{self, MAX_DISK_ID};
 use crate::storage::discard::discard;
+use crate::storage::incoming::IncomingBackup;
 use crate::storage::journal::JournalState;
 use crate::storage::record::{DiskId, Position};
 use crate::support::logging::log_line;
 use crate::support::sync::lock;
-use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
-use devts::{Error, Event, NodeId};
+use devts::{Error, Event};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::restore::replace";
-
-/// An upload may exceed twice the limit of the state machine by this much, which covers the map.
-const UPLOAD_MARGIN: usize = 64 << 20;
-
-/// A piece of a backup file. The piece at offset 0 starts a new upload.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.upload", codec = "cbor", reply = (), background)]
-pub struct Upload {
-    pub offset: usize,
-    pub bytes: Bytes,
-}
 
 /// Replaces the replica with the uploaded backup. The response follows once the backup is durable.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -75,8 +66,11 @@ impl Condition {
 
 #[derive(Debug, Default)]
 pub(crate) struct Replacement {
-    /// The uploader, its pieces so far, and when they are dropped. A node keeps only one upload.
-    upload: Option<(NodeId, Vec<u8>, Duration)>,
+    pub(super) upload: Option<OpenUpload>,
+    /// The bytes of a backup that were verified while the directory was being opened.
+    pub(in crate::server) checked: Arc<AtomicU64>,
+    /// During a recovery, the founders of the store that this node has left.
+    lost: Option<BTreeSet<DiskId>>,
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<BTreeSet<DiskId>>,
     /// Whether the directory holds an uploaded backup.
@@ -86,6 +80,16 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
+    /// Returns whether this node, which has no replica, must stay out of the store with these founders.
+    ///
+    /// The other nodes of an abandoned store are about to be replaced too. During a recovery, this node may
+    /// have the only copy of the data, which must not yield to an empty store that has started meanwhile.
+    fn avoids(&self, founders: &BTreeSet<DiskId>) -> bool {
+        let is_restored = founders.first().is_some_and(|founder| *founder <= MAX_DISK_ID);
+        let is_unrelated = !is_restored && self.lost.as_ref().is_some_and(|lost| lost != founders);
+        self.abandoned.contains(founders) || self.has_received && is_unrelated
+    }
+
     /// Returns whether this node has given up a store that still had a quorum.
     pub(in crate::server) fn has_abandoned_store(&self) -> bool {
         self.abandoned.iter().any(|founders| !founders.is_empty())
@@ -93,29 +97,9 @@ impl Replacement {
 }
 
 impl Server {
-    pub(crate) fn on_upload(&mut self, Upload { offset, bytes }: Upload, cx: &Cx) -> devts::Result {
-        let mut file = if offset == 0 { Vec::new() } else { self.take_upload(cx)? };
-        if file.len() != offset {
-            return Err(Error::msg("a piece of the backup is missing; retry"));
-        }
-        if offset + bytes.len() > self.machine_type.max_bytes.saturating_mul(2).saturating_add(UPLOAD_MARGIN)
-        {
-            return Err(Error::msg("the backup is far larger than the `MAX_BYTES` of this store"));
-        }
-        file.extend_from_slice(&bytes);
-        self.replacement.upload = Some((cx.from(), file, cx.now() + IDLE_TIMEOUT));
-        Ok(())
-    }
-
-    fn take_upload(&mut self, cx: &Cx) -> devts::Result<Vec<u8>> {
-        let upload = self.replacement.upload.take_if(|(from, ..)| *from == cx.from());
-        let aborted = || Error::msg("upload aborted: the node restarted or received another one; retry");
-        upload.map(|(_, file, _)| file).ok_or_else(aborted)
-    }
-
     pub(crate) fn on_replace(&mut self, replace: Replace, reply: Reply<()>, cx: &mut Cx) {
-        let file = match self.take_upload(cx) {
-            Ok(file) => Bytes::from(file),
+        let file = match self.take_upload(None, cx) {
+            Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
         let machine_type = self.machine_type;
@@ -124,20 +108,28 @@ impl Server {
             let survey = server.survey(cx);
             match checked {
                 Err(why) => reply.fail(Error::msg(format!("cannot restore this backup: {why}"))),
-                Ok(_) if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) => {
+                Ok(file) if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) => {
+                    discard(cx, file);
                     reply.fail(Error::msg("the store has changed in the meantime; check it, and retry"));
                 }
                 Ok(file) => {
                     server.replacement.abandoned = replace.abandoned;
+                    server.replacement.lost =
+                        matches!(replace.condition, Condition::EndsAt(_)).then_some(survey.founders);
                     server.replace_with(file, reply, cx);
                 }
             }
         });
     }
 
-    fn replace_with(&mut self, file: Bytes, reply: Reply<()>, cx: &mut Cx) {
+    fn replace_with(&mut self, file: IncomingBackup, reply: Reply<()>, cx: &mut Cx) {
         let Some(journal) = self.journal.get().cloned() else { return };
-        let text = "replacing this node's replica with a backup. Its files are kept as `replaced-*`";
+        let text = match self.machine_type.is_on_disk() {
+            true => {
+                "replacing this node's replica with a backup. The files of its state machine will be overwritten"
+            }
+            false => "replacing this node's replica with a backup. Its files are kept as `replaced-*`",
+        };
         log_line(cx, Level::Warn, LOG_TARGET, text);
         self.close(cx);
         self.replacement.is_in_progress = true;
@@ -145,9 +137,9 @@ impl Server {
         let held = self.ownerships.iter().filter(|ownership| !ownership.has_ended());
         held.for_each(|ownership| ownership.give_up());
         self.machine.callers().tick(Position::default(), Duration::MAX);
-        let disk = self.disk.clone();
+        self.replacement.checked = Arc::default();
         let stored = unblock_disk(cx, move || {
-            backup::store_received(&*disk, &file)?;
+            file.keep()?;
             lock(&journal).set_aside()
         });
         cx.then(stored, |server, cx, stored| {
@@ -161,8 +153,8 @@ impl Server {
 
     /// Handles a peer's `Hello` on a node that may be in the middle of a replacement.
     pub(crate) fn receive_hello(&mut self, mut hello: Hello, cx: &mut Cx) {
-        if self.replica.is_none() && self.replacement.abandoned.contains(&hello.founders) {
-            hello.serving_index = None; // the other nodes of that store are about to be replaced too
+        if self.replica.is_none() && self.replacement.avoids(&hello.founders) {
+            hello.serving_index = None;
         }
         if self.replacement.has_received && self.backup.is_some() && hello.serving_index.is_some() {
             // Every replaced node has the backup, and only the founder uses it. That needs no warning,
@@ -176,9 +168,7 @@ impl Server {
     /// Drops an upload that was not completed, and an uploaded backup once the node has its data from a
     /// store.
     pub(in crate::server) fn review_replacement(&mut self, cx: &Cx) {
-        if let Some(upload) = self.replacement.upload.take_if(|(.., expires_at)| cx.now() >= *expires_at) {
-            discard(cx, upload);
-        }
+        self.expire_upload(cx);
         // The journal is idle once the snapshot that made this node current is durable.
         let is_idle = matches!(self.journal, JournalState::Idle(_));
         let is_current = || self.is_serving() && self.replica.as_ref().is_some_and(Replica::is_current);
@@ -193,9 +183,12 @@ impl Server {
 }
 
 /// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, file: &Bytes) -> Result<(), String> {
-    let archive = Archive::decode(file).ok_or_else(|| backup::DAMAGED.to_owned());
-    let data = archive.and_then(|archive| backup::select(&archive, machine_type.kind));
-    let mut data = data.map_err(|why| format!("the file {why}"))?;
-    DecodedMachine::of(machine_type, &mut data.map.machine).map(drop)
+fn check(machine_type: MachineType, file: &IncomingBackup) -> Result<(), String> {
+    let archive = file.finish().map_err(|error| error.to_string())?;
+    let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
+    DecodedMachine::of(machine_type, &mut data.map.machine)?;
+    if machine_type.is_on_disk() && data.image.is_none() {
+        return Err(format!("the file has no data of the `DiskMachine` `{}`", machine_type.name));
+    }
+    Ok(())
 }

@@ -1,16 +1,15 @@
-//! What a node's disk holds, and a backup of it that needs no quorum.
+//! What a node's disk holds.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
 use crate::raft::timer::ELECTION;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::backup;
 use crate::storage::record::{DiskId, Position};
 use devts::Event;
-use devts::toolkit::unblock_disk;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 /// Queries what a node's disk holds.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -37,14 +36,20 @@ pub struct Survey {
     pub is_abstaining: bool,
     /// Whether the node is the leader and a quorum follows it.
     pub leads: bool,
+    /// Whether the files of a disk machine are missing or behind, so that the node cannot be backed up.
+    pub is_missing_machine_files: bool,
+    /// A number of bytes that changes while the node checks, receives or installs a state.
+    pub progress: Option<u64>,
 }
 
 impl Server {
     pub(crate) fn survey(&self, cx: &Cx) -> Survey {
+        let checked = self.replacement.checked.load(Ordering::Relaxed);
         let survey = Survey {
             disk: self.journal.get().map(|_| self.me),
             expected: cx.expected(),
             backup: self.backup_index.filter(|_| !self.has_entries()),
+            progress: self.replacement.is_in_progress.then_some(checked).or_else(|| self.transfer_progress()),
             ..Survey::default()
         };
         let Some(replica) = &self.replica else { return survey };
@@ -57,25 +62,13 @@ impl Server {
             sees_quorum: self.sees_quorum(),
             is_abstaining: self.is_abstaining(),
             leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
+            is_missing_machine_files: !self.has_machine_files(),
             ..survey
         }
     }
 
     /// Returns whether the replica has received anything. One that has just joined a store has not.
-    fn has_entries(&self) -> bool {
+    pub(super) fn has_entries(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.last().index > 0)
-    }
-
-    /// Encodes a backup of the local replica, or else reads the backup that this node is waiting to restore.
-    pub(crate) fn stale_backup(&self, cx: &Cx) -> impl Future<Output = Option<Vec<u8>>> + Send + use<> {
-        let replica = self.replica.as_ref().filter(|_| self.has_entries());
-        let state = replica.map(|replica| (replica.last().index, replica.map_with_whole_log()));
-        let disk = self.disk.clone();
-        let kind = self.machine_type.kind;
-        unblock_disk(cx, move || {
-            let from_file = || backup::find(&*disk)?.read(kind).map(|data| (data.index, data.map));
-            let (index, map) = state.or_else(from_file)?;
-            Some(backup::write(index, &map))
-        })
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of stores with a disk machine, and the instances that they run.
 
+mod backups;
 mod basics;
 pub(crate) mod ledger;
 

@@ -1,0 +1,92 @@
+//! Uploads the backup of one store to several nodes at once, from a file or straight from a surviving node.
+
+use super::client::Backups;
+use super::error::BackupError;
+use super::progress::Progress;
+use super::survey::SurveyedNode;
+use bytes::Bytes;
+use devts::NodeId;
+use devts::toolkit::unblock_disk;
+use devts_store::internal::{Download, Section, StoreFile, Upload};
+use futures_util::future::try_join_all;
+
+/// Where the data of a new store comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    Section(&'a Section),
+    /// The replica of this node, or the backup that it holds.
+    Node(NodeId),
+}
+
+enum Reader {
+    File(StoreFile),
+    Node(Download),
+}
+
+impl Backups {
+    /// Returns the length of the file once all `nodes` have it on their disks. Nothing is replaced yet.
+    pub(super) async fn upload(
+        &self,
+        kind: &str,
+        source: Source<'_>,
+        nodes: &[&SurveyedNode],
+    ) -> Result<u64, BackupError> {
+        let mut progress = Progress::start(self, format!("uploading {kind}"));
+        let mut reader = match source {
+            Source::Section(section) => {
+                let section = section.clone();
+                Reader::File(self.with_file(move || section.to_file()).await?)
+            }
+            Source::Node(node) => Reader::Node(self.download(node, true)),
+        };
+        let mut len = 0;
+        loop {
+            let ((bytes, is_last), total) = match reader {
+                Reader::File(mut file) => {
+                    let total = file.estimated_len();
+                    let read;
+                    (read, reader) =
+                        unblock_disk(&self.cluster, move || (file.next_piece(), Reader::File(file))).await;
+                    (read.map_err(|error| BackupError::file(&error))?, total)
+                }
+                Reader::Node(ref mut download) => (
+                    download.next_piece().await.map_err(BackupError::request(kind))?,
+                    download.estimated_len(),
+                ),
+            };
+            if !bytes.is_empty() {
+                self.send_piece(kind, nodes, len, &bytes).await?;
+                len += bytes.len() as u64;
+            }
+            if is_last {
+                return self.confirm_upload(kind, nodes, len).await.map(|()| len);
+            }
+            progress.report(len, total);
+        }
+    }
+
+    /// Checks that the nodes have the complete file, and keeps it from expiring there.
+    pub(super) async fn confirm_upload(
+        &self,
+        kind: &str,
+        nodes: &[&SurveyedNode],
+        len: u64,
+    ) -> Result<(), BackupError> {
+        self.send_piece(kind, nodes, len, &Bytes::new()).await
+    }
+
+    async fn send_piece(
+        &self,
+        kind: &str,
+        nodes: &[&SurveyedNode],
+        offset: u64,
+        bytes: &Bytes,
+    ) -> Result<(), BackupError> {
+        let mut requests = Vec::new();
+        for node in nodes {
+            let upload = Upload { offset, bytes: bytes.clone() };
+            requests.push(self.cluster.request(node.member.id, upload).timeout(self.timeout));
+        }
+        try_join_all(requests).await.map(drop).map_err(BackupError::request(kind))
+    }
+}

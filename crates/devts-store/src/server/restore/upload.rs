@@ -1,0 +1,105 @@
+//! Receives a backup from another node into a temporary file.
+
+#![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
+
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::backup::IDLE_TIMEOUT;
+use crate::storage::discard::discard;
+use crate::storage::incoming::IncomingBackup;
+use bytes::Bytes;
+use devts::handlers::Reply;
+use devts::toolkit::unblock_disk;
+use devts::{Error, Event, NodeId};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Duration;
+
+/// An upload may exceed twice the limit of the state machine by this much, which covers the map.
+const UPLOAD_MARGIN: usize = 64 << 20;
+
+/// A piece of a backup file. The sender awaits each response before it sends its next request.
+///
+/// The piece at offset 0 starts a new upload. Empty pieces may follow the last one: they fail unless the file
+/// is complete and durable, and keep the upload from expiring.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.upload", codec = "cbor", reply = (), background)]
+pub struct Upload {
+    pub offset: u64,
+    pub bytes: Bytes,
+}
+
+/// An upload in progress. A node keeps only the latest one.
+#[derive(Debug)]
+pub(super) struct OpenUpload {
+    id: u64,
+    from: NodeId,
+    len: u64,
+    /// The file and the time at which it expires. `None` while a piece is being written.
+    idle: Option<(IncomingBackup, Duration)>,
+}
+
+impl Server {
+    pub(crate) fn on_upload(&mut self, Upload { offset, bytes }: Upload, reply: Reply<()>, cx: &mut Cx) {
+        let len = offset.saturating_add(bytes.len() as u64);
+        let limit = self.machine_type.max_bytes.saturating_mul(2).saturating_add(UPLOAD_MARGIN);
+        if len > limit as u64 && !self.machine_type.is_on_disk() {
+            return reply.fail(Error::msg("the backup is far larger than the `MAX_BYTES` of this store"));
+        }
+        let file = match (offset > 0).then(|| self.take_upload(Some(offset), cx)).transpose() {
+            Ok(file) => file,
+            Err(error) => return reply.fail(error),
+        };
+        let id = cx.random();
+        if let Some(old) =
+            self.replacement.upload.replace(OpenUpload { id, from: cx.from(), len, idle: None })
+        {
+            discard(cx, old);
+        }
+        let disk = self.disk.clone();
+        let written = unblock_disk(cx, move || {
+            let mut file = file.map_or_else(|| IncomingBackup::create(disk, id), Ok)?;
+            match bytes.is_empty() {
+                true => _ = file.finish()?,
+                false => file.append(&bytes)?,
+            }
+            Ok(file)
+        });
+        cx.then(written, move |server, cx, written| server.on_piece_written(id, written, reply, cx));
+    }
+
+    fn on_piece_written(&mut self, id: u64, written: io::Result<IncomingBackup>, reply: Reply<()>, cx: &Cx) {
+        match (written, self.replacement.upload.take_if(|upload| upload.id == id)) {
+            (Ok(file), Some(upload)) => {
+                let idle = Some((file, cx.now() + IDLE_TIMEOUT));
+                self.replacement.upload = Some(OpenUpload { idle, ..upload });
+                reply.send(());
+            }
+            (Ok(file), None) => {
+                discard(cx, file);
+                reply.fail(aborted());
+            }
+            (Err(error), _) => reply.fail(Error::msg(format!("cannot store the backup: {error}"))),
+        }
+    }
+
+    /// Takes the file that the sender has uploaded. If `len` is given, the file must have that length.
+    pub(super) fn take_upload(&mut self, len: Option<u64>, cx: &Cx) -> devts::Result<IncomingBackup> {
+        let fits =
+            |upload: &mut OpenUpload| upload.from == cx.from() && len.is_none_or(|len| len == upload.len);
+        let idle = self.replacement.upload.take_if(fits).and_then(|upload| upload.idle);
+        idle.map(|(file, _)| file).ok_or_else(aborted)
+    }
+
+    pub(super) fn expire_upload(&mut self, cx: &Cx) {
+        let has_expired =
+            |upload: &mut OpenUpload| upload.idle.as_ref().is_some_and(|(_, at)| cx.now() >= *at);
+        if let Some(upload) = self.replacement.upload.take_if(has_expired) {
+            discard(cx, upload);
+        }
+    }
+}
+
+fn aborted() -> Error {
+    Error::msg("upload aborted: it stalled, or the node restarted or received another one; retry")
+}

@@ -1,0 +1,328 @@
+//! Backups, restores and recoveries of a disk machine.
+
+use super::{Instance, directory, ledger};
+use crate::hosts::{SECOND, with_hosts};
+use bytes::Bytes;
+use devts::Result;
+use devts::sim::{Fault, Machine, Shared, World};
+use devts_nodes::backup::{Backup, BackupError, Backups};
+use devts_store::internal::{Download, Upload};
+use devts_store::{RemoteStore, Store};
+use futures_util::future::{join, try_join_all};
+use std::time::Duration;
+
+/// Four entries of this size make a backup of two pieces.
+const LARGE: usize = 300_000;
+
+fn backups(node: &Instance) -> Backups {
+    Backups::new(node.store.node())
+}
+
+fn remote(node: &Instance) -> RemoteStore {
+    RemoteStore::new(node.store.node(), node.store.node().id())
+}
+
+/// Starts a store on three hosts, and writes a key and `count` entries.
+async fn filled(hosts: &[Machine], count: u8, len: usize) -> Result<(Vec<Instance>, Vec<Bytes>)> {
+    let nodes = Instance::start_all(&hosts[..3]).await?;
+    nodes[0].store.put("key", "value").await?;
+    let entries = Vec::from_iter((0..count).map(|number| Bytes::from(vec![number; len])));
+    for entry in &entries {
+        nodes[0].store.apply(entry.clone()).await?;
+    }
+    Ok((nodes, entries))
+}
+
+async fn assert_all_have(nodes: &[Instance], entries: &[Bytes]) -> Result {
+    for node in nodes {
+        let found = node.read().await?;
+        assert!(found == entries, "found {} entries, expected {}", found.len(), entries.len());
+        assert_eq!(node.store.get("key").await?.unwrap().value, "value");
+    }
+    Ok(())
+}
+
+fn uploads(hosts: &[Machine]) -> usize {
+    hosts.iter().flat_map(|host| host.disk().list()).filter(|name| name.contains("backup.received")).count()
+}
+
+fn kill(world: &World, hosts: &[Machine]) -> Result {
+    Ok(hosts.iter().try_for_each(|host| world.apply(&Fault::Kill { node: host.id() }))?)
+}
+
+fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
+    let from = from.id().into();
+    let to = to.id().into();
+    let latency = Duration::from_millis(1);
+    Ok(world.apply(&Fault::Slow {
+        from,
+        to,
+        both: true,
+        latency,
+        jitter: Duration::ZERO,
+        rate: Some(rate),
+    })?)
+}
+
+/// Replaces the second and third instance by blank ones on the last two hosts.
+async fn lose_two_voters(world: &World, hosts: &[Machine], nodes: &mut Vec<Instance>) -> Result {
+    kill(world, &hosts[1..3])?;
+    world.sleep(3 * SECOND).await;
+    nodes.truncate(1);
+    nodes.extend(Instance::start_all(&hosts[3..]).await?);
+    Ok(())
+}
+
+async fn recover(backups: &Backups) -> Result {
+    for plan in backups.plan_recovery().await? {
+        backups.recover(&plan).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn backup_in_a_file_replaces_later_writes() {
+    with_hosts(1, async |world, hosts| {
+        let (nodes, entries) = filled(hosts, 4, LARGE).await?;
+        let client = backups(&nodes[1]);
+        let files = directory(&hosts[4], "operator");
+        let taken = client.take_into(files.open("monday")?).await?;
+        nodes[0].store.apply("later".into()).await?;
+        let backup = client.open(files.open("monday")?).await?;
+        assert_eq!(backup.parts(), taken.parts());
+        assert!(matches!(client.restore(&backup).await, Err(BackupError::NotEmpty { .. })));
+        client.replace(&backup).await?;
+        assert_all_have(&nodes, &entries).await?;
+        assert_eq!(nodes[2].store.apply("next".into()).await?, 5);
+
+        world.sleep(3 * SECOND).await;
+        assert_eq!(uploads(hosts), 0);
+        for disk in hosts[..3].iter().map(Machine::disk) {
+            let listed: u64 = disk.list().iter().map(|name| disk.open(name).unwrap().len().unwrap()).sum();
+            assert_eq!(disk.used(), listed, "a removed file is still open");
+        }
+        files.open("monday")?.write_at(LARGE as u64, b"damage")?;
+        assert_eq!(client.open(files.open("monday")?).await.unwrap_err(), BackupError::Damaged);
+        Ok(())
+    });
+}
+
+#[test]
+fn new_store_starts_from_the_backup_in_its_directory() {
+    with_hosts(2, async |world, hosts| {
+        let (nodes, entries) = filled(hosts, 3, 10).await?;
+        directory(&hosts[4], "store").open("backup")?.write_at(0, &remote(&nodes[2]).backup().await?)?;
+        kill(world, &hosts[..3])?;
+        let new = try_join_all(hosts[3..].iter().map(|host| Instance::start_expecting(host, 2))).await?;
+        assert_all_have(&new, &entries).await
+    });
+}
+
+#[test]
+fn stale_backup_has_the_commands_that_the_machine_has_not_applied() {
+    with_hosts(3, async |world, hosts| {
+        let (mut nodes, mut entries) = filled(hosts, 3, 10).await?;
+        nodes[0].before("apply", || Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into()));
+        entries.push("unapplied".into());
+        nodes[1].store.apply("unapplied".into()).await?;
+        world.sleep(SECOND).await;
+        lose_two_voters(world, hosts, &mut nodes).await?;
+        let client = backups(&nodes[1]);
+        let backup = client.take_stale_into(directory(&hosts[3], "operator").open("stale")?).await?;
+        nodes[0].before("apply", || Ok(()));
+        client.replace(&backup).await?;
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+#[test]
+fn survivor_without_its_files_is_no_source_for_a_recovery() {
+    with_hosts(4, async |world, hosts| {
+        let (_nodes, _) = filled(hosts, 8, 30_000).await?;
+        world.sleep(3 * SECOND).await;
+        kill(world, &hosts[..3])?;
+        let survivor = hosts[0].start();
+        directory(&survivor, "engine").remove(ledger::FILE)?;
+        let nodes = Instance::start_all(&[survivor, hosts[3].clone(), hosts[4].clone()]).await?;
+        let error = backups(&nodes[1]).plan_recovery().await.unwrap_err();
+        assert!(error.to_string().contains("missing or outdated"), "{error}");
+        Ok(())
+    });
+}
+
+/// The survivor has the only copy of the data, which a snapshot of the empty store would overwrite.
+#[test]
+fn recovery_replaces_an_empty_store_that_has_started_since_the_plan() {
+    with_hosts(10, async |world, hosts| {
+        let (mut nodes, entries) = filled(hosts, 3, 10).await?;
+        lose_two_voters(world, hosts, &mut nodes).await?;
+        let client = backups(&nodes[0]);
+        let plan = client.plan_recovery().await?.remove(0);
+        let third = world.machine("n6");
+        world.apply(&Fault::isolate(hosts[0].id(), 6))?;
+        world.sleep(30 * SECOND).await;
+        nodes.push(Instance::start(&third).await?);
+        assert!(nodes[3].read().await?.is_empty());
+        world.apply(&Fault::Heal)?;
+        world.sleep(30 * SECOND).await;
+        // The survivor hears from the empty store while the upload to this node is under way.
+        throttle(world, &hosts[0], &third, 2000)?;
+        client.recover(&plan).await?;
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+#[test]
+fn full_disk_or_unsuitable_file_is_refused_before_any_node_is_replaced() {
+    with_hosts(5, async |world, hosts| {
+        let (nodes, entries) = filled(hosts, 3, 10_000).await?;
+        let client = backups(&nodes[0]);
+        let file = || directory(&hosts[4], "operator").open("monday");
+        let backup = client.take_into(file()?).await?;
+        let refusal = async |backup| format!("{:?}", client.replace(backup).await.unwrap_err());
+        world.sleep(3 * SECOND).await;
+        for disk in hosts[..3].iter().map(Machine::disk) {
+            disk.set_full(true);
+            assert!(refusal(&backup).await.contains("cannot store the backup"));
+            disk.set_full(false);
+            world.sleep(31 * SECOND).await;
+            assert_eq!(uploads(hosts), 0);
+        }
+        file()?.write_at(15_000, b"damage after the check")?;
+        assert!(refusal(&backup).await.contains("not a complete backup"));
+
+        let plain = devts::join((), Store::on(directory(&hosts[3], "plain"))).runtime(hosts[3].clone());
+        let plain = plain.expect(1).await?;
+        let without_machine = Backup::from_bytes(RemoteStore::new(&plain, plain.id()).backup().await?)?;
+        assert!(refusal(&without_machine).await.contains("no data of the `DiskMachine`"));
+        assert!(!hosts.iter().flat_map(|host| host.disk().list()).any(|name| name.contains("replaced-")));
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+#[test]
+fn upload_that_a_crash_has_interrupted_is_removed_at_the_next_start() {
+    with_hosts(6, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?.store.node().clone();
+        node.request(node.id(), Upload { offset: 0, bytes: "devts".into() }).await?;
+        kill(world, &hosts[..1])?;
+        assert_eq!(uploads(hosts), 1);
+        Instance::start_expecting(&hosts[0].start(), 1).await?;
+        assert_eq!(uploads(hosts), 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn stalled_download_releases_its_snapshot() {
+    with_hosts(7, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        for _ in 0..6 {
+            node.store.apply(vec![0; LARGE].into()).await?;
+        }
+        // A snapshot shares the entries that it has not yielded yet. Nothing else shares this one.
+        node.entries.with(|entries| entries[5] = vec![0; LARGE].into());
+        let is_pinned = || node.entries.with(|entries| !entries[5].is_unique());
+        let mut downloads = [(); 5].map(|()| Download::new(remote(&node), false));
+        for download in &mut downloads {
+            download.next_piece().await?;
+        }
+        assert!(downloads[0].next_piece().await.is_err(), "the fifth download aborts the first");
+        world.sleep(25 * SECOND).await;
+        while let (_, false) = downloads[1].next_piece().await? {}
+        assert!(is_pinned());
+        world.sleep(10 * SECOND).await;
+        assert!(!is_pinned());
+        assert!(downloads[2].next_piece().await.unwrap_err().to_string().contains("backup aborted"));
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_outlasts_a_preparation_that_is_longer_than_its_timeout() {
+    with_hosts(8, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        node.store.apply("tea".into()).await?;
+        let engine = directory(&hosts[0], "engine");
+        node.before("snapshot", move || Ok(engine.open("copy")?.write_at(0, &vec![0; 4_000_000])?));
+        hosts[0].disk().set_speed(Some(100_000));
+        let started = world.now();
+        backups(&node).take().await?;
+        assert!(world.now() - started >= 40 * SECOND);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_recovery_reports_progress_and_does_not_time_out() {
+    with_hosts(9, async |world, hosts| {
+        let (mut nodes, entries) = filled(hosts, 14, LARGE).await?;
+        world.sleep(3 * SECOND).await;
+        lose_two_voters(world, hosts, &mut nodes).await?;
+        hosts[3..].iter().try_for_each(|host| throttle(world, &hosts[0], host, 40_000))?;
+        let lines = Shared::<Vec<String>>::default();
+        let reported = lines.clone();
+        let started = world.now();
+        recover(&backups(&nodes[0]).on_progress(move |line| reported.with(|lines| lines.push(line.into()))))
+            .await?;
+        assert!(world.now() - started > 90 * SECOND);
+        assert!(
+            lines.get().iter().any(|line| line.starts_with("installing raft-store/ledger: 3.")),
+            "{lines:?}"
+        );
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+/// Cuts the power of a host after a time that grows with `step`, and restarts its instance. The steps on the
+/// disk follow each other closely, and the election takes much longer.
+async fn lose_power(world: &World, host: &Machine, step: u32) -> Result<Instance> {
+    world.sleep(Duration::from_micros(500).mul_f64(1.3_f64.powf(step.into()))).await;
+    world.apply(&Fault::PowerOff { node: host.id() })?;
+    world.sleep(SECOND).await;
+    Instance::start(&host.start()).await
+}
+
+#[test]
+#[ignore = "slow"]
+fn recovery_can_be_repeated_after_a_power_loss_at_any_step() {
+    for step in 0..32 {
+        with_hosts(step.into(), async |world, hosts| {
+            let (mut nodes, entries) = filled(hosts, 3, 1000).await?;
+            lose_two_voters(world, hosts, &mut nodes).await?;
+            let client = backups(&nodes[1]);
+            let plan = client.plan_recovery().await?.remove(0);
+            hosts[0].disk().set_speed(Some(10_000_000));
+            nodes[0] = join(client.recover(&plan), lose_power(world, &hosts[0], step)).await.1?;
+            world.sleep(3 * SECOND).await;
+            recover(&client).await?;
+            assert_all_have(&nodes, &entries).await
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn restore_can_be_repeated_after_a_power_loss_at_any_step() {
+    let mut interrupted = 0;
+    for step in 0..32 {
+        with_hosts(step.into(), async |world, hosts| {
+            let (mut nodes, entries) = filled(hosts, 3, 1000).await?;
+            let victim = 1 + step as usize % 2;
+            let client = backups(&nodes[0]).prefer(nodes[1].store.node().address());
+            let backup = client.take().await?;
+            nodes[0].store.apply("later".into()).await?;
+            let (replaced, restarted) =
+                join(client.replace(&backup), lose_power(world, &hosts[victim], step)).await;
+            nodes[victim] = restarted?;
+            world.sleep(3 * SECOND).await;
+            if replaced.is_err() {
+                interrupted += 1;
+                client.replace(&backup).await?;
+            }
+            assert_all_have(&nodes, &entries).await
+        });
+    }
+    assert!((3..32).contains(&interrupted), "too little coverage: {interrupted} runs were interrupted");
+}
