@@ -70,7 +70,7 @@ impl Server {
             self.worker.next_response = cx.now() + HEARTBEAT / 2;
             entries.clear();
             let text = "times that a follower has refused entries because its disk machine was behind";
-            cx.increment_counter("devts_store_machine_throttled_total", text, 1);
+            cx.increment_counter("devts_disk_machine_throttled_total", text, 1);
         }
         Some(packet)
     }

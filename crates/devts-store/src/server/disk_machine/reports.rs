@@ -69,12 +69,12 @@ impl Server {
     pub(in crate::server) fn publish_disk_machine_gauges(&self, cx: &Cx) {
         let worker = &self.worker;
         let text = "index of the last command that the disk machine has applied";
-        cx.set_gauge("devts_store_machine_applied", text, worker.files.applied.index);
+        cx.set_gauge("devts_disk_machine_applied", text, worker.files.applied.index);
         let text = "size of the committed commands that wait for the disk machine";
-        cx.set_gauge("devts_store_machine_backlog_bytes", text, worker.backlog.bytes() as u64);
+        cx.set_gauge("devts_disk_machine_backlog_bytes", text, worker.backlog.bytes() as u64);
         let text = "how long the oldest committed command has been waiting for the disk machine";
-        cx.set_gauge("devts_store_machine_lag_seconds", text, worker.backlog.lag(cx.now()).as_secs());
+        cx.set_gauge("devts_disk_machine_lag_seconds", text, worker.backlog.lag(cx.now()).as_secs());
         let text = "bytes received plus bytes installed of the snapshot in progress";
-        cx.set_gauge("devts_store_machine_transfer_bytes", text, self.transfer_progress().unwrap_or(0));
+        cx.set_gauge("devts_disk_machine_transfer_bytes", text, self.transfer_progress().unwrap_or(0));
     }
 }

@@ -2,12 +2,17 @@
 
 mod backups;
 mod basics;
+mod failures;
+mod files;
 pub(crate) mod ledger;
+mod slowness;
+mod transfers;
 
+use crate::hosts::SECOND;
 use bytes::Bytes;
-use devts::Result;
 use devts::rt::{Disk, Runtime};
-use devts::sim::{self, Shared};
+use devts::sim::{self, Fault, Shared, World};
+use devts::{Process, Result};
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use ledger::{Hook, Ledger};
@@ -15,6 +20,7 @@ use std::sync::Arc;
 
 pub(crate) struct Instance {
     pub(crate) store: StoreHandle<OnDisk<Ledger>>,
+    pub(crate) process: Process,
     entries: Shared<Vec<Bytes>>,
     hook: Shared<Option<Hook>>,
 }
@@ -30,8 +36,10 @@ impl Instance {
         let entries = ledger.entries.clone();
         let hook = ledger.hook.clone();
         let store = Store::on(directory(host, "store")).disk_machine(ledger);
-        let node = devts::join("n1:4000,n2:4000,n3:4000,n4:4000,n5:4000", store).expect(voters).bind(4000);
-        Ok(Instance { store: node.runtime(host.clone()).await?.into(), entries, hook })
+        let process = Process::new().runtime(host.clone()).bind(4000).expect(voters);
+        let process =
+            if voters == 1 { process } else { process.seeds("n1:4000,n2:4000,n3:4000,n4:4000,n5:4000") };
+        Ok(Instance { store: process.join(store).await?.into(), process, entries, hook })
     }
 
     pub(crate) async fn start_all(hosts: &[sim::Machine]) -> Result<Vec<Instance>> {
@@ -44,6 +52,30 @@ impl Instance {
         Ok(self.entries.with(|entries| entries.clone()))
     }
 
+    /// Appends this many entries of 100 kB.
+    pub(crate) async fn fill(&self, count: u8) -> Result {
+        for number in 0..count {
+            self.store.apply(vec![number; 100_000].into()).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn gauge(&self, name: &str) -> u64 {
+        let gauges = self.store.node().stats().await.unwrap().gauges;
+        gauges.iter().find(|gauge| gauge.name == name).map_or(0, |gauge| gauge.value)
+    }
+
+    /// Waits until the node stops with an error that contains `text`.
+    pub(crate) async fn assert_fails_with(&self, text: &str) {
+        let error = self.store.node().stopped().await.unwrap_err().to_string();
+        assert!(error.contains(text), "{error}");
+    }
+
+    pub(crate) fn assert_cannot_serve(&self, text: &str) {
+        let reason = self.process.can_serve().unwrap_err().to_string();
+        assert!(reason.contains(text), "{reason}");
+    }
+
     /// Runs `hook` whenever the machine enters this method, instead of any earlier hook.
     pub(crate) fn before(&self, method: &'static str, hook: impl Fn() -> Result + Send + Sync + 'static) {
         let hook: Hook = Arc::new(move |entered| if entered == method { hook() } else { Ok(()) });
@@ -53,4 +85,28 @@ impl Instance {
 
 pub(crate) fn directory(host: &sim::Machine, name: &str) -> Arc<dyn Disk> {
     Runtime::disk(host, name.as_ref()).unwrap()
+}
+
+pub(crate) fn wipe(host: &sim::Machine, name: &str) {
+    let disk = directory(host, name);
+    disk.list().unwrap().iter().for_each(|file| disk.remove(file).unwrap());
+    disk.sync().unwrap();
+}
+
+/// Cuts the power of a host, and boots it without starting a node.
+pub(crate) fn power_cycle(world: &World, host: &sim::Machine) -> sim::Machine {
+    world.apply(&Fault::power_off(host.id())).unwrap();
+    host.start()
+}
+
+/// Waits for a leader, and returns its index.
+pub(crate) async fn leader(world: &World, nodes: &[Instance]) -> usize {
+    loop {
+        world.sleep(SECOND).await;
+        for (index, node) in nodes.iter().enumerate() {
+            if node.gauge("devts_store_leads").await == 1 {
+                return index;
+            }
+        }
+    }
 }

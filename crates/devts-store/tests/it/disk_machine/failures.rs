@@ -1,0 +1,62 @@
+//! Errors and panics of a disk machine.
+
+use super::{Instance, leader, power_cycle};
+use crate::hosts::{SECOND, with_hosts};
+use crate::logs;
+use devts::{Error, Result};
+use devts_store::StoreError;
+use std::io::{self, ErrorKind};
+
+#[test]
+fn failure_of_a_disk_machine_stops_only_its_node() {
+    let error: fn() -> Result = || Err(Error::msg("bad sector"));
+    for (method, hook) in [("apply", error), ("sync", error), ("apply", || panic!("bad sector"))] {
+        with_hosts(1, async |world, hosts| {
+            let nodes = Instance::start_all(&hosts[..3]).await?;
+            let broken = leader(world, &nodes).await;
+            let other = &nodes[(broken + 1) % 3];
+            nodes[broken].before(method, hook);
+            other.fill(1).await?;
+            nodes[broken].assert_fails_with("bad sector").await;
+            other.fill(1).await?;
+            let restarted = Instance::start(&power_cycle(world, &hosts[broken])).await?;
+            assert_eq!(restarted.read().await?.len(), 2);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn machine_with_a_full_disk_waits_for_free_space() {
+    with_hosts(2, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].read().await?;
+        nodes[0].before("apply", || Err(io::Error::from(ErrorKind::StorageFull).into()));
+        nodes[1].fill(2).await?;
+        assert_eq!(nodes[0].read().await, Err(StoreError::StorageFull));
+        assert_eq!(nodes[0].store.apply("tea".into()).await, Err(StoreError::StorageFull));
+        nodes[0].assert_cannot_serve("is full");
+        nodes[0].before("apply", || Ok(()));
+        world.sleep(2 * SECOND).await;
+        assert_eq!(nodes[0].store.apply("tea".into()).await?, 3);
+        Ok(nodes[0].process.ready()?)
+    });
+}
+
+#[test]
+fn failing_snapshot_is_logged_and_retried_and_stops_no_node() {
+    with_hosts(3, async |world, hosts| {
+        logs::capture();
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].fill(1).await?;
+        world.sleep(SECOND).await;
+        nodes.iter().for_each(|node| node.before("snapshot", || Err(Error::msg("too many readers"))));
+        let new = Instance::start(&hosts[3]).await?;
+        world.sleep(10 * SECOND).await;
+        assert!(logs::count("`snapshot` has failed: too many readers") > 0);
+        assert!(new.process.can_serve().is_err());
+        nodes.iter().for_each(|node| node.before("snapshot", || Ok(())));
+        assert_eq!(new.read().await?.len(), 1);
+        Ok(())
+    });
+}

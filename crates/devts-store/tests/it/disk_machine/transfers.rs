@@ -1,0 +1,94 @@
+//! Snapshots of a disk machine that are slow or interrupted.
+
+use super::{Instance, directory, leader, power_cycle};
+use crate::hosts::{SECOND, with_hosts};
+use crate::logs;
+use devts::sim::{self, Fault, World};
+use devts::{Error, Result};
+use std::time::Duration;
+
+/// Starts three nodes with 2 MB, and a fourth that needs 50 s to receive them.
+async fn join_slowly(world: &World, hosts: &[sim::Machine]) -> Result<(Vec<Instance>, Instance)> {
+    let nodes = Instance::start_all(&hosts[..3]).await?;
+    nodes[0].fill(20).await?;
+    world.sleep(2 * SECOND).await;
+    logs::capture();
+    for host in &hosts[..3] {
+        let from = host.id().into();
+        let to = hosts[3].id().into();
+        let latency = Duration::from_millis(1);
+        world.apply(&Fault::Slow {
+            from,
+            to,
+            both: false,
+            latency,
+            jitter: Duration::ZERO,
+            rate: Some(40_000),
+        })?;
+    }
+    Ok((nodes, Instance::start(&hosts[3]).await?))
+}
+
+fn has_spooled_files(host: &sim::Machine) -> bool {
+    directory(host, "store").list().unwrap().iter().any(|name| name.starts_with("snapshot-"))
+}
+
+#[test]
+fn long_transfer_shows_its_progress_and_does_not_time_out() {
+    with_hosts(1, async |world, hosts| {
+        let (_nodes, new) = join_slowly(world, hosts).await?;
+        world.sleep(40 * SECOND).await;
+        new.assert_cannot_serve("receiving a snapshot");
+        world.sleep(20 * SECOND).await;
+        assert_eq!(new.read().await?.len(), 20);
+        assert_eq!(logs::count("sending the state"), 1);
+        assert!(logs::count("of about") >= 5);
+        assert!(!has_spooled_files(&hosts[3]));
+        Ok(new.process.ready()?)
+    });
+}
+
+#[test]
+fn next_leader_repeats_a_transfer_whose_sender_has_died() {
+    with_hosts(2, async |world, hosts| {
+        let (nodes, new) = join_slowly(world, hosts).await?;
+        world.sleep(20 * SECOND).await;
+        assert!(has_spooled_files(&hosts[3]));
+        power_cycle(world, &hosts[leader(world, &nodes).await]);
+        world.apply(&Fault::Heal)?;
+        world.sleep(40 * SECOND).await;
+        assert_eq!(new.read().await?.len(), 20);
+        Ok(())
+    });
+}
+
+#[test]
+fn transfer_to_a_full_disk_frees_its_files_and_is_repeated() {
+    with_hosts(3, async |world, hosts| {
+        hosts[3].disk().set_capacity(Some(500_000));
+        let (_nodes, new) = join_slowly(world, hosts).await?;
+        while logs::count("cannot write it to the store's directory") == 0 {
+            world.sleep(SECOND).await;
+        }
+        assert!(!has_spooled_files(&hosts[3]));
+        hosts[3].disk().set_capacity(None);
+        world.sleep(70 * SECOND).await;
+        assert_eq!(new.read().await?.len(), 20);
+        Ok(())
+    });
+}
+
+#[test]
+fn crash_between_install_and_the_journal_repeats_no_command() {
+    with_hosts(4, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].fill(3).await?;
+        let new = Instance::start(&hosts[3]).await?;
+        new.before("installed", || Err(Error::msg("crash")));
+        new.assert_fails_with("crash").await;
+        nodes[0].fill(1).await?;
+        let new = Instance::start(&power_cycle(world, &hosts[3])).await?;
+        assert_eq!(new.store.apply("tea".into()).await?, 5);
+        Ok(())
+    });
+}
