@@ -60,7 +60,8 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     ///
     /// # Errors
     ///
-    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
+    /// - [`StoreError::Invalid`] if a restore or a recovery replaces the store meanwhile.
+    /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
     ///
     /// # Cancel safety
     ///

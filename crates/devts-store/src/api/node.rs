@@ -17,6 +17,7 @@ use crate::schedule::abandoned_runs::AbandonedRuns;
 use crate::server::Server;
 use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::server::context::Cx;
+use crate::server::disk_machine::leadership::CampaignRequest;
 use crate::server::disk_machine::repair::SnapshotRequest;
 use crate::server::election::CONFIRMED;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
@@ -230,6 +231,11 @@ impl<M: Machine> devts::Node for Store<M> {
     fn snapshot_offer(&mut self, offer: SnapshotOffer, cx: &mut Context<Self>) -> Result {
         self.server().receive_snapshot(offer, cx.accept()?, cx);
         Ok(())
+    }
+
+    #[on]
+    fn campaign_request(&mut self, request: CampaignRequest, cx: &mut Context<Self>) {
+        self.server().on_campaign_request(request, cx);
     }
 
     #[on]

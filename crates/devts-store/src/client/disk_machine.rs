@@ -16,7 +16,7 @@ impl Client {
             };
             let applied = self.read_linearizable(wait_for_last_command).await?;
             match self.node.with_timeout(deadline.saturating_sub(self.node.now()), applied).await {
-                Ok(applied) => applied.map(drop).map_err(|_| StoreError::Stopped),
+                Ok(applied) => applied.unwrap_or(Err(StoreError::Stopped)).map(drop),
                 Err(_) => Err(self.node.with(|server, _| server.machine_timeout()).await?),
             }
         })
@@ -26,7 +26,7 @@ impl Client {
         Box::pin(async move {
             let applied =
                 self.node.with(move |server, _| server.wait_for_command(index.saturating_add(1))).await?;
-            applied.await.map_err(|_| StoreError::Stopped)
+            applied.await.unwrap_or(Err(StoreError::Stopped))
         })
     }
 }

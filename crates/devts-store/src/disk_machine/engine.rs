@@ -12,7 +12,7 @@ use crate::storage::record::DiskId;
 use bytes::Bytes;
 use devts::Error;
 use devts::codecs::Codec;
-use devts::rt::is_full;
+use devts::rt::{Lock, is_full};
 use std::io::{self, BufReader, Read};
 use std::sync::{Arc, OnceLock};
 
@@ -38,11 +38,14 @@ pub(crate) struct Files {
 pub(crate) struct Engine {
     machine: Box<dyn AnyDiskMachine>,
     files: Files,
+    /// Held until the machine is dropped, which a slow batch can delay beyond the end of the node. A successor
+    /// that read the position earlier would apply that batch again.
+    lock: Option<Lock>,
 }
 
 impl Engine {
     pub(crate) fn new(machine: Box<dyn AnyDiskMachine>) -> Engine {
-        Engine { machine, files: Files::default() }
+        Engine { machine, files: Files::default(), lock: None }
     }
 
     pub(crate) fn files(&self) -> Files {
@@ -50,7 +53,8 @@ impl Engine {
     }
 
     /// Reads the position. It does not count as synced, because the previous process may have been killed.
-    pub(crate) fn resume(&mut self) -> Outcome<()> {
+    pub(crate) fn resume(&mut self, lock: Lock) -> Outcome<()> {
+        self.lock = Some(lock);
         self.files.applied = self.stored_position()?;
         Ok(())
     }
@@ -73,6 +77,7 @@ impl Engine {
                 return Err(format!("a newer release of devts has written command {index}"));
             };
             position.index = index;
+            position.id = id;
             position.time = position.time.max(time);
             ids.push(id);
             batch.push((command, At::without_timers(index, position.time, id)));
@@ -105,20 +110,23 @@ impl Engine {
         Ok(Image::new(snapshot, self.files.applied))
     }
 
-    /// Makes the files durably contain at least this image, as a state of the store of `founder`.
+    /// Installs an image as a state of the store of `founder`. If `keeps_later_state` is set, files that are
+    /// ahead of the image are only synced.
     pub(crate) fn install(
         &mut self,
         image: impl Read + Send + 'static,
         founder: DiskId,
+        keeps_later_state: bool,
     ) -> Outcome<Result<(), Postponed>> {
         let (header, reader) = match ImageReader::open(BufReader::with_capacity(READ_BUFFER, image)) {
             Ok(opened) => opened,
             Err(error) => return Ok(Err(Postponed(error.to_string()))),
         };
-        if self.files.applied.covers(founder, header.index + 1) {
-            return self.sync().map(Ok); // the log has overtaken the image, and readers must not go back
+        if keeps_later_state && self.files.applied.covers(founder, header.index + 1) {
+            return self.sync().map(Ok);
         }
-        let position = FilePosition { founder: Some(founder), index: header.index, time: header.time };
+        let position =
+            FilePosition { founder: Some(founder), index: header.index, id: header.id, time: header.time };
         let (snapshot, end) = watched_snapshot(reader);
         match (self.machine.install(snapshot, &position.encode()), end.get()) {
             (Ok(()), Some(End::Complete)) => {
@@ -170,10 +178,8 @@ enum End {
 fn watched_snapshot(mut reader: ImageReader<impl Read + Send + 'static>) -> (Snapshot, Arc<OnceLock<End>>) {
     let end = Arc::new(OnceLock::new());
     let watched = end.clone();
-    let records = std::iter::from_fn(move || {
-        if end.get().is_some() {
-            return None;
-        }
+    // Reading ahead finds the end even if the machine counts its records instead of waiting for `None`.
+    let mut read_ahead = move || {
         let record = reader.next_record();
         match record {
             Ok(Some(_)) => {}
@@ -181,7 +187,9 @@ fn watched_snapshot(mut reader: ImageReader<impl Read + Send + 'static>) -> (Sna
             Err(_) => _ = end.set(End::Failed),
         }
         record.map_err(Error::from).transpose()
-    });
+    };
+    let records =
+        std::iter::successors(read_ahead(), move |last| if last.is_ok() { read_ahead() } else { None });
     (Snapshot::new(records), watched)
 }
 

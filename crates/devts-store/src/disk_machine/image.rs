@@ -23,8 +23,9 @@ const MAX_RECORD: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {
     format: u8,
-    /// The index and the time of the last command in the image.
+    /// The index, the id and the time of the last command in the image.
     pub(super) index: u64,
+    pub(super) id: u64,
     pub(super) time: Duration,
     pub(crate) estimated_len: Option<u64>,
 }
@@ -40,8 +41,8 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    pub(super) fn new(snapshot: Snapshot, FilePosition { index, time, .. }: FilePosition) -> Image {
-        let header = Header { format: FORMAT, index, time, estimated_len: snapshot.estimated_size };
+    pub(super) fn new(snapshot: Snapshot, FilePosition { index, id, time, .. }: FilePosition) -> Image {
+        let header = Header { format: FORMAT, index, id, time, estimated_len: snapshot.estimated_size };
         let mut image = Image { header, snapshot: Some(snapshot), frame: VecDeque::new(), checksum: 0 };
         image.add_frame(Some(&encode(&header)));
         image

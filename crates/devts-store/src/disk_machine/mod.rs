@@ -42,7 +42,8 @@ use std::fmt;
 /// refuse it in its [`Reply`](DiskMachine::Reply) instead.
 ///
 /// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a
-/// [full disk](devts::rt::is_full), the node keeps running and retries.
+/// [full disk](devts::rt::is_full), the node keeps running and retries. Convert your engine's own error for
+/// that, such as `SQLITE_FULL`, if the engine can continue after it.
 ///
 /// [`Machine`]: crate::Machine
 /// [`Store::disk_machine`]: crate::Store::disk_machine

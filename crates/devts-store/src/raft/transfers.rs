@@ -6,12 +6,17 @@ use std::time::Duration;
 
 /// The minimum delay between two snapshots to the same follower.
 const RETRY: Duration = Duration::from_secs(3);
+/// The longest time for which a follower declines snapshots after a failure, such as a full disk.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     /// When each follower may be sent its next snapshot.
     next: BTreeMap<DiskId, Duration>,
     is_receiving: bool,
+    /// When this node accepts the next snapshot, and how much later it will after another failure.
+    accepts_at: Duration,
+    backoff: Duration,
 }
 
 impl Transfers {
@@ -31,12 +36,19 @@ impl Transfers {
         self.is_receiving
     }
 
-    /// Returns false if another snapshot is already being received.
-    pub(crate) fn start_receiving(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_receiving, true)
+    /// Returns false if another snapshot is being received, or has failed too recently.
+    pub(crate) fn start_receiving(&mut self, now: Duration) -> bool {
+        now >= self.accepts_at && !std::mem::replace(&mut self.is_receiving, true)
     }
 
     pub(crate) fn finish_receiving(&mut self) {
         self.is_receiving = false;
+        self.backoff = Duration::ZERO;
+    }
+
+    pub(crate) fn fail_receiving(&mut self, now: Duration) {
+        self.is_receiving = false;
+        self.accepts_at = now + self.backoff;
+        self.backoff = (2 * self.backoff).clamp(RETRY, MAX_BACKOFF);
     }
 }

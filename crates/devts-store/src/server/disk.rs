@@ -98,6 +98,7 @@ impl Server {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.reconfiguration = Reconfiguration::default();
             self.watchers.reset();
+            self.worker.forget_history();
             self.machine.reset_observed_index();
         }
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));

@@ -74,8 +74,7 @@ impl Server {
         let leader = self.leader(cx.id());
         let sees_quorum = self.sees_quorum();
         let awaited_founder = self.awaited_founder();
-        let may_campaign = self.replica.as_ref().is_some_and(|replica| self.may_support(replica.last()))
-            && !self.awaits_repair(cx.now());
+        let may_campaign = self.replica.as_ref().is_some_and(|replica| self.may_support(replica.last()));
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
             return replica.on_timeout();
@@ -160,7 +159,6 @@ impl Server {
         let can_lead = |replica: &&Replica| {
             !self.journal.is_full()
                 && !may_hang
-                && !self.awaits_repair(now)
                 && self.sees_quorum()
                 && replica.voters().voters.contains(&self.me)
         };

@@ -4,7 +4,7 @@ use crate::storage::discard::discard;
 use bytes::Bytes;
 use devts::toolkit::unblock_disk;
 use devts::{Channel, Cluster};
-use std::io::Read;
+use std::io::{self, Read};
 use std::time::Duration;
 
 /// The size of a message.
@@ -12,6 +12,8 @@ const PIECE: usize = 64 << 10;
 /// The size of a read or a write on a blocking thread. It equals the default window of a channel, so the network
 /// is busy meanwhile.
 pub(super) const BLOCK: usize = 256 << 10;
+/// The time after which a partial block is sent, so that a slow source does not look like a stalled one.
+const FLUSH_AFTER: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) type Outbound = Channel<Bytes, ()>;
@@ -31,10 +33,9 @@ pub(super) async fn send_all(
     mut source: impl Read + Send + 'static,
 ) -> Result<(), Interruption> {
     loop {
+        let clock = node.clone();
         let read = unblock_disk(node, move || {
-            let mut block = Vec::with_capacity(BLOCK);
-            let len = source.by_ref().take(BLOCK as u64).read_to_end(&mut block)?;
-            std::io::Result::Ok((len > 0).then(|| (Bytes::from(block), source)))
+            read_block(&mut source, &clock).map(|block| (!block.is_empty()).then_some((block, source)))
         });
         let read = node
             .with_timeout(STALL_TIMEOUT, read)
@@ -49,6 +50,20 @@ pub(super) async fn send_all(
                 discard(node, source);
                 return Err(interruption);
             }
+        }
+    }
+}
+
+/// Returns no bytes at the end of the source.
+fn read_block(source: &mut impl Read, clock: &Cluster) -> io::Result<Bytes> {
+    let deadline = clock.now() + FLUSH_AFTER;
+    let mut block = vec![0; BLOCK];
+    let mut len = 0;
+    loop {
+        let count = source.read(&mut block[len..])?;
+        len += count;
+        if count == 0 || len == BLOCK || clock.now() >= deadline {
+            return Ok(Bytes::from(block).slice(..len));
         }
     }
 }

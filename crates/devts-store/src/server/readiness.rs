@@ -75,7 +75,10 @@ impl Server {
 
     /// Returns why calls to the store cannot succeed at the moment.
     fn unavailability(&self, cx: &Cx) -> Option<String> {
-        Some(if self.readiness.has_caught_up {
+        Some(if self.is_machine_far_behind(cx.now()) {
+            // A slow command delays all nodes alike.
+            "the store's state machine is far behind its Raft log".into()
+        } else if self.readiness.has_caught_up {
             return None;
         } else if self.replacement.is_in_progress {
             "the store is being restored".into()

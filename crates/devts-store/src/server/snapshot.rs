@@ -108,7 +108,7 @@ impl Server {
     /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
     pub(crate) fn receive_snapshot(&mut self, offer: SnapshotOffer, channel: Inbound, cx: &mut Cx) {
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
-        if !is_own || self.journal.is_full() || !self.transfers.start_receiving() {
+        if !is_own || self.journal.is_full() || !self.transfers.start_receiving(cx.now()) {
             return;
         }
         let node = Cluster::clone(cx);
@@ -123,7 +123,7 @@ impl Server {
     }
 
     fn abandon_snapshot(&mut self, why: String, cx: &Cx) {
-        self.transfers.finish_receiving();
+        self.transfers.fail_receiving(cx.now());
         warn_throttled(
             cx,
             LOG_TARGET,

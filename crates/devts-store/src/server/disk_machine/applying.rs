@@ -3,6 +3,7 @@
 use super::Worker;
 use crate::disk_machine::backlog::Backlog;
 use crate::disk_machine::engine::{Engine, Postponed};
+use crate::error::StoreError;
 use crate::raft::replica::{Applied, Effect, Replica};
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -29,6 +30,15 @@ impl Worker {
             self.backlog.push(applied.position, payload.clone(), now);
         }
     }
+
+    /// Called when the disk was replaced. The indexes that callers wait for belong to the previous history.
+    pub(in crate::server) fn forget_history(&mut self) {
+        self.is_verified = false;
+        for (_, waiter) in self.waiters.drain(..) {
+            _ = waiter
+                .send(Err(StoreError::Invalid { text: "the store is being restored, and gets another id" }));
+        }
+    }
 }
 
 impl Server {
@@ -52,10 +62,10 @@ impl Server {
     }
 
     /// Yields the index of the disk machine's last command, once that is at least `index`.
-    pub(crate) fn wait_for_command(&mut self, index: u64) -> Receiver<u64> {
+    pub(crate) fn wait_for_command(&mut self, index: u64) -> Receiver<Result<u64, StoreError>> {
         let (sender, receiver) = channel();
-        if self.has_machine_files() && self.files_cover(index) {
-            _ = sender.send(self.worker.files.applied.index);
+        if self.has_verified_files() && self.files_cover(index) {
+            _ = sender.send(Ok(self.worker.files.applied.index));
         } else {
             self.worker.waiters.push((index, sender));
         }
@@ -64,6 +74,7 @@ impl Server {
 
     /// Acts on the progress of the disk machine, and gives it more work if it is idle.
     pub(in crate::server) fn advance_disk_machine(&mut self, cx: &mut Cx) {
+        self.verify_files(cx);
         if !self.has_machine_files() {
             return;
         }
@@ -71,15 +82,19 @@ impl Server {
         let worker = &mut self.worker;
         let applied = worker.files.applied;
         worker.backlog.remove_until(applied.index);
-        for (_, waiter) in worker.waiters.extract_if(.., |(index, _)| *index <= applied.index) {
-            _ = waiter.send(applied.index);
+        for (_, waiter) in
+            worker.waiters.extract_if(.., |(index, _)| worker.is_verified && *index <= applied.index)
+        {
+            _ = waiter.send(Ok(applied.index));
         }
         self.machine.set_time(applied.time);
-        if !worker.jobs.is_idle() || worker.retry_at.is_some_and(|retry_at| cx.now() < retry_at) {
+        if !worker.jobs.is_idle()
+            || worker.full_disk_retry.is_some_and(|full_disk_retry| cx.now() < full_disk_retry)
+        {
             return;
         }
         // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
-        let may_sync = worker.files.synced != applied && worker.retry_at.is_none();
+        let may_sync = worker.files.synced != applied && worker.full_disk_retry.is_none();
         if may_sync && (cx.now() >= worker.next_sync || worker.unsynced_bytes >= SYNC_BYTES) {
             self.run_job(cx, Engine::sync, |server, cx, ()| {
                 server.worker.unsynced_bytes = 0;
@@ -88,7 +103,7 @@ impl Server {
         } else if worker.backlog.first().is_some() {
             self.apply_batch(cx);
         } else {
-            worker.retry_at = None; // a snapshot may have replaced the commands that did not fit
+            worker.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
         }
     }
 
@@ -108,12 +123,12 @@ impl Server {
         let apply = |engine: &mut Engine| engine.apply(batch);
         self.run_job(cx, apply, move |server, cx, applied| match applied {
             Ok(replies) => {
-                server.worker.retry_at = None;
+                server.worker.full_disk_retry = None;
                 server.worker.unsynced_bytes += bytes;
                 replies.into_iter().for_each(|(id, reply)| server.machine.callers().end(id, Ok(reply)));
             }
             Err(Postponed(why)) => {
-                if server.worker.retry_at.replace(cx.now() + FULL_RETRY).is_none() {
+                if server.worker.full_disk_retry.replace(cx.now() + FULL_RETRY).is_none() {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
                     log_line(cx, Level::Error, LOG_TARGET, text);
                 }

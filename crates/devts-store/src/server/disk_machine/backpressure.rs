@@ -22,7 +22,7 @@ const MAX_LAG: Duration = Duration::from_secs(3);
 
 impl Server {
     pub(in crate::server) fn is_machine_disk_full(&self) -> bool {
-        self.worker.retry_at.is_some()
+        self.worker.full_disk_retry.is_some()
     }
 
     /// Returns why this node cannot add a command to its backlog.
@@ -33,7 +33,7 @@ impl Server {
 
     /// Returns why a local caller has to wait for the disk machine, as the error for its deadline.
     pub(in crate::server) fn machine_delay(&self, now: Duration) -> Option<StoreError> {
-        if !self.has_machine_files() {
+        if self.machine_type.is_on_disk() && !self.has_verified_files() {
             return Some(self.machine_timeout());
         }
         (self.backlog_refusal().is_some() || self.worker.backlog.lag(now) > MAX_LAG)
@@ -44,9 +44,9 @@ impl Server {
     pub(crate) fn machine_timeout(&self) -> StoreError {
         if self.is_disk_full() {
             StoreError::StorageFull
-        } else if self.has_machine_files() || self.transfer_progress().is_some() {
+        } else if self.has_verified_files() || self.transfer_progress().is_some() {
             StoreError::Busy
-        } else if self.applied() == 0 {
+        } else if !self.needs_repair() {
             StoreError::NoMajority
         } else {
             StoreError::Invalid {

@@ -49,12 +49,8 @@ impl Server {
             Founding::FromBackup(image) => {
                 let transfer = self.begin_transfer(cx);
                 transfer.add_received(image.len());
-                let install = move |engine: &mut Engine| {
-                    if engine.files().applied.founder == Some(founder) {
-                        engine.assign_to(None)?; // an earlier attempt may have installed a later backup
-                    }
-                    engine.install(transfer.track(image), founder)
-                };
+                let install =
+                    move |engine: &mut Engine| engine.install(transfer.track(image), founder, false);
                 self.run_job(cx, install, finish);
             }
         }

@@ -7,16 +7,21 @@ use crate::server::Server;
 use crate::server::context::{Callback, Cx};
 use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
+use devts::data::DataError;
+use devts::errors::JoinError;
 use devts::toolkit::unblock_disk;
 use futures_util::future::BoxFuture;
 use log::Level;
 use std::collections::VecDeque;
 use std::fmt;
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::jobs";
 
+/// The file in the store's directory that the machine keeps locked.
+const LOCK: &str = ".machine-lock";
 /// How long a stopping node waits for the machine to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -71,10 +76,16 @@ impl Server {
         }
         let engine = self.worker.jobs.engine.clone();
         let disk = self.disk.clone();
-        let opened = unblock_disk(cx, move || {
+        let take_lock = move || {
             spool::remove_leftovers(&*disk);
-            run(&engine, Engine::resume)
-        });
+            disk.lock(LOCK).map_err(|source| match source.kind() {
+                ErrorKind::WouldBlock => DataError::InUse,
+                _ => DataError::Io { file: LOCK.into(), source },
+            })
+        };
+        let locked = cx.open_when_unlocked(self.directory.clone(), take_lock).await;
+        let lock = locked.map_err(|source| JoinError::Data { directory: self.directory.clone(), source })?;
+        let opened = unblock_disk(cx, move || run(&engine, |engine| engine.resume(lock)));
         ((), self.worker.files) = opened.await.map_err(|why| {
             devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
         })?;

@@ -16,9 +16,12 @@
 mod applying;
 mod backpressure;
 mod founding;
+mod history;
 mod jobs;
+pub(crate) mod leadership;
 pub(crate) mod repair;
 mod reports;
+mod review;
 pub(super) mod transfers;
 
 use super::Server;
@@ -26,11 +29,11 @@ use crate::disk_machine::backlog::Backlog;
 use crate::disk_machine::engine::{Engine, Files};
 use crate::disk_machine::erased::AnyDiskMachine;
 use crate::disk_machine::transfer::Transfer;
+use crate::error::StoreError;
 use crate::storage::record::DiskId;
 use founding::Founding;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
-use repair::Repair;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -45,13 +48,17 @@ pub(super) struct Worker {
     unsynced_bytes: usize,
     next_sync: Duration,
     /// When to retry, while the machine's disk is full.
-    retry_at: Option<Duration>,
+    full_disk_retry: Option<Duration>,
     /// The local callers that wait for the machine, each with the index of a command.
-    waiters: Vec<(u64, Sender<u64>)>,
+    waiters: Vec<(u64, Sender<Result<u64, StoreError>>)>,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     founding: Founding,
-    repair: Option<Repair>,
+    /// Whether the files are known to follow this replica's Raft log. See [`history`].
+    is_verified: bool,
+    /// When this node next asks its peers for what its machine needs, and how often it has done so.
+    next_requests: Duration,
+    request_rounds: usize,
     /// The image that is being received or installed.
     transfer: Weak<Transfer>,
     next_progress_line: Duration,
@@ -62,7 +69,8 @@ impl Server {
         self.worker.jobs = Jobs::new(Engine::new(machine));
     }
 
-    /// Returns whether the machine's files are usable. That is always so without a disk machine.
+    /// Returns whether the machine's files are usable, which they cannot be without a replica. A store
+    /// without a disk machine needs none.
     pub(crate) fn has_machine_files(&self) -> bool {
         !self.machine_type.is_on_disk()
             || self.map_at(0).is_some_and(|map| self.files_cover(map.machine.base().index))

@@ -16,18 +16,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const WARN_LAG: Duration = Duration::from_secs(10);
 
 impl Server {
-    /// The part of a tick that concerns a disk machine.
-    pub(in crate::server) fn review_disk_machine(&mut self, cx: &mut Cx) {
-        self.worker.waiters.retain(|(_, waiter)| !waiter.is_canceled());
-        self.protect_foreign_files(cx);
-        self.review_repair(cx);
-        if cx.now() >= self.worker.next_progress_line {
-            self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
-            self.log_progress(cx);
-        }
+    pub(in crate::server) fn is_machine_far_behind(&self, now: Duration) -> bool {
+        self.worker.backlog.lag(now) >= WARN_LAG
     }
 
-    fn log_progress(&self, cx: &Cx) {
+    pub(super) fn log_progress(&mut self, cx: &Cx) {
+        if cx.now() < self.worker.next_progress_line {
+            return;
+        }
+        self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
         let lag = self.worker.backlog.lag(cx.now());
         if let Some(transfer) = self.worker.transfer.upgrade() {
             log_line(cx, Level::Info, LOG_TARGET, transfer);

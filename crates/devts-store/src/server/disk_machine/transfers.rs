@@ -75,7 +75,7 @@ impl Server {
     ) {
         self.protect_foreign_files(cx);
         let Some(founder) = self.founder() else { return then(self, cx, Err("the disk was closed".into())) };
-        if self.has_machine_files() && self.files_cover(base) {
+        if self.has_verified_files() && self.files_cover(base) && !self.is_machine_disk_full() {
             return self.run_job(cx, Engine::sync, |server, cx, ()| then(server, cx, Ok(())));
         }
         let transfer = self.begin_transfer(cx);
@@ -100,8 +100,9 @@ impl Server {
     ) {
         let image = transfer.clone().track(spool);
         let disk = self.disk.clone();
+        let has_readers = self.has_verified_files(); // they must not see the state go back
         let install = move |engine: &mut Engine| {
-            let installed = engine.install(image, founder);
+            let installed = engine.install(image, founder, has_readers);
             spool::remove_leftovers(&*disk);
             installed
         };
@@ -113,6 +114,8 @@ impl Server {
                 log_line(cx, Level::Info, LOG_TARGET, text);
                 // The image can contain commands of local callers even if the replica does not need its map.
                 server.machine.callers().on_snapshot_restored();
+                server.worker.is_verified = true;
+                server.rebuild_backlog(cx.now());
             }
             then(server, cx, installed.map_err(|Postponed(why)| why));
         });

@@ -191,7 +191,7 @@ async fn restart_and_join(runtime: impl devts::rt::Runtime + Clone, name: &str) 
 #[test]
 #[ignore = "slow"]
 fn disk_machine_runs_on_smol_and_on_tokio() -> Result {
-    use devts::{smol, tokio};
-    smol::block_on(restart_and_join(smol::Smol::global()?, "smol"))??;
-    tokio::block_on(async { restart_and_join(tokio::Tokio::current()?, "tokio").await })?
+    let smol = devts::Smol::with_threads(1)?;
+    smol.block_on(restart_and_join(smol.clone(), "smol"))?;
+    devts_tokio::block_on(async { restart_and_join(devts::Tokio::current()?, "tokio").await })?
 }

@@ -60,3 +60,17 @@ fn failing_snapshot_is_logged_and_retried_and_stops_no_node() {
         Ok(())
     });
 }
+
+#[test]
+fn leader_whose_machine_has_a_full_disk_hands_over() {
+    with_hosts(4, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        let full = leader(world, &nodes).await;
+        nodes[full].before("apply", || Err(io::Error::from(ErrorKind::StorageFull).into()));
+        nodes[(full + 1) % 3].fill(1).await?;
+        world.sleep(10 * SECOND).await;
+        assert_ne!(leader(world, &nodes).await, full);
+        assert_eq!(nodes[full].gauge("devts_store_term").await, 2);
+        Ok(())
+    });
+}

@@ -53,14 +53,14 @@ fn single_node_without_its_files_serves_nothing() {
 }
 
 #[test]
-fn node_that_lost_only_its_raft_log_reuses_its_files() {
+fn empty_store_directory_replaces_files_that_have_diverged() {
     with_hosts(3, async |world, hosts| {
         let nodes = Instance::start_all(&hosts[..3]).await?;
         fill_past_a_checkpoint(world, &nodes[0]).await?;
         let host = power_cycle(world, &hosts[2]);
         wipe(&host, "store");
         let node = Instance::start(&host).await?;
-        node.before("install", || panic!("the files are up to date"));
+        node.entries.with(|entries| entries.push("diverged".into()));
         assert_eq!(node.store.apply("tea".into()).await?, 5);
         Ok(())
     });
@@ -99,4 +99,45 @@ fn existing_files_become_the_initial_state() {
         }
         Ok(())
     });
+}
+
+/// Two nodes are rolled back completely. The third keeps its files, and returns before or after the new history
+/// has reached their index.
+#[test]
+fn files_that_are_ahead_of_a_rolled_back_store_stop_their_node() {
+    for new_commands in [0, 10] {
+        with_hosts(6, async |world, hosts| {
+            let nodes = Instance::start_all(&hosts[..3]).await?;
+            nodes[0].store.apply("kept".into()).await?;
+            world.sleep(2 * SECOND).await;
+            let copied = [(0, "store"), (0, "engine"), (1, "store"), (1, "engine"), (2, "store")];
+            let copies = copied.map(|(host, name)| {
+                let disk = directory(&hosts[host], name);
+                disk.list()
+                    .unwrap()
+                    .into_iter()
+                    .map(|file| (disk.read(&file).unwrap(), file))
+                    .collect::<Vec<_>>()
+            });
+            for _ in 0..5 {
+                nodes[0].store.apply("rolled back".into()).await?;
+            }
+            world.sleep(2 * SECOND).await;
+            let hosts: Vec<_> = hosts[..3].iter().map(|host| power_cycle(world, host)).collect();
+            for ((host, name), files) in copied.into_iter().zip(copies) {
+                wipe(&hosts[host], name);
+                for (content, file) in files {
+                    directory(&hosts[host], name).open(&file)?.write_at(0, &content)?;
+                }
+            }
+            let nodes = Instance::start_all(&hosts[..2]).await?;
+            for _ in 0..new_commands {
+                nodes[0].store.apply("new".into()).await?;
+            }
+            let ahead = Instance::start(&hosts[2]).await?;
+            assert_eq!(ahead.read().await, Err(StoreError::Stopped));
+            ahead.assert_fails_with("which the Raft log does not have").await;
+            Ok(())
+        });
+    }
 }

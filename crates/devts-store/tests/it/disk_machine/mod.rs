@@ -36,10 +36,15 @@ impl Instance {
         let entries = ledger.entries.clone();
         let hook = ledger.hook.clone();
         let store = Store::on(directory(host, "store")).disk_machine(ledger);
-        let process = Process::new().runtime(host.clone()).bind(4000).expect(voters);
-        let process =
-            if voters == 1 { process } else { process.seeds("n1:4000,n2:4000,n3:4000,n4:4000,n5:4000") };
-        Ok(Instance { store: process.join(store).await?.into(), process, entries, hook })
+        let seeds =
+            if voters == 1 { vec![] } else { vec!["n1:4000", "n2:4000", "n3:4000", "n4:4000", "n5:4000"] };
+        let process = Process::new(seeds).with_runtime(host.clone());
+        Ok(Instance {
+            store: process.join(store).bind(4000).expect(voters).await?.into(),
+            process,
+            entries,
+            hook,
+        })
     }
 
     pub(crate) async fn start_all(hosts: &[sim::Machine]) -> Result<Vec<Instance>> {

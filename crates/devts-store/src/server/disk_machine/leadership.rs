@@ -1,0 +1,56 @@
+//! Moves the leadership away from a node whose disk machine is stuck.
+//!
+//! Once its backlog is full, such a leader refuses the commands of all nodes. It does not simply step down,
+//! because its peers may have the same problem, or may need entries that only it has. Instead it asks them to
+//! campaign, which only a healthy one does.
+
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::support::logging::log_line;
+use devts::{Event, NodeId};
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::leadership";
+
+/// The lag at which a machine with a full backlog counts as stuck rather than slow.
+const STUCK_LAG: Duration = Duration::from_secs(30);
+
+/// The leader of `term` asks the receiver to start an election.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.campaign", codec = "cbor", reply = (), background)]
+pub(crate) struct CampaignRequest {
+    term: u64,
+}
+
+impl Server {
+    pub(super) fn request_successor(&self, peer: Option<NodeId>, cx: &Cx) {
+        let hangs = self.backlog_refusal().is_some() && self.worker.backlog.lag(cx.now()) >= STUCK_LAG;
+        if let Some((replica, peer)) = self.replica.as_ref().zip(peer)
+            && replica.is_ready()
+            && (hangs || self.machine_problem().is_some())
+        {
+            let request = CampaignRequest { term: replica.term() };
+            let node = cx.handle();
+            cx.spawn(async move { _ = node.request(peer, request).await });
+        }
+    }
+
+    pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
+        let is_healthy = self.machine_problem().is_none()
+            && self.machine_delay(cx.now()).is_none()
+            && !self.is_disk_full();
+        let may_campaign = self.replica.as_ref().is_some_and(|replica| {
+            replica.term() == term
+                && replica.is_current()
+                && replica.is_voter(self.me)
+                && self.may_support(replica.last())
+        });
+        if let Some(replica) = self.replica.as_mut().filter(|_| is_healthy && may_campaign) {
+            log_line(cx, Level::Info, LOG_TARGET, "campaigning, because the leader's state machine is stuck");
+            replica.on_timeout();
+            self.advance(cx);
+        }
+    }
+}
