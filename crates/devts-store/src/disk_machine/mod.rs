@@ -12,6 +12,8 @@ pub(crate) mod on_disk;
 pub(crate) mod position;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
+#[cfg(test)]
+mod tests;
 pub(crate) mod transfer;
 
 use crate::machine::At;
