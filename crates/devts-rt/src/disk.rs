@@ -61,6 +61,11 @@ pub trait File: Send + Sync + Debug + 'static {
         content.set_position(offset);
         content.read_exact(out)
     }
+    /// Returns whether [`read_into`](File::read_into) reads only the requested bytes. If not, which is the
+    /// default, a store keeps its encoded state in memory.
+    fn has_random_access(&self) -> bool {
+        false
+    }
     /// Returns the length of the file in bytes. The default reads the whole file.
     fn size(&self) -> io::Result<u64> {
         Ok(self.read()?.len() as u64)
@@ -252,6 +257,10 @@ impl File for fs::File {
         return std::os::unix::fs::FileExt::read_exact_at(self, out, offset);
         #[cfg(not(unix))]
         at_offset(self, offset, |mut file| file.read_exact(out))
+    }
+
+    fn has_random_access(&self) -> bool {
+        true
     }
 
     fn size(&self) -> io::Result<u64> {

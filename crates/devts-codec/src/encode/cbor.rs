@@ -3,6 +3,7 @@
 mod error;
 mod reader;
 mod scalar;
+pub(super) mod stream;
 
 use super::depth;
 use super::lossless::Lossless;

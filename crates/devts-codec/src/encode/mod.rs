@@ -7,6 +7,7 @@ mod lossless;
 mod verify;
 mod writer;
 
+pub use cbor::stream::{read_cbor_seed, write_cbor};
 pub use depth::with_state_depth;
 use depth::{Bounded, MAX_DEPTH};
 use lossless::Loss;

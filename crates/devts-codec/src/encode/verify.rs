@@ -90,10 +90,10 @@ pub(super) fn note_skipped_field() {
 }
 
 /// Enables the human-readable encoding until it is dropped, even if the user's `Serialize` panics.
-struct HumanReadableGuard;
+pub(super) struct HumanReadableGuard;
 
 impl HumanReadableGuard {
-    fn begin() -> HumanReadableGuard {
+    pub(super) fn begin() -> HumanReadableGuard {
         HUMAN_READABLE.set(true);
         HumanReadableGuard
     }

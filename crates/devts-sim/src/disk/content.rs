@@ -228,9 +228,10 @@ impl WriteSurvival {
 }
 
 fn put(into: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    let end = offset + bytes.len();
-    if into.len() < end {
-        into.resize(end, 0);
+    if into.len() < offset {
+        into.resize(offset, 0);
     }
-    into[offset..end].copy_from_slice(bytes);
+    let (overwriting, appended) = bytes.split_at(bytes.len().min(into.len() - offset));
+    into[offset..offset + overwriting.len()].copy_from_slice(overwriting);
+    into.extend_from_slice(appended);
 }

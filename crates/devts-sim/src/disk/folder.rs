@@ -89,6 +89,10 @@ impl devts_rt::File for File {
         self.read_exact_at(offset, out)
     }
 
+    fn has_random_access(&self) -> bool {
+        true
+    }
+
     fn size(&self) -> io::Result<u64> {
         self.len()
     }

@@ -2,6 +2,7 @@
 //!
 //! In old data, the head also embeds the state itself, and does not say how the state uses its fields.
 
+use crate::storage::blob::Blob;
 use crate::storage::encoded::BaseState;
 use bytes::Bytes;
 use devts::codecs::Codec;
@@ -28,7 +29,7 @@ impl<F> Head<F> {
 /// The contents of a [`BaseState`], wherever they were stored.
 pub(crate) struct BaseContents<F> {
     /// The encoded state.
-    pub(crate) state: Bytes,
+    pub(crate) state: Blob,
     /// The time of the last command.
     pub(crate) time: Duration,
     /// `None` in old data.
@@ -38,10 +39,6 @@ pub(crate) struct BaseContents<F> {
 /// Decodes the head of a base, and locates its state.
 pub(crate) fn read<F: DeserializeOwned>(base: &BaseState) -> Result<BaseContents<F>, String> {
     let Head { state, time, fields } = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-    let state = if state.is_empty() {
-        base.state.clone().into_bytes().map_err(|error| error.to_string())?
-    } else {
-        state
-    };
+    let state = if state.is_empty() { base.state.clone() } else { state.into() };
     Ok(BaseContents { state, time, fields })
 }

@@ -1,9 +1,12 @@
 //! Digests for comparing the states of different nodes, independent of the iteration order of a `HashMap` or
 //! `HashSet`.
 
+use crate::storage::blob::Blob;
+use crate::storage::scratch::BLOCK;
 use crate::support::hash::{hash_bytes, hash_words};
 use bytes::Buf;
 use serde::{Deserialize, Serialize};
+use std::io;
 
 /// The CBOR major types that have a payload (RFC 8949, section 3.1), and the stop code of indefinite-length
 /// items.
@@ -33,8 +36,9 @@ pub(crate) struct Sample {
 
 impl Digest {
     /// Computes the digest of a value. The input must be well-formed CBOR that this node has encoded.
-    pub(crate) fn of(mut value: &[u8]) -> Digest {
-        next(&mut value)
+    pub(crate) fn of(value: &Blob) -> Result<Digest, String> {
+        let mut input = Input { unread: value.clone(), window: Vec::new(), start: 0, end: 0, open_tags: 0 };
+        next(&mut input).map_err(|error| error.to_string())
     }
 
     pub(super) fn then(self, next: Digest) -> Digest {
@@ -45,48 +49,94 @@ impl Digest {
     }
 }
 
+struct Input {
+    unread: Blob,
+    window: Vec<u8>,
+    /// The range of `window` that has been consumed of the current item. A tag is hashed together with its
+    /// content, so the outermost tag remains the current item until it is complete.
+    start: usize,
+    end: usize,
+    open_tags: u32,
+}
+
+impl Input {
+    /// Adds `len` bytes to the current item.
+    fn advance(&mut self, len: usize) -> io::Result<()> {
+        self.end += len;
+        if self.end > self.window.len() {
+            let next = self.unread.split_to((self.end - self.window.len()).next_multiple_of(BLOCK) as u64);
+            self.window.drain(..self.start);
+            self.end -= std::mem::take(&mut self.start);
+            self.window.extend_from_slice(&next.into_bytes()?);
+        }
+        Ok(())
+    }
+
+    /// Consumes the stop code, if that is next.
+    fn take_stop_code(&mut self) -> io::Result<bool> {
+        self.advance(1)?;
+        let is_stop_code = self.window[self.end - 1] == END;
+        self.end -= usize::from(!is_stop_code);
+        Ok(is_stop_code)
+    }
+}
+
 /// Consumes the next CBOR item and returns its digest.
-fn next(rest: &mut &[u8]) -> Digest {
-    let whole = *rest;
-    let first = rest.get_u8();
+fn next(rest: &mut Input) -> io::Result<Digest> {
+    if rest.open_tags == 0 {
+        rest.start = rest.end;
+    }
+    rest.advance(1)?;
+    let first = rest.window[rest.end - 1];
     let number = match first & 31 {
         short @ 0..24 => Some(u64::from(short)),
-        long @ 24..28 => Some(rest.get_uint(1 << (long - 24))),
+        long @ 24..28 => {
+            let len = 1 << (long - 24);
+            rest.advance(len)?;
+            Some((&rest.window[rest.end - len..]).get_uint(len))
+        }
         _ => None,
     };
     match (first >> 5, number) {
-        (BYTES | TEXT, Some(len)) => rest.advance(len as usize),
+        (BYTES | TEXT, Some(len)) => rest.advance(len as usize)?,
         (major @ (BYTES | TEXT | LIST | MAP), len) => return items(major, len, rest),
-        (TAG, _) => _ = next(rest),
+        (TAG, _) => {
+            rest.open_tags += 1;
+            next(rest)?;
+            rest.open_tags -= 1;
+        }
         _ => {}
     }
-    let hash = hash_bytes(&whole[..whole.len() - rest.len()]);
-    Digest { content: hash, order: hash }
+    let hash = hash_bytes(&rest.window[rest.start..rest.end]);
+    Ok(Digest { content: hash, order: hash })
 }
 
 /// Consumes `len` items, or all items up to the stop code, and returns their combined digest.
-fn items(major: u8, len: Option<u64>, rest: &mut &[u8]) -> Digest {
+fn items(major: u8, len: Option<u64>, rest: &mut Input) -> io::Result<Digest> {
     let mut all = Digest::default();
     let mut count = 0;
-    while len.map_or_else(|| rest[0] != END, |len| count < len) {
-        let item = next(rest);
-        let item = if major == MAP { item.then(next(rest)) } else { item };
+    while !len.map_or_else(|| rest.take_stop_code(), |len| Ok(count == len))? {
+        let item = next(rest)?;
+        let item = if major == MAP { item.then(next(rest)?) } else { item };
         all.content = all.content.wrapping_add(item.content);
         all.order = if major == MAP { all.order.wrapping_add(item.order) } else { all.then(item).order };
         count += 1;
     }
-    rest.advance(usize::from(len.is_none()));
-    all.then(Digest { content: major.into(), order: major.into() })
+    Ok(all.then(Digest { content: major.into(), order: major.into() }))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Digest;
+    use super::{Blob, Digest};
+
+    fn digest(value: &[u8]) -> Digest {
+        Digest::of(&Blob::Memory(value.to_vec().into())).unwrap()
+    }
 
     /// Returns whether the `content` hashes and the `order` hashes of two values are equal.
     fn same(one: &[u8], other: &[u8]) -> (bool, bool) {
-        let one = Digest::of(one);
-        let other = Digest::of(other);
+        let one = digest(one);
+        let other = digest(other);
         (one.content == other.content, one.order == other.order)
     }
 
@@ -116,7 +166,7 @@ mod tests {
     /// Nodes of different releases compare digests, and a node whose digest differs would stop.
     #[test]
     fn digest_matches_golden_values() {
-        let digest = Digest::of(b"\xa2\x01\x61a\x02\x82\x03\x04");
+        let digest = digest(b"\xa2\x01\x61a\x02\x82\x03\x04");
         assert_eq!(digest, Digest { content: 0x9c75_4564_f413_7bf2, order: 0x83e3_016e_3cc8_f653 });
     }
 }

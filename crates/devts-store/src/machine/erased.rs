@@ -1,12 +1,13 @@
 //! Type erasure for the state machine. All other code reaches the user's `Machine` through this file.
 
 use super::filter::Field;
-use super::format::{decode, decode_hiding, encode};
+use super::format::{decode, decode_state, encode, guard};
 use super::{At, Machine};
+use crate::storage::blob::Blob;
 use crate::support::sync::lock;
 use bytes::Bytes;
 use devts::Cluster;
-use devts::toolkit::schema_of;
+use devts::toolkit::{schema_of, write_cbor};
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,6 +27,9 @@ pub(crate) trait AnyMachine: Any + Send {
 
     fn encode(&self) -> Result<Bytes, String>;
 
+    /// Encodes the state in pieces. Returns whether only decoding them shows if they are valid.
+    fn write(&self, is_human_readable: bool, out: &mut dyn FnMut(&[u8])) -> Result<bool, String>;
+
     fn publish_gauges(&self, node: &Cluster, time: Duration);
 
     fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>>;
@@ -39,6 +43,11 @@ impl<M: Machine> AnyMachine for M {
 
     fn encode(&self) -> Result<Bytes, String> {
         encode(self)
+    }
+
+    fn write(&self, is_human_readable: bool, out: &mut dyn FnMut(&[u8])) -> Result<bool, String> {
+        let notes = guard(|| write_cbor(self, is_human_readable, out).map_err(|error| error.to_string()))?;
+        Ok(notes.is_format_sensitive)
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {
@@ -57,7 +66,7 @@ pub(crate) fn downcast_state<M: Machine>(state: &dyn AnyMachine) -> &M {
 }
 
 /// Decodes a state, ignoring the fields for which the closure returns true.
-type DecodeState = fn(&[u8], &dyn Fn(Field<'_>) -> bool) -> Result<Box<dyn AnyMachine>, String>;
+type DecodeState = fn(&Blob, &dyn Fn(Field<'_>) -> bool) -> Result<Box<dyn AnyMachine>, String>;
 
 /// The constants and constructors of a [`Machine`].
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +95,7 @@ impl MachineType {
             max_bytes: M::MAX_BYTES,
             log_bytes: M::DISK_MACHINE_LOG_BYTES,
             default: || Box::new(M::default()),
-            decode: |bytes, hides| Ok(Box::new(decode_hiding::<M>(bytes, hides)?)),
+            decode: |bytes, hides| Ok(Box::new(decode_state::<M>(bytes, hides)?)),
             makes_room: |command| decode(command).ok().map(|command| M::makes_room(&command)),
             encode_reply: |reply| {
                 M::encode_reply(*reply.downcast().expect("the node runs a machine of this type"))

@@ -11,7 +11,9 @@
 use super::digest::Digest;
 use super::erased::MachineType;
 use super::filter::Field;
-use crate::storage::encoded::freed_in_steps;
+use super::state_writer::write_state;
+use crate::storage::blob::Blob;
+use crate::storage::scratch::Scratch;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +59,8 @@ impl FieldUsage {
     /// is bisected.
     pub(crate) fn of(
         machine_type: MachineType,
-        state: &[u8],
+        scratch: &Scratch,
+        state: &Blob,
         digest: Digest,
         present: &FieldSet,
         in_use: FieldSet,
@@ -69,7 +72,7 @@ impl FieldUsage {
             if group.is_empty() {
                 continue;
             }
-            match hide_without_loss(machine_type, state, digest, &group) {
+            match hide_without_loss(machine_type, scratch, state, digest, &group) {
                 Some(hidden) => {
                     hidden.iter().for_each(|field| usage.defaults.insert(field));
                     // A field that is nested in a hidden one has not been tested yet.
@@ -88,7 +91,8 @@ impl FieldUsage {
 /// result is the same state.
 fn hide_without_loss(
     machine_type: MachineType,
-    state: &[u8],
+    scratch: &Scratch,
+    state: &Blob,
     digest: Digest,
     fields: &[Field<'_>],
 ) -> Option<FieldSet> {
@@ -102,7 +106,8 @@ fn hide_without_loss(
         }
         is_wanted
     };
-    let encoded = (machine_type.decode)(state, &hides).ok()?.encode().map(freed_in_steps).ok()?;
+    let (encoded, ()) =
+        write_state(machine_type, scratch, || Ok(((machine_type.decode)(state, &hides)?, ()))).ok()?;
     let hidden = hidden.into_inner();
-    (Digest::of(&encoded).content == digest.content && !hidden.0.is_empty()).then_some(hidden)
+    (Digest::of(&encoded).ok()?.content == digest.content && !hidden.0.is_empty()).then_some(hidden)
 }

@@ -1,9 +1,10 @@
 //! The encoding of commands and states on disk and on the wire: CBOR with named fields.
 
 use super::filter::{Field, Filtered};
+use crate::storage::blob::Blob;
 use crate::support::panic::panic_message;
 use bytes::Bytes;
-use devts::toolkit::{from_cbor_seed, to_cbor, to_cbor_unchecked};
+use devts::toolkit::{from_cbor_seed, read_cbor_seed, to_cbor, to_cbor_unchecked};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
@@ -48,11 +49,26 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 }
 
 /// Like [`decode`], as if the input did not contain the fields for which `hides` returns true.
-pub(super) fn decode_hiding<T: DeserializeOwned>(
-    bytes: &[u8],
+fn decode_hiding<T: DeserializeOwned>(bytes: &[u8], hides: &dyn Fn(Field<'_>) -> bool) -> Result<T, String> {
+    guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
+}
+
+/// Like [`decode_hiding`], but reads a file in pieces.
+pub(super) fn decode_state<T: DeserializeOwned>(
+    state: &Blob,
     hides: &dyn Fn(Field<'_>) -> bool,
 ) -> Result<T, String> {
-    guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
+    if let Blob::File(..) = state {
+        let seed = Filtered::new(PhantomData::<T>, hides);
+        match guard(|| read_cbor_seed(&mut state.clone(), seed).map_err(|error| error.to_string()))? {
+            Ok(decoded) => return Ok(decoded),
+            // The routine result of hiding a required field.
+            Err(error) if error.to_string().contains("missing field") => return Err(error.to_string()),
+            // A handwritten `Deserialize` may ask for a `&str`, which needs the whole input in memory.
+            Err(_) => {}
+        }
+    }
+    decode_hiding(&state.clone().into_bytes().map_err(|error| error.to_string())?, hides)
 }
 
 /// Encodes a value without verifying that it round-trips.

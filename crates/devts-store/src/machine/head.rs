@@ -58,14 +58,7 @@ pub(super) fn read(base: &BaseState) -> Result<(BaseContents<FieldUsage>, Pendin
             for (key, due, command) in timers {
                 pending.set(&key, Timer { due, command }).map_err(|error| error.to_string())?;
             }
-            Ok((
-                BaseContents {
-                    state: base.state.clone().into_bytes().map_err(|error| error.to_string())?,
-                    time,
-                    fields: Some(fields),
-                },
-                pending,
-            ))
+            Ok((BaseContents { state: base.state.clone(), time, fields: Some(fields) }, pending))
         }
         Some(ON_DISK) => Err("it belongs to a `DiskMachine`".into()),
         Some(format) => Err(format!("a newer release of devts has written it in format {format}")),
@@ -92,7 +85,7 @@ mod tests {
         timers.set("lamp", Timer { due: Duration::from_secs(360), command: "\x65Close".into() }).unwrap();
         assert_eq!(write(TIME, FieldUsage::default(), &timers).unwrap(), SAMPLE);
         let (contents, found) = read(&base(SAMPLE)).unwrap();
-        assert_eq!((contents.state, contents.time, found), ("state".into(), TIME, timers));
+        assert_eq!((contents.state, contents.time, found), (base(SAMPLE).state, TIME, timers));
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) mod observers;
 pub(crate) mod replay;
 pub(crate) mod running;
 pub(crate) mod served;
+pub(crate) mod state_thread;
+mod state_writer;
 pub(crate) mod timers;
 
 use crate::support::hash::{hash_bytes, hash_words};
@@ -113,8 +115,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
     /// must check the size itself.
     ///
-    /// A node needs memory for three copies of the state, and up to five copies of its encoding. The
-    /// allocator may retain more: see "Large states" in `docs/store.md`.
+    /// A node needs memory for two copies of the state. From 4 MiB on, it keeps the encoding in files. See
+    /// "Large states" in `docs/store.md` for the disk space, and for what the allocator may retain.
     const MAX_BYTES: usize = 256 << 20;
     /// Set only by [`OnDisk`](crate::OnDisk).
     #[doc(hidden)]

@@ -8,9 +8,12 @@ use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{CommandEnvelope, guard};
 use super::head;
+use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
+use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
+use crate::storage::scratch::Scratch;
 use bytes::Bytes;
 use devts::codecs::Codec;
 use std::cell::RefCell;
@@ -34,13 +37,13 @@ impl fmt::Debug for DecodedMachine {
 
 /// An encoded state, and the timers that were pending in it.
 pub(crate) struct EncodedState {
-    state: Bytes,
+    state: Blob,
     timers: PendingTimers,
 }
 
 impl EncodedState {
-    fn digest(&self) -> Digest {
-        self.timers.extend_digest(Digest::of(&self.state))
+    fn digest(&self) -> Result<Digest, String> {
+        Ok(self.timers.extend_digest(Digest::of(&self.state)?))
     }
 }
 
@@ -86,15 +89,24 @@ impl DecodedMachine {
     }
 
     pub(super) fn encode(&self) -> Result<EncodedState, String> {
-        Ok(EncodedState { state: freed_in_steps(self.state.encode()?), timers: self.timers.clone() })
+        Ok(EncodedState { state: freed_in_steps(self.state.encode()?).into(), timers: self.timers.clone() })
+    }
+
+    /// Like [`load`](Self::load), but keeps a replaced base in memory.
+    pub(crate) fn of(
+        machine_type: MachineType,
+        encoded: &mut EncodedMachine,
+    ) -> Result<DecodedMachine, String> {
+        DecodedMachine::load(machine_type, &Scratch::default(), encoded)
     }
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
     /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state,
     /// or its base is missing fields of the state, the base is replaced, and the caller must persist it.
-    pub(crate) fn of(
+    pub(crate) fn load(
         machine_type: MachineType,
+        scratch: &Scratch,
         encoded: &mut EncodedMachine,
     ) -> Result<DecodedMachine, String> {
         if machine_type.is_none() {
@@ -111,16 +123,17 @@ impl DecodedMachine {
         if !encoded.has_base() {
             let initial = || DecodedMachine::initial(machine_type).encode();
             let (base, _) =
-                guard(|| to_base(machine_type, initial()?, Duration::ZERO, 0, FieldSet::default())).map_err(
-                    |why| format!("cannot store the initial state of `{}`: {why}", machine_type.name),
-                )?;
+                guard(|| to_base(machine_type, scratch, initial()?, Duration::ZERO, 0, FieldSet::default()))
+                    .map_err(|why| {
+                        format!("cannot store the initial state of `{}`: {why}", machine_type.name)
+                    })?;
             encoded.replace_base(base);
         }
         let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
-        if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
+        if let Some(base) = loaded.base_with_new_fields(scratch, encoded.base(), in_use) {
             encoded.replace_base(base);
         }
-        loaded.replay(encoded, u64::MAX)?;
+        loaded.replay(scratch, encoded, u64::MAX)?;
         Ok(loaded)
     }
 
@@ -128,11 +141,19 @@ impl DecodedMachine {
     /// its default.
     ///
     /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
-    fn base_with_new_fields(&self, base: &BaseState, in_use: FieldSet) -> Option<BaseState> {
-        let written = freed_in_steps(self.state.encode().ok()?);
+    fn base_with_new_fields(
+        &self,
+        scratch: &Scratch,
+        base: &BaseState,
+        in_use: FieldSet,
+    ) -> Option<BaseState> {
         // The common case is an unchanged type, which must not cost further passes over a large state.
-        if written.len() as u64 == base.state.len() {
+        if encoded_len(&*self.state, scratch).ok()? == base.state.len() {
             return None;
+        }
+        let (written, ()) = write_state(self.machine_type, scratch, || Ok((&*self.state, ()))).ok()?;
+        if written.len() == base.state.len() {
+            return None; // unchanged too, but in the human-readable representation
         }
         let (contents, timers) = head::read(base).ok()?;
         let (_, stored) = decode_with_fields(self.machine_type, &contents.state, true).ok()?;
@@ -141,17 +162,18 @@ impl DecodedMachine {
             return None;
         }
         let written = EncodedState { state: written, timers };
-        to_base(self.machine_type, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+        to_base(self.machine_type, scratch, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
     }
 
     /// Applies the commands after the base, up to this index.
-    fn replay(&mut self, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
+    fn replay(&mut self, scratch: &Scratch, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
         for command in encoded.commands() {
             let (index, value) = command.map_err(|error| error.to_string())?;
             if index > until {
                 break;
             }
             self.apply(index, &value)?;
+            scratch.activity.add(value.len());
         }
         Ok(())
     }
@@ -231,16 +253,19 @@ pub(crate) struct Compacted {
 /// running state at that index, and takes precedence over the replay.
 pub(super) fn compact(
     machine_type: MachineType,
+    scratch: &Scratch,
     encoded: &EncodedMachine,
     index: u64,
     served: Option<EncodedState>,
 ) -> Result<Compacted, String> {
-    let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
-    loaded.replay(encoded, index)?;
-    let DecodedMachine { state, timers, time, .. } = loaded;
-    let written = EncodedState { state: into_bytes(state)?, timers };
-    let replayed = served.is_some().then(|| written.digest());
-    let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
+    let (state, (timers, time, in_use)) = write_state(machine_type, scratch, || {
+        let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
+        loaded.replay(scratch, encoded, index)?;
+        Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
+    })?;
+    let written = EncodedState { state, timers };
+    let replayed = served.is_some().then(|| written.digest()).transpose()?;
+    let (base, digest) = to_base(machine_type, scratch, served.unwrap_or(written), time, index, in_use)?;
     Ok(Compacted { base, digest, replayed })
 }
 
@@ -255,31 +280,29 @@ pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
 }
 
 /// Builds a base from an encoded state, after checking that the state survives a round trip.
-///
-/// Each value is dropped before the next one is made, to keep the peak memory low.
 pub(super) fn to_base(
     machine_type: MachineType,
+    scratch: &Scratch,
     EncodedState { state: written, timers }: EncodedState,
     time: Duration,
     index: u64,
     in_use: FieldSet,
 ) -> Result<(BaseState, Digest), String> {
-    let digest = Digest::of(&written);
-    let (copy, present) = decode_with_fields(machine_type, &written, false)?;
-    drop(written);
-    let state = into_bytes(copy)?;
-    if Digest::of(&state).content != digest.content {
+    let digest = Digest::of(&written)?;
+    let (state, present) =
+        write_state(machine_type, scratch, move || decode_with_fields(machine_type, &written, false))?;
+    if Digest::of(&state)?.content != digest.content {
         return Err("it changes when it is serialized and deserialized".into());
     }
-    let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
+    let fields = FieldUsage::of(machine_type, scratch, &state, digest, &present, in_use);
     let head = head::write(time, fields, &timers)?;
-    Ok((BaseState { head, state: state.into(), index }, timers.extend_digest(digest)))
+    Ok((BaseState { head, state, index }, timers.extend_digest(digest)))
 }
 
 /// Decodes a state, and collects the fields that occur in it.
 fn decode_with_fields(
     machine_type: MachineType,
-    bytes: &[u8],
+    bytes: &Blob,
     drops_unknown: bool,
 ) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
     let present = RefCell::new(FieldSet::default());
@@ -291,17 +314,11 @@ fn decode_with_fields(
     Ok((state, present.into_inner()))
 }
 
-/// Encodes a state and frees it.
-fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
-    let bytes = state.encode();
-    // A lasting allocation after those of the state could keep the allocator from releasing their memory.
-    drop(state);
-    bytes.map(freed_in_steps)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, compact};
+    use super::{
+        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, Scratch, compact,
+    };
     use crate::Machine;
     use crate::machine::erased::downcast_state;
     use crate::machine::format::encode;
@@ -355,7 +372,7 @@ mod tests {
         for index in 1..=3 {
             let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
             assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
-            encoded.replace_base(compact(stock, &encoded, index, None).unwrap().base);
+            encoded.replace_base(compact(stock, &Scratch::default(), &encoded, index, None).unwrap().base);
         }
         assert_eq!(
             (tea(&DecodedMachine::of(stock, &mut encoded).unwrap()), encoded.commands_len()),
@@ -365,7 +382,7 @@ mod tests {
 
     #[test]
     fn compaction_fails_if_the_state_does_not_round_trip() {
-        let refused = compact(MachineType::of::<Stock>(), &stored(&[0]), 1, None).err();
+        let refused = compact(MachineType::of::<Stock>(), &Scratch::default(), &stored(&[0]), 1, None).err();
         assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));
     }
 }

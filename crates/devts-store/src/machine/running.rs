@@ -9,12 +9,14 @@ use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
 use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
 use super::served::ServedState;
+use super::state_thread::StateThread;
 use super::timers::PendingTimers;
 use crate::error::StoreError;
 use crate::raft::replica::{Applied, Effect};
 use crate::storage::discard::discard;
 use crate::storage::encoded::{BaseState, EncodedMachine};
 use crate::storage::record::Position;
+use crate::storage::scratch::Scratch;
 use crate::support::hash::hash_bytes;
 use crate::support::logging::warn_throttled;
 use devts::Cluster;
@@ -28,6 +30,10 @@ const LOG_TARGET: &str = "devts_nodes::store::machine::running";
 pub(crate) struct RunningMachine {
     machine_type: MachineType,
     running: DecodedMachine,
+    pub(crate) scratch: Scratch,
+    pub(crate) thread: StateThread,
+    /// Whether commands are being moved to a scratch file.
+    pub(crate) is_spilling: bool,
     /// Whether this node has seen two different states after the same command.
     has_diverged: bool,
     /// How often the state has been replaced. A compaction of an earlier state is discarded.
@@ -61,10 +67,13 @@ impl fmt::Debug for RunningMachine {
 }
 
 impl RunningMachine {
-    pub(crate) fn new(machine_type: MachineType) -> RunningMachine {
+    pub(crate) fn new(machine_type: MachineType, scratch: Scratch) -> RunningMachine {
         RunningMachine {
             machine_type,
             running: DecodedMachine::initial(machine_type),
+            scratch,
+            thread: StateThread::default(),
+            is_spilling: false,
             has_diverged: false,
             restores: 0,
             compaction: Compaction::new(machine_type.max_bytes),
@@ -109,6 +118,10 @@ impl RunningMachine {
         &self.compaction
     }
 
+    pub(crate) fn restores(&self) -> u64 {
+        self.restores
+    }
+
     pub(crate) fn is_compacting(&self) -> bool {
         self.is_compacting
     }
@@ -132,6 +145,7 @@ impl RunningMachine {
         let is_needed = self.has_diverged || (is_in_memory && can_encode_in_turn(encoded));
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
+            scratch: self.scratch.clone(),
             state: self.running.encode(),
             time: self.running.time,
             has_diverged: self.has_diverged,
@@ -227,7 +241,11 @@ impl RunningMachine {
         self.is_compacting = true;
         let machine_type = self.machine_type;
         let encoded = encoded.clone();
-        let work = move || compact(machine_type, &encoded, index, served);
+        let scratch = self.scratch.clone();
+        let thread = self.thread.clone();
+        let work = move || {
+            thread.run(encoded, move |encoded| compact(machine_type, &scratch, &encoded, index, served))
+        };
         Some((RunningCompaction { index, takes_sample, started: now, restores: self.restores }, work))
     }
 

@@ -8,6 +8,7 @@ use super::fields::FieldSet;
 use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
 use crate::error::StoreError;
 use crate::storage::encoded::EncodedMachine;
+use crate::storage::scratch::Scratch;
 use crate::support::logging::warn_throttled;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
@@ -18,6 +19,7 @@ const LOG_TARGET: &str = "devts_nodes::store::machine::served";
 /// The encoding of a node's running state.
 pub(crate) struct ServedState {
     pub(super) machine_type: MachineType,
+    pub(super) scratch: Scratch,
     pub(super) state: Result<EncodedState, String>,
     /// The time of the last command.
     pub(super) time: Duration,
@@ -33,11 +35,12 @@ impl ServedState {
         encoded: &mut EncodedMachine,
         node: &Cluster,
     ) -> Result<(), StoreError> {
-        let ServedState { machine_type, state, time, has_diverged } = self;
+        let ServedState { machine_type, scratch, state, time, has_diverged } = self;
         let index = encoded.last();
         if has_diverged {
-            let base =
-                unblock_disk(node, move || to_base(machine_type, state?, time, index, FieldSet::default()));
+            let base = unblock_disk(node, move || {
+                to_base(machine_type, &scratch, state?, time, index, FieldSet::default())
+            });
             let (base, _) = base.await.map_err(|why| {
                 let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
                 warn_throttled(node, LOG_TARGET, "backup", text);
@@ -47,7 +50,8 @@ impl ServedState {
             return Ok(());
         }
         let stored = encoded.clone();
-        let compared = unblock_disk(node, move || compact(machine_type, &stored, index, Some(state?))).await;
+        let compared =
+            unblock_disk(node, move || compact(machine_type, &scratch, &stored, index, Some(state?))).await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
         // next compaction reports the reason.
         if let Ok(Compacted { base, digest, replayed: Some(replayed) }) = compared

@@ -46,7 +46,8 @@ struct Reader {
 
 impl Machine {
     fn start(&mut self, id: DiskId) {
-        self.replica = Some(match read(&self.disk).expect("the disk contains only complete records") {
+        let found = Found { state: self.disk.state.clone(), commits: self.disk.commits.clone() };
+        self.replica = Some(match read(found, None).expect("the disk contains only complete records") {
             Some(saved) => Replica::restart(id, saved, 0),
             None => Replica::new_store(id, [1, 2, 3].into()),
         });
@@ -62,7 +63,7 @@ impl Machine {
     /// Simulates a power loss. `is_stored` decides whether the write in progress reached the disk.
     fn crash(&mut self, is_stored: bool) {
         if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
-            self.store(output.take_records().into_commit(), checkpoint);
+            self.store(output.take_records().into_commit().unwrap(), checkpoint);
         }
         *self = Machine { disk: std::mem::take(&mut self.disk), ..Machine::default() };
     }
@@ -153,7 +154,7 @@ impl World {
     fn stored(&mut self, id: DiskId) {
         let machine = self.machines.get_mut(&id).expect("the host exists");
         if let Some((mut output, checkpoint)) = machine.writing.take() {
-            machine.store(output.take_records().into_commit(), checkpoint);
+            machine.store(output.take_records().into_commit().unwrap(), checkpoint);
             self.perform(id, output);
             self.advance(id);
         }

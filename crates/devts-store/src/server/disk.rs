@@ -42,7 +42,8 @@ impl Server {
                     "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
                 )));
             }
-            let opened = self.open_disk(cx).await;
+            let opened = self.open_disk(cx);
+            let opened = self.watch_loading(cx, opened).await?;
             let opened = opened.map_err(|error| self.explain(error))?;
             self.on_opened(opened, cx).map_err(|why| devts::Error::msg(with_store_name(cx, why)))?;
             self.open_disk_machine(cx).await?;
@@ -60,13 +61,14 @@ impl Server {
 
     /// Opens the journal, waiting until no other process has it locked.
     fn open_disk(&self, cx: &mut Cx) -> impl Future<Output = Result<Opened, DataError>> + use<> {
-        let disk = self.disk.clone();
+        let scratch = self.machine.scratch.clone();
+        let disk = scratch.activity.watch(self.disk.clone());
         let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
         let checked = self.replacement.checked.clone();
         cx.open_when_unlocked(self.directory.clone(), move || {
-            open(machine_type, disk.clone(), new, now, &checked)
+            open(machine_type, disk.clone(), &scratch, new, now, &checked)
         })
     }
 
@@ -163,7 +165,7 @@ impl Server {
 
     /// Recovers from a disk error as from a crash. The in-memory state may be ahead of the disk, so it is
     /// dropped and the journal is reopened.
-    fn on_disk_error(&mut self, error: &io::Error, cx: &mut Cx) {
+    pub(super) fn on_disk_error(&mut self, error: &io::Error, cx: &mut Cx) {
         let text = format!("the store's disk failed, reopening it: {error}");
         log_line(cx, Level::Error, LOG_TARGET, text);
         self.close(cx);
@@ -244,6 +246,7 @@ impl Server {
         if self.machine_type.is_on_disk() {
             self.advance_disk_machine(cx);
         } else {
+            self.maintain_scratch(cx);
             self.begin_compaction(cx);
         }
         self.readers.respond(self.replica.as_ref(), cx.now());
@@ -253,14 +256,20 @@ impl Server {
     /// heartbeats on a slow disk.
     fn write_checkpoint(&mut self, (checkpoint, state): StartedCheckpoint, cx: &mut Cx) {
         self.writes_checkpoint = true;
-        cx.then(unblock_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
-            server.writes_checkpoint = false;
-            if let Err(error) = stored {
-                let text =
-                    format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
-                warn_throttled(cx, LOG_TARGET, "checkpoint", text);
-            }
-        });
+        cx.then(
+            unblock_disk(cx, move || checkpoint.store_pieces(&state.to_blobs())),
+            |server, cx, stored| {
+                server.writes_checkpoint = false;
+                if let Err(error) = stored {
+                    if is_full(&error) {
+                        server.machine.scratch.on_disk_full();
+                    }
+                    let text =
+                        format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
+                    warn_throttled(cx, LOG_TARGET, "checkpoint", text);
+                }
+            },
+        );
     }
 
     /// Handles the result of a journal write. `output` is only acted on once its records are durable.

@@ -11,6 +11,7 @@ mod disk;
 pub(crate) mod disk_machine;
 pub(crate) mod election;
 mod input;
+mod loading;
 pub(crate) mod machine;
 mod membership;
 mod open;
@@ -40,6 +41,7 @@ use crate::raft::voters::Reconfiguration;
 use crate::storage::journal::JournalState;
 use crate::storage::map::{Map, Versioned};
 use crate::storage::record::{DiskId, DurableState};
+use crate::storage::scratch::Scratch;
 use crate::waiters::readers::Readers;
 use crate::waiters::watchers::{Change, Watchers};
 use crate::waiters::writers::Writers;
@@ -109,6 +111,7 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new(directory: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Server {
+        let scratch = Scratch::new(disk.clone());
         Server {
             machine_type,
             directory,
@@ -141,7 +144,7 @@ impl Server {
             ownerships: Vec::new(),
             jobs: ScheduledJobs::default(),
             worker: Worker::default(),
-            machine: RunningMachine::new(machine_type),
+            machine: RunningMachine::new(machine_type, scratch),
         }
     }
 

@@ -5,9 +5,12 @@ use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::storage::backup::{self, MAX_DISK_ID, RECEIVED};
 use crate::storage::blob::Blob;
+use crate::storage::encoded::EncodedMachine;
 use crate::storage::incoming::remove_partial_uploads;
+use crate::storage::journal::rewrite;
 use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{DurableState, RecoveredState, read};
+use crate::storage::scratch::{Scratch, remove_leftovers};
 use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
@@ -44,6 +47,7 @@ pub(super) enum Contents {
 pub(super) fn open(
     machine_type: MachineType,
     disk: Arc<dyn Disk>,
+    scratch: &Scratch,
     new: Identity,
     now: Duration,
     checked: &AtomicU64,
@@ -52,30 +56,33 @@ pub(super) fn open(
     let mut file = backup::find(&*disk);
     let name = file.as_ref().map(|file| file.name);
     let new = if file.is_some() { Identity { disk: new.disk & MAX_DISK_ID, ..new } } else { new };
-    let (mut journal, (stored, logged, archive)) = Journal::open_with(disk.clone(), &owner, new, |found| {
-        remove_partial_uploads(&*disk);
-        let stored = read(&found)?;
-        let archive = file.take_if(|_| stored.is_none()).map(|file| file.decode(checked)).transpose()?;
-        Ok((stored, found.commits.iter().map(Bytes::len).sum(), archive))
-    })?;
+    let (mut journal, (stored, logged, archive)) =
+        Journal::open_in_pieces(disk.clone(), &owner, new, |found, checkpoint| {
+            remove_partial_uploads(&*disk);
+            remove_leftovers(&*disk);
+            let logged = found.commits.iter().map(Bytes::len).sum();
+            let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
+            let archive = file.take_if(|_| stored.is_none()).map(|file| file.decode(checked)).transpose()?;
+            Ok((stored, logged, archive))
+        })?;
     if archive.is_some() && journal.identity().disk > MAX_DISK_ID {
         // The backup has arrived after an earlier start. With its present id the disk would not be the
         // founder.
         journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
         drop((journal, archive));
-        return open(machine_type, disk, new, now, checked);
+        return open(machine_type, disk, scratch, new, now, checked);
     }
     let has_received = name == Some(RECEIVED);
     let mut backup_index = file.filter(|_| has_received).and_then(|file| file.index(machine_type.kind));
     let contents = match (stored, archive.zip(name)) {
-        (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
+        (Some(mut stored), _) => load(machine_type, scratch, &mut journal, &mut stored).map(|loaded| {
             Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
         }),
         (None, Some((archive, name))) => {
             let data = backup::select(&archive, machine_type.kind).map_err(|why| format!("`{name}` {why}"));
             data.and_then(|mut data| {
                 backup_index = Some(data.index);
-                let loaded = DecodedMachine::of(machine_type, &mut data.map.machine)?;
+                let loaded = decode(machine_type, scratch, &mut data.map.machine)?;
                 let other_kinds = std::mem::take(&mut data.other_kinds);
                 Ok(Contents::Backup {
                     image: data.image.take(),
@@ -94,19 +101,30 @@ pub(super) fn open(
 /// they cannot change later.
 fn load(
     machine_type: MachineType,
+    scratch: &Scratch,
     journal: &mut Journal,
     stored: &mut RecoveredState,
 ) -> Result<DecodedMachine, String> {
     let head = stored.saved.map.machine.base().head.clone();
-    let loaded = DecodedMachine::of(machine_type, &mut stored.saved.map.machine)?;
+    let loaded = decode(machine_type, scratch, &mut stored.saved.map.machine)?;
     if stored.saved.map.machine.base().head != head {
-        journal.push(&stored.to_records());
         // On a full disk the records stay buffered, and the next commit retries them.
-        if let Err(error) = journal.commit()
+        if let Err(error) = rewrite(journal, stored)
             && !is_full(&error)
         {
             return Err(format!("cannot store the state of `{}`: {error}", machine_type.name));
         }
     }
     Ok(loaded)
+}
+
+/// Decodes a state machine, and detaches it from the checkpoint or backup that it was found in. That file may
+/// be replaced, and its checksum cannot verify later reads of a part.
+fn decode(
+    machine_type: MachineType,
+    scratch: &Scratch,
+    encoded: &mut EncodedMachine,
+) -> Result<DecodedMachine, String> {
+    encoded.move_to(scratch).map_err(|error| format!("cannot read the stored state: {error}"))?;
+    DecodedMachine::load(machine_type, scratch, encoded)
 }

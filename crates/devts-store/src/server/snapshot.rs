@@ -5,8 +5,8 @@
 
 use super::Server;
 use super::context::Cx;
-use super::pieces::{Inbound, Interruption, Outbound, receive_piece, send_all, send_piece};
-use crate::compat::machine_entries::{self, Part};
+use super::pieces::{BLOCK, Inbound, Interruption, Outbound, receive_piece, send_all, send_piece};
+use crate::compat::machine_entries::{self, Part, is_large_state};
 use crate::disk_machine::image::Image;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
@@ -16,6 +16,7 @@ use crate::storage::discard::discard;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::map::Map;
 use crate::storage::record::DiskId;
+use crate::storage::scratch::Scratch;
 use crate::support::logging::{log_line, warn_throttled};
 use bytes::Bytes;
 use devts::toolkit::{format_size, unblock_disk};
@@ -112,8 +113,12 @@ impl Server {
             return;
         }
         let node = Cluster::clone(cx);
+        let scratch = self.machine.scratch.clone();
         let received = async move {
-            let encoded = receive(&node, &channel, offer.parts).await?;
+            let encoded = match offer.parts.iter().any(|(key, _, len)| is_large_state(key, *len)) {
+                true => receive_into_file(&node, &scratch, &channel, offer.parts).await?,
+                false => receive(&node, &channel, offer.parts).await?,
+            };
             Ok(ReceivedSnapshot { packet: offer.packet, encoded, channel: channel.into() })
         };
         cx.then(received, |server, cx, received| match received {
@@ -141,9 +146,20 @@ impl Server {
             return cx.then(cx.sleep(COMPACTION_POLL), |server, cx, ()| server.decode_snapshot(received, cx));
         }
         let machine_type = self.machine_type;
-        let decoded =
-            unblock_disk(cx, move || (DecodedMachine::of(machine_type, &mut received.encoded), received));
+        let scratch = self.machine.scratch.clone();
+        let read_errors = scratch.read_errors();
+        let thread = self.machine.thread.clone();
+        let encoded = std::mem::take(&mut received.encoded);
+        let decode = move |mut encoded| {
+            let loaded = DecodedMachine::load(machine_type, &scratch, &mut encoded);
+            (loaded, ReceivedSnapshot { encoded, ..received })
+        };
+        let decoded = unblock_disk(cx, move || thread.run(encoded, decode));
         cx.then(decoded, move |server, cx, (loaded, received)| match loaded {
+            _ if server.machine.scratch.read_errors() > read_errors => {
+                discard(cx, (loaded, received));
+                server.abandon_snapshot("its scratch file cannot be read".into(), cx);
+            }
             Ok(loaded) if machine_type.is_on_disk() => server.await_image(received, loaded, cx),
             Ok(loaded) => {
                 let sender = short(received.channel.peer());
@@ -246,4 +262,39 @@ async fn receive(
         entries.push(Part { key, value: Bytes::from(value).into(), version });
     }
     machine_entries::assemble(entries).map_err(|error| error.to_string())
+}
+
+/// Like [`receive`], for a large state.
+async fn receive_into_file(
+    node: &Cluster,
+    scratch: &Scratch,
+    channel: &Inbound,
+    parts: Vec<(String, u64, u64)>,
+) -> Result<EncodedMachine, String> {
+    let mut writer = scratch.writer();
+    let mut missing: u64 = parts.iter().map(|(_, _, len)| len).sum();
+    while missing > 0 {
+        let mut block = Vec::with_capacity(BLOCK);
+        while (block.len() as u64) < missing.min(BLOCK as u64) {
+            match receive_piece(node, channel).await {
+                Ok(piece) => block.extend_from_slice(&piece),
+                Err(why) => {
+                    discard(node, writer);
+                    return Err(why);
+                }
+            }
+        }
+        missing = missing.checked_sub(block.len() as u64).ok_or("it is longer than announced")?;
+        let write = move || {
+            writer.push(&block);
+            writer
+        };
+        writer = unblock_disk(node, write).await;
+    }
+    let assemble = move || {
+        let mut values = writer.finish();
+        let part = |(key, version, len)| Part { key, value: values.split_to(len), version };
+        machine_entries::assemble(parts.into_iter().map(part)).map_err(|error| error.to_string())
+    };
+    unblock_disk(node, assemble).await
 }

@@ -5,13 +5,16 @@
 //!
 //! In a chunk, each command is preceded by its index (8 bytes) and its length (4 bytes), little endian.
 
-use super::blob::Blob;
+use super::blob::{Blob, LARGE};
+use super::scratch::Scratch;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 use std::io;
 
 /// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
+/// The minimum size of the sealed chunks that are moved to a file together.
+const MIN_SPILL: usize = 8 << 20;
 /// The number of bytes that a large buffer returns to the allocator at a time.
 const FREE_STEP: usize = 16 << 20;
 
@@ -132,6 +135,37 @@ impl EncodedMachine {
         let later = self.chunks.split_off(&(base.index + 1));
         self.command_bytes = later.values().map(Blob::len).sum::<u64>() as usize + self.open.len();
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
+    }
+
+    /// Returns whether the base and the commands belong in files.
+    pub(crate) fn is_large(&self) -> bool {
+        self.base.state.len() >= LARGE
+    }
+
+    /// Copies a large state and its commands into a scratch file, so that their source can go. This blocks.
+    pub(crate) fn move_to(&mut self, scratch: &Scratch) -> io::Result<()> {
+        if !self.is_large() {
+            return Ok(());
+        }
+        scratch.adopt([&mut self.base.state].into_iter().chain(self.chunks.values_mut()).collect())
+    }
+
+    /// Returns the newest chunks that are in memory, once they are worth a file. The files grow with the
+    /// commands, so that they take few descriptors.
+    pub(crate) fn chunks_to_spill(&self) -> Option<BTreeMap<u64, Blob>> {
+        let chunks = self.chunks.iter().rev().take_while(|(_, chunk)| matches!(chunk, Blob::Memory(_)));
+        let len = || chunks.clone().map(|(_, chunk)| chunk.len() as usize).sum::<usize>();
+        let is_due = self.is_large() && len() >= MIN_SPILL.max(self.command_bytes / 16);
+        is_due.then(|| chunks.map(|(last, chunk)| (*last, chunk.clone())).collect())
+    }
+
+    /// Swaps chunks with their copies, unless a compaction has removed them in the meantime.
+    pub(crate) fn swap_chunks(&mut self, copies: &mut BTreeMap<u64, Blob>) {
+        for (last, copy) in copies {
+            if let Some(chunk) = self.chunks.get_mut(last) {
+                std::mem::swap(chunk, copy);
+            }
+        }
     }
 
     /// Assembles a base and the chunks of commands after it, each by the index of its last command.

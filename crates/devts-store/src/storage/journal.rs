@@ -1,6 +1,6 @@
 //! The write-ahead log of a store: its state, and the blocking write to it.
 
-use super::record::{DurableState, Record, encode};
+use super::record::{DurableState, Record, RecoveredState};
 use crate::support::sync::lock;
 use devts::data::{Checkpoint, Journal};
 use devts::rt::is_full;
@@ -64,12 +64,13 @@ impl Records {
         self.state.as_ref().filter(|state| len(state) >= STREAMED_LEN)
     }
 
-    /// Encodes everything as one commit.
-    pub(crate) fn into_commit(self) -> Vec<u8> {
-        let Some(state) = self.state else { return self.encoded };
-        let mut commit = encode(&Record::State(state));
+    /// Encodes everything as one commit. Fails if a file of the state cannot be read.
+    pub(crate) fn into_commit(self) -> io::Result<Vec<u8>> {
+        let Some(state) = self.state else { return Ok(self.encoded) };
+        let mut commit = postcard::to_allocvec(&Record::State(state))
+            .map_err(|_| io::Error::other("cannot read the file of the encoded state"))?;
         commit.extend_from_slice(&self.encoded);
-        commit
+        Ok(commit)
     }
 }
 
@@ -88,13 +89,13 @@ pub(crate) fn write(
     // A crash can separate a streamed state from the records after it. That is safe, because the state is
     // consistent by itself, and the replica sends no message until this function has returned.
     if let Some(streamed) = records.streamed_state() {
-        match journal.checkpoint().and_then(|checkpoint| checkpoint.store_encoded(streamed)) {
+        match journal.checkpoint().and_then(|checkpoint| checkpoint.store_pieces(&streamed.to_blobs())) {
             Ok(()) => records.state = None,
             Err(error) if is_full(&error) => {} // as a record, it stays buffered until there is free space
             Err(error) => return Err(error),
         }
     }
-    journal.push(&records.into_commit());
+    journal.push(&records.into_commit()?);
     journal.commit()?;
     let Some(state) = next_checkpoint else { return Ok(None) };
     match journal.checkpoint() {
@@ -102,4 +103,22 @@ pub(crate) fn write(
         Err(error) if is_full(&error) => Ok(None), // the records are durable; checkpoint later
         Err(error) => Err(error),
     }
+}
+
+/// Persists a state that was recovered from this journal, and whose state machine has got a new base since.
+pub(crate) fn rewrite(journal: &mut Journal, stored: &RecoveredState) -> io::Result<()> {
+    let records = Records { state: Some(stored.saved.clone()), encoded: stored.commit_records() };
+    if let Some(streamed) = records.streamed_state() {
+        // The checkpoint has no commit index, which must never decrease. So the records go first.
+        let written = journal.checkpoint().and_then(|checkpoint| {
+            journal.push(&records.encoded);
+            journal.commit()?;
+            checkpoint.store_pieces(&streamed.to_blobs())
+        });
+        if !written.as_ref().is_err_and(is_full) {
+            return written;
+        }
+    }
+    journal.push(&records.into_commit()?);
+    journal.commit()
 }

@@ -1,5 +1,6 @@
 //! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
 
+pub(crate) mod activity;
 mod appender;
 pub(crate) mod archive;
 pub(crate) mod backup;
@@ -14,3 +15,4 @@ pub(crate) mod parser;
 pub(crate) mod progress;
 pub(crate) mod proposal;
 pub(crate) mod record;
+pub(crate) mod scratch;

@@ -6,11 +6,14 @@
 //! `Precondition`. The last two also appear in messages, so a new variant must be hidden from the schema
 //! fingerprint. `tests/it/events.rs` shows how.
 
+use super::blob::Blob;
 use super::map::Map;
+use super::parser::Parser;
 use super::proposal::Proposal;
 use devts::data::{DataError, Found};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 
 /// The id of a disk, which is its Raft identity. A node that loses its disk returns as a new voter, and so
 /// cannot vote twice in one term.
@@ -68,6 +71,23 @@ impl DurableState {
         DurableState { start: Position { term: 0, index }, applied: index, ..DurableState::default() }
     }
 
+    /// Returns the postcard encoding in pieces, without reading or copying the state machine.
+    pub(crate) fn to_blobs(&self) -> Vec<Blob> {
+        let DurableState { founders, term, vote, start, voters, entries, applied, map } = self;
+        let log = encode(&(founders, term, vote, start, voters, entries, applied));
+        [Blob::Memory(log.into())].into_iter().chain(map.to_blobs()).collect()
+    }
+
+    /// Decodes a checkpoint. A large state machine remains a range of the blob.
+    fn from_blob(mut blob: Blob) -> io::Result<DurableState> {
+        let mut parser = Parser::new(&mut blob);
+        let (founders, term, vote, start, voters) = parser.value()?;
+        let entries = (0..parser.value::<u64>()?).map(|_| parser.value()).collect::<io::Result<_>>()?;
+        let applied = parser.value()?;
+        let map = Map::take_from(&mut blob)?;
+        Ok(DurableState { founders, term, vote, start, voters, entries, applied, map })
+    }
+
     /// Removes the entries after this index. Returns `None` if the index is outside of the log.
     fn truncate_log(&mut self, index: u64) -> Option<()> {
         let kept = usize::try_from(index.checked_sub(self.start.index)?).ok()?;
@@ -104,9 +124,9 @@ pub(crate) struct RecoveredState {
 }
 
 impl RecoveredState {
-    /// Returns records that replace the journal's contents with this state.
-    pub(crate) fn to_records(&self) -> Vec<u8> {
-        let mut records = encode(&Record::State(self.saved.clone()));
+    /// Returns the records that restore the commit index after a full state.
+    pub(crate) fn commit_records(&self) -> Vec<u8> {
+        let mut records = Vec::new();
         // The record of the commit index cuts the log there, so the entries after it are appended again.
         Record::Committed { until: self.committed }.add_to(&mut records);
         let committed_entries = (self.committed - self.saved.start.index) as usize;
@@ -135,13 +155,17 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Recovers the state from a checkpoint and the commits after it. Returns `None` for a new journal.
-pub(crate) fn read(found: &Found) -> Result<Option<RecoveredState>, DataError> {
+///
+/// `checkpoint` is given if the state was left in its file. Each commit is freed as soon as it is decoded.
+pub(crate) fn read(found: Found, checkpoint: Option<Blob>) -> Result<Option<RecoveredState>, DataError> {
     let unknown = || DataError::Newer { format: "1, with records of a later version".into() };
-    let mut stored: Option<RecoveredState> = match &found.state {
-        Some(state) => Some(postcard::from_bytes::<DurableState>(state).map_err(|_| unknown())?.into()),
-        None => None,
+    let checkpoint = checkpoint.or(found.state.map(Blob::from)).map(DurableState::from_blob);
+    let mut stored = match checkpoint.transpose() {
+        Ok(saved) => saved.map(RecoveredState::from),
+        Err(error) if error.kind() == ErrorKind::InvalidData => return Err(unknown()),
+        Err(source) => return Err(DataError::Io { file: "the checkpoint".into(), source }),
     };
-    for commit in &found.commits {
+    for commit in found.commits {
         let mut rest = &commit[..];
         while !rest.is_empty() {
             let (record, after) = postcard::take_from_bytes::<Record>(rest).map_err(|_| unknown())?;
@@ -217,9 +241,11 @@ mod tests {
     #[test]
     fn journal_format_1_is_stable() {
         assert_eq!(encode(&saved()), CHECKPOINT);
+        let pieces = saved().to_blobs().into_iter().flat_map(|blob| blob.into_bytes().unwrap());
+        assert_eq!(pieces.collect::<Vec<u8>>(), CHECKPOINT);
         assert_eq!(records(), COMMIT);
         let found = Found { state: Some(CHECKPOINT.into()), commits: vec![COMMIT.into()] };
-        let read = read(&found).unwrap().unwrap().saved;
+        let read = read(found, None).unwrap().unwrap().saved;
         assert_eq!((read.term, read.vote, read.entries.len()), (5, None, 4));
         assert_eq!(read.map, saved().map);
     }
@@ -231,7 +257,7 @@ mod tests {
         for term in [5, 6] {
             Record::Append { after: 3, entries: vec![Entry::Term(term); 2] }.add_to(&mut commit);
         }
-        let found = |commit: Vec<u8>| read(&Found { state: None, commits: vec![commit.into()] });
+        let found = |commit: Vec<u8>| read(Found { state: None, commits: vec![commit.into()] }, None);
         assert_eq!(found(commit.clone()).unwrap().unwrap().saved.entries, [4, 6, 6].map(Entry::Term));
         Record::Append { after: 9, entries: vec![] }.add_to(&mut commit);
         assert!(found(commit).is_err(), "entries are missing");

@@ -51,6 +51,20 @@ impl Checkpoint {
         })
     }
 
+    /// Like [`store`](Checkpoint::store), for a state that is the concatenation of these readers.
+    #[doc(hidden)]
+    pub fn store_pieces(self, pieces: &[impl io::Read + Clone]) -> io::Result<()> {
+        self.store_with(&|payload| {
+            let mut buffer = vec![0; BUFFER];
+            for mut piece in pieces.iter().cloned() {
+                while let len @ 1.. = piece.read(&mut buffer)? {
+                    payload.add(&buffer[..len])?;
+                }
+            }
+            Ok(())
+        })
+    }
+
     fn store_with(self, write: &dyn Fn(&mut Payload<'_>) -> io::Result<()>) -> io::Result<()> {
         let header = self.header.encode(self.number);
         let frame = header.len() as u64;

@@ -19,9 +19,14 @@ It needs each file whose name begins with `log-` or `state-`.
 - To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
 ";
 
+/// A verified checkpoint, and the range of the state in it.
+pub(super) type StateFile = (Box<dyn File>, std::ops::Range<u64>);
+
 /// The checkpoint and the segments that make up a journal.
 pub(super) struct Chain {
     pub(super) found: Found,
+    /// The checkpoint, if its state was left on the disk instead of being read into `found`.
+    pub(super) state_file: Option<StateFile>,
     /// The header of the last segment, which names the current owner of the directory.
     pub(super) header: Header,
     /// The number of the last segment. `end` is the offset after its last intact frame, or `None` if the
@@ -37,7 +42,12 @@ impl Chain {
     /// A checkpoint cannot be torn, because it is renamed into place only after its fsync. Older files may
     /// still exist, and may be truncated if they are left over from an earlier copy of the directory. They
     /// are returned in `unused`.
-    pub(super) fn find(disk: &dyn Disk, owner: &Owner, new: Identity) -> Result<Chain, DataError> {
+    pub(super) fn find(
+        disk: &dyn Disk,
+        owner: &Owner,
+        new: Identity,
+        leaves_state: bool,
+    ) -> Result<Chain, DataError> {
         let names = disk.list().map_err(DataError::io("the directory"))?;
         let unfinished = names.iter().filter(|name| is_unfinished(name)).cloned();
         let mut states = numbers(&names, "state-");
@@ -52,6 +62,7 @@ impl Chain {
             let header = Header::of(owner, new);
             return Ok(Chain {
                 found: Found::default(),
+                state_file: None,
                 header,
                 last: 0,
                 end: None,
@@ -76,7 +87,8 @@ impl Chain {
             false => Err(DataError::Mixed { file: name.into(), other: segment_name(last) }),
         };
         let mut found = Found::default();
-        if first > 0 {
+        let state_file = (leaves_state && first > 0).then(|| open_state(disk, first, &header)).flatten();
+        if first > 0 && state_file.is_none() {
             let name = state_name(first);
             let mut content = read(disk, &name, first)?;
             check(&name, &content)?;
@@ -102,8 +114,15 @@ impl Chain {
             }
         }
         make_private(disk, &names);
-        Ok(Chain { found, header, last, end: Some(end), unused })
+        Ok(Chain { found, state_file, header, last, end: Some(end), unused })
     }
+}
+
+/// Opens a checkpoint, if it can be read in pieces, is intact, and belongs to the same disk as `segment`.
+fn open_state(disk: &dyn Disk, number: u64, segment: &Header) -> Option<StateFile> {
+    let file = disk.open_read_only(&state_name(number)).ok().filter(|file| file.has_random_access())?;
+    let (header, state) = format::locate_state(number, &*file)?;
+    (header.identity.disk == segment.identity.disk).then_some((file, state))
 }
 
 /// Closes the journal's files to other users, to whom 0.1.0 or a copy may have left them open.

@@ -15,6 +15,7 @@
 use super::{Belongs, DataError};
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::NodeId;
+use devts_rt::File;
 use std::ops::Range;
 
 const FORMAT: u32 = 1;
@@ -187,6 +188,26 @@ pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, Data
         return Err(damaged(end));
     }
     Ok(Content { header, frames, end, complete })
+}
+
+/// Verifies a checkpoint in pieces, and returns its header and the range of its state. Returns `None` after
+/// any problem, which [`read`] can then diagnose.
+pub(super) fn locate_state(number: u64, file: &dyn File) -> Option<(Header, Range<u64>)> {
+    const PIECE: usize = 256 << 10;
+    let size = usize::try_from(file.size().ok()?).ok()?;
+    let mut buffer = vec![0; size.min(PIECE)];
+    file.read_into(0, &mut buffer).ok()?;
+    let first = frame(number, &buffer, MAGIC.len()).filter(|_| buffer.starts_with(MAGIC))?;
+    let header = Header::decode(&buffer[first.clone()])?;
+    let state = payload(number, &buffer, first.end).filter(|state| state.end == size)?;
+    let expected = u32::from_le_bytes(*buffer[..state.start].last_chunk()?);
+    let mut sum = checksum(number, first.end as u64, &buffer[state.start..]);
+    for offset in (PIECE..size).step_by(PIECE) {
+        buffer.truncate(size - offset);
+        file.read_into(offset as u64, &mut buffer).ok()?;
+        sum = crc32c::crc32c_append(sum, &buffer);
+    }
+    (sum == expected).then_some((header, state.start as u64..size as u64))
 }
 
 /// Checks that a header matches the expected owner.

@@ -4,7 +4,7 @@
 mod set_aside;
 mod tail;
 
-use super::directory::{Chain, create, end_take_over, explain, in_use, rewrite};
+use super::directory::{Chain, StateFile, create, end_take_over, explain, in_use, rewrite};
 use super::error::emfile_as_disk_full;
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
@@ -111,6 +111,28 @@ impl Journal {
         new: Identity,
         read: impl FnOnce(Found) -> Result<T, DataError>,
     ) -> Result<(Journal, T), DataError> {
+        Journal::open_chain(disk, owner, new, false, |found, _| read(found))
+    }
+
+    /// Like [`open_with`](Journal::open_with), but if possible passes the state of the checkpoint as a range
+    /// of its file instead of in [`Found::state`].
+    #[doc(hidden)]
+    pub fn open_in_pieces<T>(
+        disk: Arc<dyn Disk>,
+        owner: &Owner,
+        new: Identity,
+        read: impl FnOnce(Found, Option<StateFile>) -> Result<T, DataError>,
+    ) -> Result<(Journal, T), DataError> {
+        Journal::open_chain(disk, owner, new, true, read)
+    }
+
+    fn open_chain<T>(
+        disk: Arc<dyn Disk>,
+        owner: &Owner,
+        new: Identity,
+        leaves_state: bool,
+        read: impl FnOnce(Found, Option<StateFile>) -> Result<T, DataError>,
+    ) -> Result<(Journal, T), DataError> {
         // Listed first, because locking creates a file. `Chain::find` reports a directory that cannot be
         // listed.
         let names = disk.list().unwrap_or_default();
@@ -119,12 +141,13 @@ impl Journal {
             _ => DataError::io("`lock`")(error),
         })?;
         set_aside::finish(&*disk).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
-        let Chain { mut found, header, last, end, unused } = Chain::find(&*disk, owner, new)?;
+        let Chain { mut found, state_file, header, last, end, unused } =
+            Chain::find(&*disk, owner, new, leaves_state)?;
         let position = end.map(|end| Position { disk: header.identity.disk, segment: last, end: end as u64 });
         let uncommitted = position.map_or(Ok(Vec::new()), |position| tail::read(&*disk, position));
         let uncommitted = uncommitted.map_err(DataError::io(TAIL))?;
         found.commits.extend(uncommitted.iter().cloned());
-        let found = read(found)?;
+        let found = read(found, state_file)?;
         let leftovers = if end.is_none() { first_start::leftovers(names) } else { Vec::new() };
         let (file, end) = match end {
             Some(end) => (rewrite(&*disk, &segment_name(last), end), end),

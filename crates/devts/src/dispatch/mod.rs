@@ -428,7 +428,7 @@ impl Dispatch {
                 self.release();
             }
             Some(Err(error)) => {
-                self.core.joined(Err(JoinError::Hook(error)));
+                self.core.joined(Err(JoinError::of_hook(error)));
                 self.ended = Some(Cause::Requested);
             }
             None => {

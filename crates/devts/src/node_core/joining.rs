@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
 
 /// Reports a result to the caller of `join`.
 type Caller = Sender<Result<(), JoinError>>;
@@ -26,6 +27,8 @@ pub(crate) struct JoinState {
     pub(crate) duplicate: Mutex<Option<SocketAddr>>,
     /// The member through which this node joined.
     pub(crate) joined_through: OnceLock<NodeId>,
+    /// When the `joined` hook last restarted the join timeout.
+    pub(crate) extended_at: Mutex<Option<Duration>>,
     /// Whether `join` has succeeded.
     pub(crate) has_joined: AtomicBool,
     pub(super) result: Mutex<Option<Caller>>,
@@ -46,6 +49,7 @@ impl JoinState {
             joiners: Mutex::default(),
             duplicate: Mutex::new(None),
             joined_through: OnceLock::new(),
+            extended_at: Mutex::new(None),
             has_joined: AtomicBool::new(false),
             result: Mutex::new(Some(result)),
             dialled_back: Mutex::new(Some(dialled_back)),

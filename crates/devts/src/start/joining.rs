@@ -35,9 +35,9 @@ impl Joining {
     ) -> Result<(), JoinError> {
         let core = self.core.clone().expect("`core` is only taken below");
         let after = core.config.join_timeout;
-        // The deadline is extended whenever a snapshot transfer makes progress.
-        let until =
-            || self.until.max(core.awaited.moved().map_or(self.until, |moved| moved.saturating_add(after)));
+        // The deadline is extended whenever a snapshot transfer or the loading of data makes progress.
+        let moved = || core.awaited.moved().max(*lock(&core.joining.extended_at));
+        let until = || self.until.max(moved().map_or(self.until, |moved| moved.saturating_add(after)));
         let left = || until().saturating_sub(core.runtime.now());
         let mut result = None;
         while result.is_none() && !left().is_zero() {

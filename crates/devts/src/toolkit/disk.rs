@@ -40,6 +40,11 @@ where
     crate::sync::on_disk(cluster.core.runtime.clone(), work)
 }
 
+/// Restarts the join timeout, for a `joined` hook that is loading data and watches its own progress.
+pub fn extend_join(cluster: &Cluster) {
+    *crate::sync::lock(&cluster.core.joining.extended_at) = Some(cluster.core.runtime.now());
+}
+
 impl Cluster {
     /// Opens a directory on the node's runtime, and creates it if necessary. In a simulation, it is on the
     /// simulated disk. This method blocks, so call it within [`unblock_disk`].

@@ -60,6 +60,8 @@ pub use {
     crate::sync::ring::FeedRing,
     crate::text::date::format_utc,
     detached::poll_detached,
+    devts_codec::encode::{read_cbor_seed, write_cbor},
+    disk::extend_join,
     logging::format_size,
     old_names::{StateReader, feed_from_queue, feed_from_ring, open_when_unlocked, share_state},
     schema::schema_of,

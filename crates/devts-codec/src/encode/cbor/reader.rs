@@ -10,6 +10,7 @@
 
 use super::error::Error;
 use super::scalar::Scalar;
+use super::stream::Source;
 use cbor4ii::core::dec::{Decode, Error as ReadError, IgnoredAny, Read, Reference, if_major, is_break};
 use cbor4ii::core::{major, marker, types};
 use serde::de::value::{SeqDeserializer, StrDeserializer};
@@ -27,6 +28,8 @@ const EMPTY: u8 = major::ARRAY << 5;
 /// A deserializer over the remaining input.
 pub(super) struct Reader<'de> {
     pub(super) bytes: &'de [u8],
+    /// The input, if it is not in `bytes`. A type parameter would compile each visitor a second time.
+    pub(super) source: Option<&'de mut dyn Source>,
     /// The remaining nesting depth.
     pub(super) depth: u32,
     /// Whether the next item is a map key. JSON keys are always strings, so numbers and numeric strings are
@@ -39,11 +42,17 @@ impl<'de> Read<'de> for Reader<'de> {
 
     #[inline]
     fn fill<'b>(&'b mut self, want: usize) -> Result<Reference<'de, 'b>, Infallible> {
+        if let Some(source) = &self.source {
+            return Ok(Reference::Short(source.buffered()).take(want));
+        }
         Ok(Reference::Long(&self.bytes[..want.min(self.bytes.len())]))
     }
 
     #[inline]
     fn advance(&mut self, count: usize) {
+        if let Some(source) = &mut self.source {
+            return source.advance(count);
+        }
         self.bytes = &self.bytes[count.min(self.bytes.len())..];
     }
 
@@ -62,13 +71,18 @@ impl<'de> Read<'de> for Reader<'de> {
 
 impl<'de> Reader<'de> {
     pub(super) fn new(bytes: &'de [u8], depth: u32) -> Reader<'de> {
-        Reader { bytes, depth, is_key: false }
+        Reader { bytes, source: None, depth, is_key: false }
+    }
+
+    #[inline]
+    fn peek(&self) -> Option<&u8> {
+        self.bytes.first().or_else(|| self.source.as_ref()?.buffered().first())
     }
 
     /// Peeks at the next item, and returns its initial byte and major type. Skips all tags except bignums.
     fn next(&mut self) -> Result<(u8, u8), Error> {
         loop {
-            match self.bytes.first() {
+            match self.peek() {
                 Some(byte) if if_major(*byte) != major::TAG || matches!(byte, 0xc2 | 0xc3) => {
                     return Ok((*byte, if_major(*byte)));
                 }
@@ -142,7 +156,7 @@ impl<'de> Reader<'de> {
     fn visit_text<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         match self.text()? {
             Cow::Borrowed(text) => visitor.visit_borrowed_str(text),
-            Cow::Owned(text) => visitor.visit_string(text),
+            Cow::Owned(text) => visitor.visit_string(text.into_boxed_str().into()),
         }
     }
 }
@@ -312,7 +326,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     /// Types such as `IpAddr` may arrive in their compact or their human-readable encoding. If the next item
     /// is a string, the encoding is taken to be human-readable.
     fn is_human_readable(&self) -> bool {
-        self.bytes.first().is_some_and(|byte| if_major(*byte) == major::STRING)
+        self.peek().is_some_and(|byte| if_major(*byte) == major::STRING)
     }
 }
 

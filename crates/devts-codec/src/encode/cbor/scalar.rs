@@ -32,13 +32,14 @@ impl<'de> Scalar<'de> {
                 let number = i128::decode(input)?;
                 i64::try_from(number).map_or(Scalar::I128(number), Scalar::I64)
             }
+            // A string that was read in pieces has spare capacity, which the decoded value must not keep.
             (major::BYTES, _) => match types::Bytes::<Cow<[u8]>>::decode(input)?.0 {
                 Cow::Borrowed(bytes) => Scalar::Bytes(bytes),
-                Cow::Owned(bytes) => Scalar::ByteBuf(bytes),
+                Cow::Owned(bytes) => Scalar::ByteBuf(bytes.into_boxed_slice().into()),
             },
             (major::STRING, _) => match Cow::<str>::decode(input)? {
                 Cow::Borrowed(text) => Scalar::Str(text),
-                Cow::Owned(text) => Scalar::String(text),
+                Cow::Owned(text) => Scalar::String(text.into_boxed_str().into()),
             },
             (major::TAG, 0xc2) => Scalar::U128(u128::decode(input)?),
             (major::TAG, _) => Scalar::I128(i128::decode(input)?),

@@ -1,12 +1,14 @@
 //! Applies committed entries to the map, in log order.
 
 use super::Replica;
+use crate::storage::blob::Blob;
 use crate::storage::encoded::BaseState;
 use crate::storage::map::{Map, Namespace, Write, WriteOutcome};
 use crate::storage::proposal::{Command, Proposal};
 use crate::storage::record::Position;
 use bytes::Bytes;
 use noraft::{LogEntry, LogIndex};
+use std::collections::BTreeMap;
 
 /// The number of past digests that are kept for comparison with lagging nodes.
 const DIGESTS: usize = 1024;
@@ -41,6 +43,11 @@ impl Replica {
     /// on another thread.
     pub(crate) fn replace_base(&mut self, base: BaseState) -> impl Send + use<> {
         self.map.machine.replace_base(base)
+    }
+
+    /// Swaps chunks of the state machine's commands with their copies in a file.
+    pub(crate) fn swap_chunks(&mut self, copies: &mut BTreeMap<u64, Blob>) {
+        self.map.machine.swap_chunks(copies);
     }
 
     /// Applies the next entry, unless all entries up to `commit` are applied.

@@ -86,7 +86,7 @@ impl Server {
         let locked = cx.open_when_unlocked(self.directory.clone(), take_lock).await;
         let lock = locked.map_err(|source| JoinError::Data { directory: self.directory.clone(), source })?;
         let opened = unblock_disk(cx, move || run(&engine, |engine| engine.resume(lock)));
-        ((), self.worker.files) = opened.await.map_err(|why| {
+        ((), self.worker.files) = self.watch_loading(cx, opened).await?.map_err(|why| {
             devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
         })?;
         Ok(())

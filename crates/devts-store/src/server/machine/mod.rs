@@ -6,4 +6,5 @@ pub(crate) mod commands;
 mod compaction;
 mod divergence;
 pub(crate) mod polling;
+mod scratch;
 pub(super) mod timers;

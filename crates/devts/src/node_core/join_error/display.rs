@@ -64,6 +64,11 @@ impl fmt::Display for JoinError {
                 "the node was not ready within {after:?}: no member provided a snapshot, or its `joined` \
                  hook is too slow. `Builder::timeout` sets the limit"
             ),
+            JoinError::Loading { what, after } => write!(
+                f,
+                "cannot load {what}: no progress for {after:?}. Check the disk, and whether the state machine \
+                 blocks. `Builder::timeout` sets the limit"
+            ),
             JoinError::Data { directory, source } => write!(f, "data in {}: {source}", directory.display()),
             JoinError::Restore(_) => f.write_str("cannot restore the node's state"),
             JoinError::Hook(_) => f.write_str("the node's `joined` hook failed"),

@@ -152,12 +152,30 @@ pub enum JoinError {
     Hook(Error),
     /// The node was stopped before it had joined.
     Stopped,
+    /// A store made no progress in loading its data for the length of the join timeout.
+    Loading {
+        /// The store and its directory.
+        what: String,
+        /// The join timeout.
+        after: Duration,
+    },
 }
 
 impl JoinError {
     /// Creates the error for an invalid option. `must` completes the sentence "it must be ..".
     pub(crate) fn config(option: &str, must: impl Into<String>) -> JoinError {
         JoinError::Config(ConfigError { field: option.into(), must: must.into() })
+    }
+
+    /// Wraps the error of a `joined` hook. A stalled store is reported as such, because the user has not
+    /// written its hook.
+    pub(crate) fn of_hook(error: Error) -> JoinError {
+        match error.downcast_ref() {
+            Some(JoinError::Loading { what, after }) => {
+                JoinError::Loading { what: what.clone(), after: *after }
+            }
+            _ => JoinError::Hook(error),
+        }
     }
 
     /// Returns `true` if the join timed out.
@@ -169,6 +187,7 @@ impl JoinError {
                 | JoinError::NoMajority { .. }
                 | JoinError::Snapshot { .. }
                 | JoinError::NoState { .. }
+                | JoinError::Loading { .. }
         )
     }
 

@@ -1,0 +1,99 @@
+//! Counts the bytes that blocking work has processed, which tells slow work from work that has stalled.
+
+use devts::rt::{Disk, File, Lock};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A counter of bytes. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity(Arc<AtomicU64>);
+
+impl Activity {
+    pub(crate) fn add(&self, bytes: usize) {
+        self.0.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    /// Wraps a disk so that its reads and writes count.
+    pub(crate) fn watch(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(Counted { inner: disk, activity: self.clone() })
+    }
+}
+
+#[derive(Debug)]
+struct Counted<T> {
+    inner: T,
+    activity: Activity,
+}
+
+impl Disk for Counted<Arc<dyn Disk>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(Counted { inner: self.inner.open(name)?, activity: self.activity.clone() }))
+    }
+
+    fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(Counted { inner: self.inner.open_read_only(name)?, activity: self.activity.clone() }))
+    }
+
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        self.inner.read(name).inspect(|bytes| self.activity.add(bytes.len()))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.inner.list()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.inner.remove(name)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.inner.sync()
+    }
+
+    fn lock(&self, name: &str) -> io::Result<Lock> {
+        self.inner.lock(name)
+    }
+
+    fn make_private(&self, name: &str) -> io::Result<()> {
+        self.inner.make_private(name)
+    }
+}
+
+impl File for Counted<Box<dyn File>> {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        self.inner.read().inspect(|bytes| self.activity.add(bytes.len()))
+    }
+
+    fn read_into(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.inner.read_into(offset, out).inspect(|()| self.activity.add(out.len()))
+    }
+
+    fn has_random_access(&self) -> bool {
+        self.inner.has_random_access()
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.inner.size()
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.inner.write_at(offset, bytes).inspect(|()| self.activity.add(bytes.len()))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.inner.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.inner.sync()
+    }
+}

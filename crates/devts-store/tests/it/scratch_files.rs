@@ -1,0 +1,214 @@
+//! Tests of the files in which a node keeps the encoding of a large state.
+
+use crate::logs;
+use crate::workload::completes_within;
+use bytes::Bytes;
+use devts::Result;
+use devts::rt::{Disk, File, Lock, Runtime};
+use devts::sim::{Run, Shared, Sim, seeds};
+use devts_store::{At, Machine, Store, StoreHandle};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PAGE: usize = 1_000_000;
+/// An idle store compacts its state within this time.
+const COMPACTION: Duration = Duration::from_secs(65);
+const RESTART: Duration = Duration::from_secs(5);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Book(Vec<Bytes>);
+
+impl Machine for Book {
+    const NAME: &'static str = "book";
+    type Command = Bytes;
+    type Reply = ();
+
+    fn apply(&mut self, page: Bytes, _at: &mut At) {
+        self.0.push(page);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Probe {
+    corrupts_scratch: bool,
+    /// The longest read of a checkpoint or a scratch file.
+    longest_read: usize,
+}
+
+#[derive(Debug)]
+struct ProbedDisk(Arc<dyn Disk>, Shared<Probe>);
+
+impl Disk for ProbedDisk {
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        let file = self.0.open(name)?;
+        let is_scratch = name.contains("scratch");
+        match is_scratch || name.starts_with("state-") {
+            true => Ok(Box::new(ProbedFile { file, is_scratch, probe: self.1.clone() })),
+            false => Ok(file),
+        }
+    }
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.0.list()
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove(name)
+    }
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync()
+    }
+    fn lock(&self, name: &str) -> io::Result<Lock> {
+        self.0.lock(name)
+    }
+}
+
+#[derive(Debug)]
+struct ProbedFile {
+    file: Box<dyn File>,
+    is_scratch: bool,
+    probe: Shared<Probe>,
+}
+
+impl File for ProbedFile {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.size()? as usize];
+        self.read_into(0, &mut bytes).map(|()| bytes)
+    }
+    fn read_into(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read_into(offset, out)?;
+        self.probe.with(|probe| {
+            probe.longest_read = probe.longest_read.max(out.len());
+            if self.is_scratch && probe.corrupts_scratch {
+                out[out.len() / 2] ^= 1;
+            }
+        });
+        Ok(())
+    }
+    fn has_random_access(&self) -> bool {
+        true
+    }
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+}
+
+fn single_node(sim: &mut Sim<Store<Book>>) -> Shared<Probe> {
+    let probe = Shared::<Probe>::default();
+    let shared = probe.clone();
+    sim.joining(1, move |place| {
+        let disk = ProbedDisk(place.runtime().disk("store".as_ref()).unwrap(), shared.clone());
+        devts::join(place.seeds(), Store::on(Arc::new(disk)).machine::<Book>()).expect(1)
+    });
+    probe
+}
+
+async fn append(run: &Run<Store<Book>>, pages: std::ops::Range<u8>) -> Result {
+    for number in pages {
+        StoreHandle::from(run.node(0).unwrap()).apply(vec![number; PAGE].into()).await?;
+    }
+    Ok(())
+}
+
+async fn assert_pages_after_power_loss(run: &Run<Store<Book>>, count: u8) -> Result {
+    run.power_off(0);
+    run.start(0);
+    run.sleep(RESTART).await;
+    let pages = StoreHandle::from(run.node(0).unwrap()).read(|book| book.0.clone()).await?;
+    assert!(pages.into_iter().eq((0..count).map(|number| vec![number; PAGE])));
+    Ok(())
+}
+
+/// Returns how many pages fit into the space that unlinked files take.
+fn pages_in_scratch(run: &Run<Store<Book>>) -> u64 {
+    let disk = run.cluster().machine(0).unwrap().disk();
+    let named: u64 = disk.list().iter().map(|name| disk.open(name).unwrap().len().unwrap()).sum();
+    (disk.used() - named) / PAGE as u64
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_a_large_state_and_its_commands_are_kept_in_files() {
+    seeds(1).check(|sim: &mut Sim<Store<Book>>| {
+        let probe = single_node(sim);
+        completes_within(sim, 300, async move |run: Run<Store<Book>>| -> Result {
+            append(&run, 0..3).await?;
+            run.sleep(COMPACTION).await;
+            assert_eq!(pages_in_scratch(&run), 0);
+            append(&run, 3..25).await?;
+            run.sleep(COMPACTION).await;
+            assert_eq!(pages_in_scratch(&run), 25);
+            // The first of these starts a compaction. The other nine are too few for another.
+            append(&run, 25..26).await?;
+            run.sleep(RESTART).await;
+            append(&run, 26..35).await?;
+            run.sleep(RESTART).await;
+            assert_eq!(pages_in_scratch(&run), 35);
+            run.sleep(COMPACTION).await;
+
+            let directory = Runtime::disk(&run.cluster().machine(0).unwrap(), "store".as_ref())?;
+            directory.open("machine-scratch-999")?.sync()?;
+            directory.sync()?;
+            assert_pages_after_power_loss(&run, 35).await?;
+            assert!(!directory.list()?.iter().any(|name| name.contains("scratch")));
+            assert!(probe.with(|probe| probe.longest_read) < 2 * PAGE);
+            Ok(())
+        });
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn corrupt_scratch_file_is_replaced_from_the_write_ahead_log() {
+    seeds(1).check(|sim: &mut Sim<Store<Book>>| {
+        let probe = single_node(sim);
+        completes_within(sim, 300, async move |run: Run<Store<Book>>| -> Result {
+            append(&run, 0..5).await?;
+            run.sleep(COMPACTION).await;
+            logs::capture();
+            probe.with(|probe| probe.corrupts_scratch = true);
+            append(&run, 5..6).await?;
+            run.sleep(COMPACTION).await;
+            assert_eq!(logs::count("reopening it: cannot read a scratch file: checksum mismatch"), 1);
+            append(&run, 6..14).await?;
+            probe.with(|probe| probe.corrupts_scratch = false);
+            assert_pages_after_power_loss(&run, 14).await
+        });
+    });
+}
+
+/// Without free space the write-ahead log fails first, and with some the next scratch file does.
+#[test]
+#[ignore = "slow"]
+fn full_disk_gets_the_space_of_the_scratch_files_back() {
+    for free in [0, 3 * PAGE as u64] {
+        seeds(1).check(move |sim: &mut Sim<Store<Book>>| {
+            single_node(sim);
+            completes_within(sim, 300, async move |run: Run<Store<Book>>| -> Result {
+                append(&run, 0..5).await?;
+                run.sleep(COMPACTION).await;
+                logs::capture();
+                let disk = run.cluster().machine(0).unwrap().disk();
+                disk.set_capacity(Some(disk.used() + free));
+                append(&run, 5..6).await?;
+                run.sleep(COMPACTION).await;
+                assert_eq!(logs::count("cannot keep the encoded state on disk"), 1);
+                assert_eq!(pages_in_scratch(&run), 0);
+                append(&run, 6..7).await?;
+                assert_pages_after_power_loss(&run, 7).await
+            });
+        });
+    }
+}
