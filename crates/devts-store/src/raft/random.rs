@@ -10,6 +10,7 @@
 use super::message::Packet;
 use super::replica::{Effect, Output, Replica};
 use crate::from_seeds::from_seeds;
+use crate::storage::excerpt::Excerpt;
 use crate::storage::map::{Precondition, Write};
 use crate::storage::record::{Configuration, DiskId, Position, encode, read};
 use crate::support::hash::hash_bytes;
@@ -17,11 +18,13 @@ use devts::data::Found;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 const STEPS: u64 = 6000;
 const MACHINES: u64 = 5;
 /// The log size in bytes that triggers a checkpoint.
 const MAX_LOG: usize = 1000;
+const MAX_RETAINED_FILES: usize = 6;
 const MAX_PACKETS: usize = 100;
 
 #[derive(Default)]
@@ -29,6 +32,10 @@ struct Machine {
     /// `None` while the host is powered off.
     replica: Option<Replica>,
     disk: Found,
+    /// The files of the retained log. They can have gaps.
+    retained: VecDeque<Excerpt>,
+    /// The files that are being read for lagging followers.
+    reading: Vec<(DiskId, Excerpt)>,
     /// The output that is being persisted, and the checkpoint that follows it.
     writing: Option<(Output, Option<Vec<u8>>)>,
     /// The log positions of writes that have not been acknowledged yet.
@@ -65,7 +72,11 @@ impl Machine {
         if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
             self.store(output.take_records().into_commit().unwrap(), checkpoint);
         }
-        *self = Machine { disk: std::mem::take(&mut self.disk), ..Machine::default() };
+        *self = Machine {
+            disk: std::mem::take(&mut self.disk),
+            retained: std::mem::take(&mut self.retained),
+            ..Machine::default()
+        };
     }
 }
 
@@ -78,6 +89,7 @@ struct History {
     leaders: BTreeMap<u64, DiskId>,
     acknowledged: u64,
     reads: u64,
+    retained_reads: u64,
 }
 
 impl History {
@@ -108,6 +120,7 @@ struct World {
     /// One side of a network partition.
     partition: BTreeSet<DiskId>,
     history: History,
+    now: Duration,
 }
 
 impl World {
@@ -122,6 +135,7 @@ impl World {
             network: VecDeque::new(),
             partition: BTreeSet::new(),
             history: History::default(),
+            now: Duration::ZERO,
         }
     }
 
@@ -129,8 +143,26 @@ impl World {
         self.rng.next_u64() % bound
     }
 
+    /// Extends the retained log, and serves the lagging followers from it.
+    fn catch_up(&mut self, id: DiskId) {
+        let machine = self.machines.get_mut(&id).expect("the host exists");
+        let Some(replica) = &mut machine.replica else { return };
+        let after = machine.retained.back().map_or(0, Excerpt::last_index).max(replica.log_start());
+        machine.retained.extend(replica.take_unretained(after, MAX_LOG / 8, MAX_LOG / 4));
+        if machine.retained.len() > MAX_RETAINED_FILES {
+            machine.retained.pop_front();
+        }
+        machine.reading.drain(..).for_each(|(to, file)| replica.on_retained_read(to, Some(file)));
+        let find = |index| machine.retained.iter().find(|file| file.continues(index)).cloned();
+        let work = replica.catch_up(self.now, find);
+        self.history.retained_reads += work.reads.len() as u64;
+        self.network.extend(work.packets);
+        machine.reading = work.reads;
+    }
+
     /// Processes the replica's output in the same way as `Server::advance`.
     fn advance(&mut self, id: DiskId) {
+        self.catch_up(id);
         loop {
             let machine = self.machines.get_mut(&id).expect("the host exists");
             let Some(replica) = machine.replica.as_mut().filter(|replica| replica.has_output()) else {
@@ -140,8 +172,9 @@ impl World {
                 return;
             }
             let output = replica.take_output();
-            let checkpoint = replica.needs_checkpoint(MAX_LOG).then(|| encode(&replica.checkpoint()));
-            replica.trim_log(MAX_LOG / 4, MAX_LOG, |disk| disk % 2 == 0);
+            let retained = machine.retained.back().map(Excerpt::last_index).filter(|_| id > 1);
+            let checkpoint = replica.needs_checkpoint(MAX_LOG).then(|| encode(&replica.checkpoint(retained)));
+            replica.trim_log(MAX_LOG / 4, MAX_LOG, retained.or(replica.needed_after(|disk| disk % 2 == 0)));
             if output.has_records() || checkpoint.is_some() {
                 machine.writing = Some((output, checkpoint));
                 return;
@@ -241,6 +274,7 @@ impl World {
     }
 
     fn step(&mut self) {
+        self.now += Duration::from_millis(1);
         let kind = self.below(1000);
         let id = 1 + self.below(MACHINES);
         let other = 1 + self.below(MACHINES);
@@ -268,12 +302,15 @@ impl World {
 fn replicas_agree() {
     let mut entries = 0;
     let mut reads = 0;
+    let mut retained_reads = 0;
     let seeds = from_seeds("cargo test -p devts-store --lib replicas_agree", |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         entries += world.history.acknowledged;
         reads += world.history.reads;
+        retained_reads += world.history.retained_reads;
     });
+    assert!(seeds == 1 || retained_reads > seeds, "only {retained_reads} reads of the retained log");
     assert!(
         seeds == 1 || entries > 20 * seeds && reads > 5 * seeds,
         "too little coverage: only {entries} entries and {reads} reads in {seeds} runs"

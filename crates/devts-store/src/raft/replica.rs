@@ -24,13 +24,17 @@ use crate::support::hash::hash_words;
 pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
+use lagging::Lagging;
 use noraft::{Log, LogIndex, Message, Node, Term};
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The maximum payload size of one `AppendEntries`. A message always carries at least one entry, however
-/// large.
+/// The maximum payload size of an `AppendEntries`, unless the follower is lagging. A message always carries
+/// at least one entry, however large.
 const MAX_APPEND: usize = 1 << 20;
+/// The size of the entries that a follower is sent at once. A link drops calls beyond 4 MiB that are
+/// unacknowledged, and entries that count as in flight are not retransmitted before the next heartbeat.
+const MAX_BURST: usize = 3 << 20;
 /// The maximum size of the records that wait for the disk. Beyond it, a follower drops incoming entries.
 const MAX_UNWRITTEN: usize = 8 << 20;
 /// The maximum number of packets that wait for the disk. Further ones are dropped, which Raft tolerates like
@@ -99,6 +103,8 @@ pub(crate) struct Replica {
     round: u64,
     /// The highest round received from a leader.
     leader_round: Round,
+    /// A leader's term, and its commit index at the time when this follower's log first reached it.
+    caught_up_at: Position,
     /// The highest round that each follower has echoed.
     confirmed: BTreeMap<DiskId, Round>,
     broadcasts: Broadcasts,
@@ -108,6 +114,9 @@ pub(crate) struct Replica {
     acknowledged: BTreeMap<DiskId, u64>,
     /// The followers that are being repaired after losing acknowledged entries.
     under_repair: BTreeSet<DiskId>,
+    lagging: BTreeMap<DiskId, Lagging>,
+    /// An upper estimate for the size of the applied entries that the retained log is missing.
+    unretained: usize,
 }
 
 impl Replica {
@@ -151,13 +160,17 @@ impl Replica {
             since_checkpoint,
             round: 0,
             leader_round: Round::default(),
+            caught_up_at: Position::default(),
             confirmed: BTreeMap::new(),
             broadcasts: Broadcasts::default(),
             catch_up_rounds: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             under_repair: BTreeSet::new(),
+            lagging: BTreeMap::new(),
+            unretained: 0,
         };
         replica.store_payloads(&entries, saved.entries);
+        replica.unretained = replica.proposals.bytes();
         replica
     }
 
@@ -206,6 +219,15 @@ impl Replica {
     /// commits.
     pub(crate) fn is_current(&self) -> bool {
         self.term() > 0 && self.leader().is_some() && self.applied_at().term == self.term()
+    }
+
+    /// Returns whether a state machine at `applied` has caught up with the leader of this term.
+    ///
+    /// An entry of the term implies all earlier commits, but a restarted follower may have missed any number
+    /// of later ones. Its target stays fixed, because under load a machine never has the latest commit.
+    pub(crate) fn has_caught_up(&self, applied: Position) -> bool {
+        let is_at_target = self.caught_up_at.term == self.term() && applied.index >= self.caught_up_at.index;
+        self.is_current() && applied.term == self.term() && (self.is_leader() || is_at_target)
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -379,6 +401,12 @@ impl Replica {
         };
         let matched_before = self.matched(packet.from);
         self.handle(&message);
+        if let Message::AppendEntriesCall { commit_index, .. } = message
+            && packet.term > self.caught_up_at.term
+            && commit_index.get() <= self.committed()
+        {
+            self.caught_up_at = Position { term: packet.term, index: commit_index.get() };
+        }
         // Remember the round in which the match index advanced. A shorter log in the response to any later
         // round means that the follower has lost data.
         if self.matched(packet.from) > matched_before {
@@ -479,7 +507,9 @@ mod broadcasts;
 mod checkpoint;
 mod damage;
 mod heartbeat;
+mod lagging;
 mod messages;
+mod pace;
 mod proposals;
 #[cfg(test)]
 mod tests;

@@ -29,8 +29,6 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The delay before the disk is retried after an error.
 const DISK_RETRY: Duration = Duration::from_secs(1);
-/// The size to which the in-memory log is trimmed, and the minimum journal size for a checkpoint.
-const MAX_LOG: usize = 4 << 20;
 
 impl Server {
     /// Opens the disk, and resumes from its contents.
@@ -95,7 +93,7 @@ impl Server {
     /// Resumes from the contents of a journal that has just been opened.
     fn on_opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&opened, cx);
-        let Opened { journal, contents, peers, backup_index, has_received } = opened;
+        let Opened { journal, contents, peers, backup_index, has_received, retained } = opened;
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.reconfiguration = Reconfiguration::default();
@@ -104,6 +102,7 @@ impl Server {
             self.machine.reset_observed_index();
         }
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
+        self.retention.log = retained;
         self.has_joined_store = false;
         self.backup = None;
         self.worker.set_backup_image(None);
@@ -212,28 +211,21 @@ impl Server {
     }
 
     fn advance_replica(&mut self, cx: &mut Cx) {
+        self.serve_lagging_followers(cx);
         self.send_commands(cx);
         while let (JournalState::Idle(journal), Some(replica)) = (&self.journal, &mut self.replica) {
             if !replica.has_output() {
                 break;
             }
             let mut output = replica.take_output();
-            let state =
-                (!self.writes_checkpoint && replica.needs_checkpoint(MAX_LOG)).then(|| replica.checkpoint());
-            // A snapshot leaves the outcome of a follower's pending commands unknown, so a store with a state
-            // machine keeps more of its log.
-            replica
-                .trim_log(MAX_LOG, self.machine_type.max_bytes / 4, |disk| self.members.node(disk).is_some());
-            if !self.machine_type.is_none() {
-                replica.drop_first_entry();
-            }
+            let journal = journal.clone();
+            let state = self.compact_log();
             if !output.has_records() && state.is_none() {
                 match self.handle_output(output, cx) {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(()) => break,
                 }
             }
-            let journal = journal.clone();
             self.journal = JournalState::Writing(journal.clone());
             self.latency.begin(cx.now());
             let records = output.take_records();
@@ -243,6 +235,7 @@ impl Server {
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
             self.restart_timer(cx);
         }
+        self.retain_log(cx);
         if self.machine_type.is_on_disk() {
             self.advance_disk_machine(cx);
         } else {
@@ -256,20 +249,17 @@ impl Server {
     /// heartbeats on a slow disk.
     fn write_checkpoint(&mut self, (checkpoint, state): StartedCheckpoint, cx: &mut Cx) {
         self.writes_checkpoint = true;
-        cx.then(
-            unblock_disk(cx, move || checkpoint.store_pieces(&state.to_blobs())),
-            |server, cx, stored| {
-                server.writes_checkpoint = false;
-                if let Err(error) = stored {
-                    if is_full(&error) {
-                        server.machine.scratch.on_disk_full();
-                    }
-                    let text =
-                        format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
-                    warn_throttled(cx, LOG_TARGET, "checkpoint", text);
-                }
-            },
-        );
+        let stored = unblock_disk(cx, move || checkpoint.store_pieces(&state.to_blobs()));
+        cx.then(stored, |server, cx, stored| {
+            server.writes_checkpoint = false;
+            let Err(error) = stored else { return server.retention.on_checkpoint(cx.now()) };
+            let text = format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
+            warn_throttled(cx, LOG_TARGET, "checkpoint", text);
+            if is_full(&error) {
+                server.machine.scratch.on_disk_full();
+                server.give_up_retained_log(error, cx);
+            }
+        });
     }
 
     /// Handles the result of a journal write. `output` is only acted on once its records are durable.
@@ -302,6 +292,7 @@ impl Server {
                     self.writers = Writers::default();
                 }
                 self.journal = JournalState::Full(journal.clone());
+                self.give_up_retained_log(error, cx);
                 let delay = cx.sleep(DISK_RETRY);
                 let retry = unblock_disk(cx, move || write(&journal, Records::default(), None));
                 let written = async move {

@@ -19,6 +19,7 @@ mod pieces;
 mod readiness;
 mod requests;
 pub(crate) mod restore;
+mod retention;
 pub(crate) mod rollback;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
@@ -53,6 +54,7 @@ use machine::timers::Ticker;
 use readiness::Readiness;
 use restore::downloads::Downloads;
 use restore::replace::Replacement;
+use retention::Retention;
 use rollback::Rollback;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -72,6 +74,7 @@ pub(crate) struct Server {
     neighbours: Vec<PathBuf>,
     disk: Arc<dyn Disk>,
     journal: JournalState,
+    retention: Retention,
     latency: DiskLatency,
     me: DiskId,
     /// `None` until the disk belongs to a store.
@@ -118,6 +121,7 @@ impl Server {
             neighbours: Vec::new(),
             disk,
             journal: JournalState::Closed,
+            retention: Retention::default(),
             latency: DiskLatency::default(),
             me: 0,
             replica: None,

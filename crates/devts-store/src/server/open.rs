@@ -10,6 +10,7 @@ use crate::storage::incoming::remove_partial_uploads;
 use crate::storage::journal::rewrite;
 use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{DurableState, RecoveredState, read};
+use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::{Scratch, remove_leftovers};
 use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
@@ -26,6 +27,7 @@ pub(super) struct Opened {
     /// The index of the backup that the disk is waiting to restore, or that was uploaded to it.
     pub(super) backup_index: Option<u64>,
     pub(super) has_received: bool,
+    pub(super) retained: RetainedLog,
 }
 
 /// The contents of a disk, with the decoded state machine.
@@ -72,6 +74,10 @@ pub(super) fn open(
         drop((journal, archive));
         return open(machine_type, disk, scratch, new, now, checked);
     }
+    let last_index = stored
+        .as_ref()
+        .map_or(0, |RecoveredState { saved, .. }| saved.start.index + saved.entries.len() as u64);
+    let retained = RetainedLog::open(&*disk, journal.identity().disk, last_index);
     let has_received = name == Some(RECEIVED);
     let mut backup_index = file.filter(|_| has_received).and_then(|file| file.index(machine_type.kind));
     let contents = match (stored, archive.zip(name)) {
@@ -94,7 +100,7 @@ pub(super) fn open(
         }
         (None, None) => Ok(Contents::Nothing),
     };
-    Ok(Opened { journal, contents, peers: progress::load(&*disk), backup_index, has_received })
+    Ok(Opened { journal, contents, peers: progress::load(&*disk), backup_index, has_received, retained })
 }
 
 /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that

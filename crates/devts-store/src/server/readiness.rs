@@ -56,10 +56,8 @@ impl Server {
 
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum(cx);
-        let is_current = self
-            .replica
-            .as_ref()
-            .is_some_and(|replica| replica.is_current() && self.machine_applied_at().term == replica.term());
+        let is_current =
+            self.replica.as_ref().is_some_and(|replica| replica.has_caught_up(self.machine_applied_at()));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
         let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;

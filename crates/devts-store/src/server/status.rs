@@ -89,6 +89,8 @@ impl Server {
     pub(crate) fn publish_gauges(&mut self, cx: &mut Cx) {
         let status = self.status_without_leases(cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
+        let text = "size of the Raft log that this node keeps on disk for followers that are behind";
+        cx.set_gauge("devts_store_retained_log_bytes", text, self.retention.log.bytes());
         self.publish_availability(cx);
         self.report_usage(cx);
         if self.machine_type.is_on_disk() {

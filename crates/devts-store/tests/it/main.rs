@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod bootstrap;
+mod catch_up;
 mod data_loss;
 mod disk_machine;
 mod disks;

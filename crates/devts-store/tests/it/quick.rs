@@ -10,6 +10,7 @@
 #[macro_use]
 extern crate devts_quick;
 
+mod catch_up;
 mod data_loss;
 mod disk_machine;
 mod disks;

@@ -59,6 +59,7 @@ impl Replica {
         let len = proposal.as_ref().map_or(0, Proposal::len);
         let effect = proposal.map_or(Effect::None, |proposal| apply(&mut self.map, proposal, position));
         self.applied = position.index;
+        self.unretained = self.unretained.saturating_add(len);
         self.digests.truncate(DIGESTS - 1);
         self.digests.push_front((position.index, self.map.digest()));
         Some(Applied { position, len, effect })

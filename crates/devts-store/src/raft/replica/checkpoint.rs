@@ -3,6 +3,7 @@
 use super::Replica;
 use crate::raft::convert::{from_config, from_core};
 use crate::raft::message::{Body, Packet};
+use crate::storage::excerpt::Excerpt;
 use crate::storage::record::{DiskId, DurableState};
 use noraft::{LogIndex, LogPosition};
 
@@ -20,9 +21,47 @@ impl Replica {
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
-    /// Returns whether a follower's match index is before the start of this leader's log.
-    pub(crate) fn needs_snapshot(&self, follower: DiskId) -> bool {
-        self.matched(follower) < self.raft.log().snapshot_position().index.get()
+    /// Returns the index after which the in-memory log starts.
+    pub(crate) fn log_start(&self) -> u64 {
+        self.raft.log().snapshot_position().index.get()
+    }
+
+    pub(crate) fn bytes_in_memory(&self) -> usize {
+        self.proposals.bytes()
+    }
+
+    /// Returns whether a follower's match index is before the start of this leader's in-memory log.
+    pub(crate) fn is_far_behind(&self, follower: DiskId) -> bool {
+        self.matched(follower) < self.log_start()
+    }
+
+    /// Returns the lowest index after which a connected or lagging follower needs the log.
+    ///
+    /// A follower that is receiving a snapshot still reports its old log. It thereby holds the entries that
+    /// are written in the meantime, without which it would need another snapshot.
+    pub(crate) fn needed_after(&self, is_connected: impl Fn(DiskId) -> bool) -> Option<u64> {
+        let needed = |id: noraft::NodeId| match self.lagging.get(&id.get()) {
+            Some(follower) => Some(follower.last.index),
+            None => self.raft.follower_match_index(id).filter(|_| is_connected(id.get())).map(LogIndex::get),
+        };
+        self.raft.peers().filter_map(needed).min()
+    }
+
+    /// Returns the applied entries that continue a retained log, once about `min_bytes` have accumulated.
+    pub(crate) fn take_unretained(
+        &mut self,
+        after: u64,
+        min_bytes: usize,
+        max_bytes: usize,
+    ) -> Option<Excerpt> {
+        if self.unretained < min_bytes {
+            return None;
+        }
+        let excerpt = self.applied_after(after, max_bytes)?;
+        if excerpt.last_index() == self.applied {
+            self.unretained = 0;
+        }
+        Some(excerpt)
     }
 
     /// Drops the first entry once it is applied, so that a follower with an empty log gets a snapshot.
@@ -47,25 +86,16 @@ impl Replica {
         self.since_checkpoint > limit.max(self.max_log_bytes())
     }
 
-    /// Trims applied entries from the in-memory log, down to about `kept` bytes. A follower that needs
-    /// trimmed entries gets a snapshot.
+    /// Trims applied entries from the in-memory log, down to about `kept` bytes.
     ///
-    /// Entries that a connected follower still needs are kept for longer: up to `grace_bytes` bytes, or the
-    /// size that triggers a checkpoint. Otherwise a follower that is receiving a snapshot would miss the
-    /// entries written in the meantime, and would need another snapshot.
-    pub(crate) fn trim_log(
-        &mut self,
-        kept: usize,
-        grace_bytes: usize,
-        is_connected: impl Fn(DiskId) -> bool,
-    ) {
-        let followers = self.raft.peers().filter(|id| is_connected(id.get()));
-        let min_match = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
+    /// The entries after `needed_after` are kept for longer: up to `grace_bytes` bytes, or the size that
+    /// triggers a checkpoint.
+    pub(crate) fn trim_log(&mut self, kept: usize, grace_bytes: usize, needed_after: Option<u64>) {
         let most = self.max_log_bytes().max(kept).max(grace_bytes);
         let mut remaining = self.proposals.bytes();
         let can_trim = |(index, len): &(u64, usize)| {
             remaining -= len;
-            let is_needed = min_match.is_some_and(|matched| matched.get() < *index);
+            let is_needed = needed_after.is_some_and(|after| after < *index);
             *index <= self.applied && remaining >= if is_needed { most } else { kept }
         };
         let until = self.proposals.lens().take(STEP).take_while(can_trim).map(|(index, _)| index).max();
@@ -79,10 +109,16 @@ impl Replica {
 
     /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
     /// record predates it.
-    pub(crate) fn checkpoint(&mut self) -> DurableState {
+    ///
+    /// If a retained log ends at the index `retained`, the checkpoint continues it, so that a restart leaves
+    /// no gap between the two.
+    pub(crate) fn checkpoint(&mut self, retained: Option<u64>) -> DurableState {
         self.since_checkpoint = 0;
+        if let Some(retained) = retained {
+            return self.saved(retained.clamp(self.log_start(), self.applied));
+        }
         let followers = self.raft.peers().filter_map(|id| self.raft.follower_match_index(id));
-        let oldest = self.oldest_kept().max(self.raft.log().snapshot_position().index.get());
+        let oldest = self.oldest_kept().max(self.log_start());
         let needed = followers.map(|index| index.get()).filter(|index| *index >= oldest).min();
         self.saved(needed.unwrap_or(self.applied).min(self.applied))
     }

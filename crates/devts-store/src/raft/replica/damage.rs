@@ -46,14 +46,17 @@ impl Replica {
     pub(super) fn on_append_response(&mut self, from: DiskId, round: Round, last: Position) {
         let confirmed = self.confirmed.entry(from).or_default();
         *confirmed = round.max(*confirmed);
+        if self.is_leader() && round.term == self.term() {
+            self.track_lagging(from, round, last);
+        }
         let acknowledged = self.acknowledged.get(&from).copied().unwrap_or_default();
         if round.term == self.term() && last.index < self.matched(from) && round.number > acknowledged {
             self.repair(from, last);
         }
     }
 
-    /// Resends the entries after `last`, or a snapshot if they have been trimmed. This bypasses `noraft`,
-    /// whose match index never decreases.
+    /// Resends the entries after `last`, unless the follower is lagging and gets them anyway. This bypasses
+    /// `noraft`, whose match index never decreases.
     fn repair(&mut self, to: DiskId, last: Position) {
         if !self.start_catch_up(to) {
             return;
@@ -67,9 +70,8 @@ impl Replica {
             (None, Some(term)) => Some(LogEntries::new(LogPosition { term, index: last.index })),
             (None, None) => None,
         };
-        match lost.map(|lost| self.append(lost)) {
-            Some(packet) => self.output.packets.push((to, packet)),
-            None => _ = self.output.snapshots.insert(to),
+        if let Some(lost) = lost.filter(|_| !self.lagging.contains_key(&to)) {
+            self.output.packets.push((to, self.append(lost)));
         }
         if self.under_repair.insert(to) {
             self.output.lost_data.insert(to);

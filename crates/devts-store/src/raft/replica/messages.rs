@@ -1,15 +1,11 @@
 //! Translates the actions of the `noraft` core into journal records and packets.
 
-use super::{MAX_APPEND, MAX_UNSENT, Replica, Round};
+use super::{MAX_APPEND, MAX_BURST, MAX_UNSENT, Replica, Round};
 use crate::raft::convert::{from_config, from_core};
 use crate::raft::message::{Body, Packet};
+use crate::storage::excerpt::payload_len;
 use crate::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
-
-/// A broadcast sends no further message once it has this many bytes of entries. A link drops calls beyond 4
-/// MiB that are unacknowledged, and entries that count as in flight are not retransmitted before the next
-/// heartbeat.
-const MAX_BROADCAST: usize = 3 << 20;
 
 impl Replica {
     /// Moves the core's pending actions to the output. This must follow every message, because the core's own
@@ -33,7 +29,7 @@ impl Replica {
                 }
                 Action::BroadcastMessage(message) => self.broadcast(message),
                 Action::SendMessage(to, message) => self.send(to.get(), &message),
-                Action::InstallSnapshot(to) => _ = self.output.snapshots.insert(to.get()),
+                Action::InstallSnapshot(_) => {} // `catch_up` decides, because it knows the retained log
             }
         }
         self.output.packets.truncate(MAX_UNSENT);
@@ -46,11 +42,11 @@ impl Replica {
     }
 
     /// Sends a message to all peers. Entries that exceed [`MAX_APPEND`] continue in further messages, because
-    /// a follower would reject every later broadcast after a gap. Entries beyond [`MAX_BROADCAST`] are left
+    /// a follower would reject every later broadcast after a gap. Entries beyond [`MAX_BURST`] are left
     /// to catch-up.
     fn broadcast(&mut self, mut message: Message) {
         let mut bytes = 0;
-        while bytes < MAX_BROADCAST {
+        while bytes < MAX_BURST {
             self.round += 1;
             let packet = self.packet(&message);
             let entries =
@@ -59,7 +55,14 @@ impl Replica {
             bytes += entries.iter().map(payload_len).sum::<usize>();
             let round = Round { term: packet.term, number: self.round };
             let copies = std::iter::repeat_n(packet, self.raft.peers().count());
-            self.output.packets.extend(self.raft.peers().map(|to| to.get()).zip(copies));
+            for (to, mut packet) in self.raft.peers().map(|to| to.get()).zip(copies) {
+                if let Body::AppendEntries { entries, .. } = &mut packet.body
+                    && self.lagging.contains_key(&to)
+                {
+                    *entries = Vec::new();
+                }
+                self.output.packets.push((to, packet));
+            }
             let Message::AppendEntriesCall { entries: unsent, .. } = &mut message else { return };
             let Some((last_sent, _)) = unsent.iter_with_positions().take(count).last() else { return };
             self.broadcasts.record(from_core(unsent.prev_position()), round);
@@ -77,7 +80,7 @@ impl Replica {
             // An append without entries is no retransmission: it makes the follower drop a conflicting entry.
             let is_in_flight = !entries.is_empty()
                 && self.broadcasts.is_in_flight(from_core(entries.prev_position()), echoed);
-            if is_in_flight || !self.start_catch_up(to) {
+            if is_in_flight || self.lagging.contains_key(&to) || !self.start_catch_up(to) {
                 return;
             }
         }
@@ -151,8 +154,4 @@ impl Replica {
             }
         }
     }
-}
-
-fn payload_len(entry: &Entry) -> usize {
-    if let Entry::Proposal(proposal) = entry { proposal.len() } else { 0 }
 }

@@ -129,7 +129,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     while exchange(&mut follower, true) < before + 50 {}
 }
 
-/// The leader broadcasts new entries even to a follower that is waiting for a snapshot.
+/// The leader broadcasts new entries to a follower until it learns that the follower is lagging.
 #[test]
 fn entries_after_a_gap_are_not_buffered() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
@@ -156,7 +156,7 @@ fn entries_covered_by_a_snapshot_are_dropped() {
     let entries = vec![Entry::Proposal(write(None)); 9000];
     let after = Position { term: 1, index: 1 };
     follower.receive(packet(Body::AppendEntries { after, entries, commit: 1, round: 1 })).unwrap();
-    follower.trim_log(0, 0, |_| true);
+    follower.trim_log(0, 0, None);
     assert_eq!(follower.proposals.bytes(), 0);
 }
 

@@ -132,6 +132,7 @@ impl Server {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
                     log_line(cx, Level::Error, LOG_TARGET, text);
                 }
+                server.give_up_retained_log(why, cx);
             }
         });
     }

@@ -14,8 +14,10 @@ use crate::storage::discard::discard;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Cluster;
+use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
 use log::Level;
+use std::io;
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::transfers";
@@ -86,7 +88,12 @@ impl Server {
                 server.install_image(spool, transfer, founder, cx, then)
             }
             Ok(_) => server.abandon_image("the disk was closed".into(), cx, then),
-            Err(why) => server.abandon_image(why, cx, then),
+            Err(error) => {
+                if is_full(&error) {
+                    server.give_up_retained_log(&error, cx);
+                }
+                server.abandon_image(error.to_string(), cx, then)
+            }
         });
     }
 
@@ -108,7 +115,9 @@ impl Server {
         };
         self.run_job(cx, install, move |server, cx, installed| {
             drop(transfer);
-            if installed.is_ok() {
+            if let Err(Postponed(why)) = &installed {
+                server.give_up_retained_log(why, cx); // the disk is full, or cannot be read
+            } else {
                 let text =
                     format!("installed a snapshot up to command {}", server.worker.files.applied.index);
                 log_line(cx, Level::Info, LOG_TARGET, text);
@@ -134,19 +143,21 @@ async fn spool_image(
     channel: Arc<Inbound>,
     mut spool: Spool,
     transfer: Arc<Transfer>,
-) -> Result<Spool, String> {
-    let mut piece = receive_piece(&node, &channel).await?;
-    let (header, _) = ImageReader::open(&piece[..]).map_err(|error| error.to_string())?;
+) -> io::Result<Spool> {
+    let mut piece = receive_piece(&node, &channel).await.map_err(io::Error::other)?;
+    let (header, _) = ImageReader::open(&piece[..])?;
     transfer.set_expected(header.estimated_len.unwrap_or(0));
     while !piece.is_empty() {
         let mut block = Vec::new();
         while !piece.is_empty() && block.len() < BLOCK {
             block.extend_from_slice(&piece);
             transfer.add_received(piece.len() as u64);
-            piece = receive_piece(&node, &channel).await?;
+            piece = receive_piece(&node, &channel).await.map_err(io::Error::other)?;
         }
         let appended = unblock_disk(&node, move || spool.append(&block).map(|()| spool)).await;
-        spool = appended.map_err(|error| format!("cannot write it to the store's directory: {error}"))?;
+        spool = appended.map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot write it to the store's directory: {error}"))
+        })?;
     }
     Ok(spool)
 }

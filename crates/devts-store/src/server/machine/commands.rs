@@ -46,10 +46,11 @@ impl Server {
     /// Handles the commands of another node.
     ///
     /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it
-    /// inside a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
+    /// inside a snapshot. A long catch-up from the retained log could also outlast the call, and leave its
+    /// outcome unknown. So a sender that is far behind is refused, and retries until it has caught up.
     pub(crate) fn append_batch_from(&mut self, sender: NodeId, commands: CommandBatch) -> BatchResponse {
         let disk = self.members.disk(sender);
-        if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.needs_snapshot(disk)) {
+        if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.is_far_behind(disk)) {
             return BatchResponse::refused(Refusal::NotLeader);
         }
         self.append_batch(commands)

@@ -2,6 +2,7 @@
 
 mod backups;
 mod basics;
+mod catch_up;
 mod failures;
 mod files;
 pub(crate) mod ledger;
