@@ -77,6 +77,8 @@ mod from_seeds;
 mod id;
 #[doc(hidden)]
 pub mod internal;
+#[cfg(feature = "sim")]
+pub mod kit;
 mod lease;
 mod lease_state;
 mod machine;

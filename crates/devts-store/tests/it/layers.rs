@@ -40,6 +40,7 @@ const LAYERS: &[&str] = &[
     "remote",
     "api",
     "compat::names",
+    "kit",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.

@@ -14,6 +14,7 @@ mod files;
 #[path = "../../src/from_seeds.rs"]
 mod from_seeds;
 mod hosts;
+mod kit;
 mod large_states;
 mod layers;
 mod leases;

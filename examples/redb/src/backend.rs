@@ -1,0 +1,58 @@
+//! Runs redb on a [`Disk`], which is a directory in production and a simulated disk in tests.
+
+use devts::rt::{Disk, File, Lock};
+use redb::{BackendError, Database, StorageBackend};
+
+const FILE: &str = "data.redb";
+const NEW_FILE: &str = "new.redb";
+const CACHE_BYTES: usize = 64 << 20;
+
+/// Opens the database. A new one is passed to `initialize` first.
+pub(crate) fn open(
+    disk: &dyn Disk,
+    initialize: impl FnOnce(&Database) -> devts::Result,
+) -> devts::Result<Database> {
+    let lock = disk.lock("lock")?;
+    // redb refuses a file whose creation was interrupted, so the file gets its name once it is complete.
+    let is_new = !disk.list()?.iter().any(|name| name == FILE);
+    let file = disk.open(if is_new { NEW_FILE } else { FILE })?;
+    if is_new {
+        file.set_len(0)?;
+    }
+    let backend = Backend { file, _lock: lock };
+    let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?;
+    if is_new {
+        initialize(&database)?;
+        disk.rename(NEW_FILE, FILE)?;
+    }
+    disk.sync()?;
+    Ok(database)
+}
+
+#[derive(Debug)]
+struct Backend {
+    file: Box<dyn File>,
+    _lock: Lock,
+}
+
+impl StorageBackend for Backend {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.size()?)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_into(offset, out)?)
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.file.sync()?)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_at(offset, data)?)
+    }
+}
