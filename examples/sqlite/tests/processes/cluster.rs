@@ -143,5 +143,5 @@ impl Client {
 
 /// Prints a line that the test harness does not capture.
 pub(crate) fn report(line: &str) {
-    writeln!(io::stderr(), "{line}").unwrap();
+    let _ = writeln!(io::stderr(), "{line}");
 }

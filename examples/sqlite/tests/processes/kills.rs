@@ -36,6 +36,13 @@ fn random_kills_of_sqlite_lose_no_acknowledged_row() {
             0..3 => kills.interrupt_install(&mut cluster, victim),
             3 => kills.restart(&mut cluster, &[0, 1, 2]),
             4 => kills.restart(&mut cluster, &[victim, (victim + 1) % 3]),
+            // The later kills hit a start, an election or a follower that is catching up.
+            5..8 => {
+                for _ in 0..4 {
+                    kills.restart(&mut cluster, &[fastrand::usize(..3)]);
+                    thread::sleep(Duration::from_millis(fastrand::u64(..400)));
+                }
+            }
             _ => kills.restart(&mut cluster, &[victim]),
         }
         cluster.wait_until_ready();
@@ -84,15 +91,19 @@ impl Kills {
         victims.iter().for_each(|victim| cluster.start(*victim));
     }
 
-    /// Makes an instance need a snapshot, and kills it during the install or just after it.
+    /// Removes the database or all data of an instance, and kills it during the install or just after it.
     fn interrupt_install(&mut self, cluster: &mut Cluster, victim: usize) {
         self.kill(cluster, victim);
         let files = cluster.data(victim).join("sqlite");
-        fs::remove_dir_all(&files).unwrap();
+        fs::remove_dir_all(if fastrand::bool() { files.clone() } else { cluster.data(victim) }).unwrap();
         cluster.start(victim);
         cluster.wait_for("an install", || files.join("incoming.db").exists() || files.join("1.db").exists());
         thread::sleep(Duration::from_millis(fastrand::u64(..40)));
         self.restart(cluster, &[victim]);
+        // No other disk may be lost until a new one has taken over the vote.
+        let client = cluster.clients[victim];
+        let all_vote = |page: String| page.matches(r#""votes":true,"voters":3"#).count() == 3;
+        cluster.wait_for("three voters", || client.get("/page/live").is_ok_and(all_vote));
     }
 }
 
