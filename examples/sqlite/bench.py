@@ -131,10 +131,14 @@ class Cluster:
         sql = "INSERT INTO data (value) VALUES " + ",".join(["(?)"] * ROWS_PER_REQUEST)
         values = [os.urandom(ROW_BYTES // 2).hex() for _ in range(ROWS_PER_REQUEST)]
         running = list(self.processes)
-        requests = range(megabytes * 10**6 // ROW_BYTES // ROWS_PER_REQUEST)
+
+        def send_megabyte(number):
+            for _ in range(10**6 // ROW_BYTES // ROWS_PER_REQUEST):
+                self.sql(running[number % len(running)], "execute", sql, *values)
+
         with ThreadPoolExecutor(4) as pool:
-            for _ in pool.map(lambda number: self.sql(running[number % len(running)], "execute", sql, *values), requests):
-                self.rows += ROWS_PER_REQUEST
+            for _ in pool.map(send_megabyte, range(megabytes)):
+                self.rows += 10**6 // ROW_BYTES
 
     def check_rows(self, *indexes):
         for index in indexes:
