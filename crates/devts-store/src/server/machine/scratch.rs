@@ -21,8 +21,8 @@ impl Server {
         let Some(problem) = self.machine.scratch.take_problem() else { return self.spill_commands(cx) };
         let (Problem::Unwritable(error) | Problem::Unreadable(error)) = &problem;
         let text = format!(
-            "cannot keep the encoded state on disk: {error}. It stays in memory, so this node needs more of \
-             that until it restarts. Check the disk and its free space"
+            "cannot keep the encoded state on disk: {error}. This node keeps it in memory until it \
+             restarts. Check the disk and its free space"
         );
         log_line(cx, Level::Warn, LOG_TARGET, text);
         match problem {
