@@ -1,9 +1,10 @@
-//! Tests how `devts backup` writes its output file.
+//! Tests how `devts backup` writes its output file, and how a backup passes through pipes.
 
-use crate::cluster::{failure, text};
+use crate::cluster::{command, failure, text};
 use crate::kv::store_node;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::Stdio;
 
 #[test]
 fn backup_keeps_permissions_and_symbolic_links() {
@@ -38,4 +39,33 @@ fn backup_keeps_permissions_and_symbolic_links() {
     }
     member.kill();
     fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
+fn backup_is_piped_into_a_restore_with_or_without_a_temporary_directory() {
+    let root = std::env::temp_dir().join(format!("devts-cli-backup-pipe-{}", std::process::id()));
+    let old = store_node(&root.join("old"), 1, None);
+    let new = store_node(&root.join("new"), 2, None);
+    fs::create_dir(root.join("present")).unwrap();
+    for temporary in ["present", "absent"] {
+        let devts = |arguments: &[&str]| {
+            let mut command = command(arguments);
+            command.env("TMPDIR", root.join(temporary));
+            command
+        };
+        text(&["kv", "put", &old.port(), "key", temporary]);
+        let mut backup = devts(&["backup", &old.port(), "/dev/stdout"])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let mut restore = devts(&["restore", &new.port(), "/dev/stdin", "--replace"]);
+        let restored = restore.stdin(backup.stdout.take().unwrap()).output().unwrap();
+        assert!(backup.wait().unwrap().success() && restored.status.success(), "{restored:?}");
+        assert_eq!(text(&["kv", "get", &new.port(), "key"]).trim(), temporary);
+    }
+    assert_eq!(fs::read_dir(root.join("present")).unwrap().count(), 0);
+    old.kill();
+    new.kill();
+    fs::remove_dir_all(root).unwrap();
 }
