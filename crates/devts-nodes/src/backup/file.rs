@@ -63,7 +63,8 @@ impl Backups {
         let (len, file) = self.with_file(move || Ok((file.size()?, file))).await?;
         let checked = Arc::new(AtomicU64::default());
         let counter = checked.clone();
-        let mut opened = pin!(self.with_file(move || Archive::from_file(file, &counter)));
+        let count = move |len| _ = counter.fetch_add(len, Ordering::Relaxed);
+        let mut opened = pin!(self.with_file(move || Archive::from_file(file, count)));
         loop {
             match self.cluster.with_timeout(INTERVAL, &mut opened).await {
                 Ok(archive) => return Ok(Backup { archive: archive? }),

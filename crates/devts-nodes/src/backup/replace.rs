@@ -14,8 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long a step may show no progress, on top of the request timeout. Decoding a `Machine` shows none.
+/// How long a step may show no progress, on top of the request timeout. Nodes of 0.1.1 never show any.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for decoding an upload. The writes of a running store also count as its progress.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -100,9 +102,16 @@ impl Replacement<'_> {
         let Replacement { client, kind, .. } = *self;
         let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
         let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
-        let request = client.cluster.request(node.member.id, replace).timeout(step_timeout(client));
-        request.await.map_err(BackupError::request(kind))?;
         let mut wait = Wait::start(client, kind, format!("checking {kind} at {}", node.member.address));
+        let mut request = client.cluster.request(node.member.id, replace).timeout(CHECK_TIMEOUT);
+        loop {
+            if let Ok(response) = client.cluster.with_timeout(POLL, &mut request).await {
+                break response.map_err(BackupError::request(kind))?;
+            }
+            wait.observe(node.member.id, &self.survey(node.member.id).await?);
+            wait.pause().await?;
+        }
+        wait.extend();
         loop {
             let survey = self.survey(node.member.id).await?;
             if let Some(new) = survey.disk.filter(|new| *new != disk) {
@@ -170,19 +179,33 @@ struct Wait<'a> {
     progress: Progress<'a>,
     /// The last [`Survey::progress`] of each node.
     seen: BTreeMap<NodeId, Option<u64>>,
+    /// The one among them that has changed last.
+    latest: u64,
     deadline: Duration,
 }
 
 impl<'a> Wait<'a> {
     fn start(client: &'a Backups, kind: &'a str, step: String) -> Wait<'a> {
         let deadline = client.cluster.now().saturating_add(step_timeout(client));
-        Wait { client, kind, progress: Progress::start(client, step), seen: BTreeMap::new(), deadline }
+        Wait {
+            client,
+            kind,
+            progress: Progress::start(client, step),
+            seen: BTreeMap::new(),
+            latest: 0,
+            deadline,
+        }
     }
 
     fn observe(&mut self, node: NodeId, survey: &Survey) {
-        if self.seen.insert(node, survey.progress).flatten() != survey.progress {
-            self.deadline = self.client.cluster.now().saturating_add(step_timeout(self.client));
+        if self.seen.insert(node, survey.progress).is_some_and(|before| before != survey.progress) {
+            self.latest = survey.progress.unwrap_or(self.latest);
+            self.extend();
         }
+    }
+
+    fn extend(&mut self) {
+        self.deadline = self.client.cluster.now().saturating_add(step_timeout(self.client));
     }
 
     /// Sleeps until the next survey is due.
@@ -190,7 +213,7 @@ impl<'a> Wait<'a> {
         if self.client.cluster.now() >= self.deadline {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
-        self.progress.report(self.seen.values().flatten().copied().max().unwrap_or(0), None);
+        self.progress.report(self.latest, None);
         self.client.cluster.sleep(POLL).await;
         Ok(())
     }

@@ -64,9 +64,8 @@ impl Server {
         let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
-        let checked = self.replacement.checked.clone();
         cx.open_when_unlocked(self.directory.clone(), move || {
-            open(machine_type, disk.clone(), &scratch, new, now, &checked)
+            open(machine_type, disk.clone(), &scratch, new, now)
         })
     }
 

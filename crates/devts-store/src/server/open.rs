@@ -3,7 +3,7 @@
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
-use crate::storage::backup::{self, MAX_DISK_ID, RECEIVED};
+use crate::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
 use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::incoming::remove_partial_uploads;
@@ -16,7 +16,6 @@ use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 pub(super) struct Opened {
@@ -52,7 +51,6 @@ pub(super) fn open(
     scratch: &Scratch,
     new: Identity,
     now: Duration,
-    checked: &AtomicU64,
 ) -> Result<Opened, DataError> {
     let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
     let mut file = backup::find(&*disk);
@@ -64,7 +62,7 @@ pub(super) fn open(
             remove_leftovers(&*disk);
             let logged = found.commits.iter().map(Bytes::len).sum();
             let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
-            let archive = file.take_if(|_| stored.is_none()).map(|file| file.decode(checked)).transpose()?;
+            let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
             Ok((stored, logged, archive))
         })?;
     if archive.is_some() && journal.identity().disk > MAX_DISK_ID {
@@ -72,7 +70,7 @@ pub(super) fn open(
         // founder.
         journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
         drop((journal, archive));
-        return open(machine_type, disk, scratch, new, now, checked);
+        return open(machine_type, disk, scratch, new, now);
     }
     let last_index = stored
         .as_ref()

@@ -36,7 +36,6 @@ use devts::rt::File;
 use header::{HEADER_LEN, Head, Verifier, damaged};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of the pieces in which a backup is read and transferred.
 const PIECE: usize = 1 << 20;
@@ -114,11 +113,11 @@ pub struct Archive {
 
 impl Archive {
     pub fn from_bytes(file: Bytes) -> io::Result<Archive> {
-        Archive::parse(file.into())?.verify(&AtomicU64::default())
+        Archive::parse(file.into())?.verify(drop)
     }
 
-    /// Opens and verifies a file. Counts the bytes in `checked` as it reads them.
-    pub fn from_file(file: Box<dyn File>, checked: &AtomicU64) -> io::Result<Archive> {
+    /// Opens and verifies a file. Calls `checked` with the length of each piece that it has read.
+    pub fn from_file(file: Box<dyn File>, checked: impl Fn(u64)) -> io::Result<Archive> {
         Archive::parse_file(file)?.verify(checked)
     }
 
@@ -127,11 +126,11 @@ impl Archive {
         self.file.into_bytes()
     }
 
-    fn verify(self, checked: &AtomicU64) -> io::Result<Archive> {
+    fn verify(self, checked: impl Fn(u64)) -> io::Result<Archive> {
         let mut verifier = Verifier::default();
         for_each_piece(self.file.clone(), |piece| {
             verifier.update(piece);
-            checked.fetch_add(piece.len() as u64, Ordering::Relaxed);
+            checked(piece.len() as u64);
         })?;
         verifier.finish().map(|_| self)
     }

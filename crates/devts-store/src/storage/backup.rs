@@ -15,7 +15,6 @@ use devts::rt::{Disk, File};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::storage::backup";
@@ -128,9 +127,9 @@ pub(crate) fn find(disk: &dyn Disk) -> Option<BackupFile> {
 }
 
 impl BackupFile {
-    /// Verifies the whole file, and counts its bytes in `checked`.
-    pub(crate) fn decode(self, checked: &AtomicU64) -> Result<Archive, DataError> {
-        self.file.and_then(|file| Archive::from_file(file, checked)).map_err(|source| match source.kind() {
+    /// Verifies the whole file.
+    pub(crate) fn decode(self) -> Result<Archive, DataError> {
+        self.file.and_then(|file| Archive::from_file(file, drop)).map_err(|source| match source.kind() {
             ErrorKind::InvalidData => DataError::Damaged { file: self.name.into(), at: 0 },
             _ => DataError::Io { file: self.name.into(), source },
         })
@@ -143,7 +142,7 @@ impl BackupFile {
 
     /// Returns the data for a store of this kind as a file of its own.
     pub(crate) fn extract(self, kind: &str) -> io::Result<StoreFile> {
-        let archive = Archive::from_file(self.file?, &AtomicU64::default())?;
+        let archive = Archive::from_file(self.file?, drop)?;
         section_for(&archive, kind)
             .map_err(|why| io::Error::other(format!("`{}` {why}", self.name)))?
             .to_file()

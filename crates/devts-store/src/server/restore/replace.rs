@@ -27,8 +27,6 @@ use devts::{Error, Event};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::restore::replace";
@@ -67,8 +65,10 @@ impl Condition {
 #[derive(Debug, Default)]
 pub(crate) struct Replacement {
     pub(super) upload: Option<OpenUpload>,
-    /// The bytes of a backup that were verified while the directory was being opened.
-    pub(in crate::server) checked: Arc<AtomicU64>,
+    /// Whether an upload is being decoded, before the replica is closed.
+    pub(super) is_checking: bool,
+    /// The bytes that the store had processed when the last such check started.
+    pub(super) earlier_activity: u64,
     /// During a recovery, the founders of the store that this node has left.
     lost: Option<BTreeSet<DiskId>>,
     /// See [`Replace::abandoned`].
@@ -102,9 +102,12 @@ impl Server {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
+        self.replacement.is_checking = true;
+        self.replacement.earlier_activity = self.machine.scratch.activity.bytes();
         let machine_type = self.machine_type;
         let checked = unblock_disk(cx, move || check(machine_type, &file).map(|()| file));
         cx.then(checked, move |server, cx, checked| {
+            server.replacement.is_checking = false;
             let survey = server.survey(cx);
             match checked {
                 Err(why) => reply.fail(Error::msg(format!("cannot restore this backup: {why}"))),
@@ -137,7 +140,6 @@ impl Server {
         let held = self.ownerships.iter().filter(|ownership| !ownership.has_ended());
         held.for_each(|ownership| ownership.give_up());
         self.machine.callers().tick(Position::default(), Duration::MAX);
-        self.replacement.checked = Arc::default();
         let stored = unblock_disk(cx, move || {
             file.keep()?;
             lock(&journal).set_aside()

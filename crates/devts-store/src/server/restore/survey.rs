@@ -9,7 +9,6 @@ use crate::storage::record::{DiskId, Position};
 use devts::Event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 /// Queries what a node's disk holds.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -44,12 +43,11 @@ pub struct Survey {
 
 impl Server {
     pub(crate) fn survey(&self, cx: &Cx) -> Survey {
-        let checked = self.replacement.checked.load(Ordering::Relaxed);
         let survey = Survey {
             disk: self.journal.get().map(|_| self.me),
             expected: cx.expected(),
             backup: self.backup_index.filter(|_| !self.has_entries()),
-            progress: self.replacement.is_in_progress.then_some(checked).or_else(|| self.transfer_progress()),
+            progress: self.transfer_progress().or_else(|| self.loading_progress()),
             ..Survey::default()
         };
         let Some(replica) = &self.replica else { return survey };
@@ -65,6 +63,12 @@ impl Server {
             is_missing_machine_files: !self.has_machine_files(),
             ..survey
         }
+    }
+
+    /// Counts only whole MiB, so that the votes of elections which keep failing do not pass for progress.
+    fn loading_progress(&self) -> Option<u64> {
+        let bytes = self.machine.scratch.activity.bytes().saturating_sub(self.replacement.earlier_activity);
+        (self.replacement.is_checking || !self.has_entries()).then_some(bytes >> 20 << 20)
     }
 
     /// Returns whether the replica has received anything. One that has just joined a store has not.

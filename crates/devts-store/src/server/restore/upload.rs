@@ -56,7 +56,7 @@ impl Server {
         {
             discard(cx, old);
         }
-        let disk = self.disk.clone();
+        let disk = self.machine.scratch.activity.watch(self.disk.clone());
         let written = unblock_disk(cx, move || {
             let mut file = file.map_or_else(|| IncomingBackup::create(disk, id), Ok)?;
             match bytes.is_empty() {
