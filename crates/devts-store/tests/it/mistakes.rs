@@ -26,6 +26,8 @@ enum Entry {
     /// Non-deterministic: adds a different number each time it is applied.
     AddAnything,
     Grow(String),
+    /// Grows only the Raft log.
+    Pad(String),
     Panic,
 }
 
@@ -41,6 +43,7 @@ impl<const FACTOR: u64> Machine for Ledger<FACTOR> {
             Entry::Add(amount) => self.sum += FACTOR * amount,
             Entry::AddAnything => self.sum += ANYTHING.fetch_add(1, Relaxed),
             Entry::Grow(text) => self.ballast.push(text),
+            Entry::Pad(_) => {}
             Entry::Panic => panic!("division by zero"),
         }
         at.time()
@@ -205,20 +208,23 @@ fn clock_that_is_set_back_does_not_freeze_the_time_of_two_nodes() {
 
 #[test]
 #[ignore = "slow"]
-fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapshot() {
-    for seed in 0..2 {
+fn first_command_after_a_restart_gets_its_reply_although_the_node_is_far_behind() {
+    for (seed, needs_snapshot) in [(0, true), (1, true), (0, false)] {
         with_hosts(seed, async |_, hosts| {
             logs::capture();
             let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
             grow(&ledgers[0], 1).await?;
             let absent = (leader(&ledgers).await + 1) % 3;
             ledgers[absent].node().stop().await?;
-            grow(&ledgers[(absent + 1) % 3], 6).await?;
+            for _ in 0..6 {
+                let entry = if needs_snapshot { Entry::Pad } else { Entry::Grow };
+                ledgers[(absent + 1) % 3].apply(entry("x".repeat(1_000_000))).await?;
+            }
             logs::capture();
             let restarted = start::<Ledger>(&hosts[absent]).await?;
             restarted.apply(Entry::Add(1)).await?;
             assert_eq!(restarted.read(|ledger| ledger.sum).await?, 1);
-            assert_eq!(logs::count("received a snapshot"), 1, "the scenario needs a snapshot");
+            assert_eq!(logs::count("received a snapshot"), usize::from(needs_snapshot));
             Ok(())
         });
     }
