@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn later_format_is_refused() {
-        let refused = read(&base(&b"\xa1\x66format\x03"[..])).err();
-        assert_eq!(refused.as_deref(), Some("a newer release of devts has written it in format 3"));
+        let refused = read(&base(&b"\xa1\x66format\x04"[..])).err();
+        assert_eq!(refused.as_deref(), Some("a newer release of devts has written it in format 4"));
     }
 }
