@@ -2,7 +2,7 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::files::{self, Replacement};
+use crate::files::{self, AtomicFile};
 use crate::output::note;
 use devts::errors::RequestError;
 use devts::toolkit::unblock_disk;
@@ -41,15 +41,23 @@ impl Backup {
     }
 
     async fn back_up(&self, guest: &Guest) -> Result<(), Failure> {
-        let replacement = Replacement::of(&self.file).map_err(|error| self.cannot_write(error))?;
+        let atomic = AtomicFile::of(&self.file).map_err(|error| self.cannot_write(error))?;
         // The checksum is at the start of the file, so a pipe gets nothing until the backup is complete.
-        let spool = if replacement.is_none() { files::spool() } else { None };
-        let file = replacement.as_ref().map(|replacement| &replacement.file).or(spool.as_ref());
-        let backup = self.take(guest, file.map(File::try_clone).transpose()?).await?;
+        let mut spool = if atomic.is_none() { files::spool() } else { None };
+        let file = atomic.as_ref().map(|atomic| &atomic.file).or(spool.as_ref());
+        let mut taken = self.take(guest, file.map(File::try_clone).transpose()?).await;
+        if let Err(BackupError::File { why }) = &taken
+            && spool.is_some()
+        {
+            files::note_spool_error(why);
+            spool = None;
+            taken = self.take(guest, None).await;
+        }
+        let backup = taken.map_err(|error| self.cannot_take(error))?;
         let contents = backup.to_string();
         let path = self.file.clone();
-        let written = unblock_disk(guest, move || match (replacement, spool) {
-            (Some(replacement), _) => replacement.commit(),
+        let written = unblock_disk(guest, move || match (atomic, spool) {
+            (Some(atomic), _) => atomic.commit(),
             (None, Some(spool)) => files::drain(spool, &path),
             (None, None) => fs::write(path, backup.into_bytes()),
         });
@@ -59,15 +67,18 @@ impl Backup {
         Ok(())
     }
 
-    async fn take(&self, guest: &Guest, file: Option<File>) -> Result<backup::Backup, Failure> {
+    async fn take(&self, guest: &Guest, file: Option<File>) -> Result<backup::Backup, BackupError> {
         let backups = backups(guest, &self.access);
-        let taken = match file {
+        match file {
             Some(file) if self.stale => backups.take_stale_into(Box::new(file)).await,
             Some(file) => backups.take_into(Box::new(file)).await,
             None if self.stale => backups.take_stale().await,
             None => backups.take().await,
-        };
-        taken.map_err(|error| match &error {
+        }
+    }
+
+    fn cannot_take(&self, error: BackupError) -> Failure {
+        match &error {
             BackupError::Request { kind, source: RequestError::Remote { text, .. } } if !self.stale => {
                 Failure::other(format!(
                     "cannot back up `{kind}`: {text}. If the store has lost its quorum, pass `--stale`"
@@ -75,7 +86,7 @@ impl Backup {
             }
             BackupError::File { why } => self.cannot_write(why),
             _ => explain(error).context("cannot take a backup"),
-        })
+        }
     }
 
     fn cannot_write(&self, why: impl Display) -> Failure {

@@ -1,5 +1,7 @@
 //! Writes files durably, and buffers pipes in temporary files.
 
+use crate::output::note;
+use std::fmt::Display;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
@@ -9,19 +11,19 @@ use std::time::UNIX_EPOCH;
 const MAX_LINKS: usize = 40;
 
 /// A temporary file that atomically creates or replaces another one. It is removed if it is dropped first.
-pub(crate) struct Replacement {
+pub(crate) struct AtomicFile {
     pub(crate) file: File,
     temporary: PathBuf,
     target: PathBuf,
 }
 
-impl Replacement {
+impl AtomicFile {
     /// A new file is private, and a replaced one keeps its permissions. Symbolic links are followed, even if
     /// their target does not exist yet.
     ///
     /// Returns `None` for a pipe, a device or an unlinked file (`/dev/stdout` can be any of these), which a
     /// rename cannot replace.
-    pub(crate) fn of(path: &Path) -> io::Result<Option<Replacement>> {
+    pub(crate) fn of(path: &Path) -> io::Result<Option<AtomicFile>> {
         let existing = match fs::metadata(path) {
             Ok(existing) if existing.is_dir() => return Err(ErrorKind::IsADirectory.into()),
             Ok(existing) => Some(existing),
@@ -33,9 +35,9 @@ impl Replacement {
             return Ok(None);
         }
         let temporary = temporary_name(&target);
-        let replacement = Replacement { file: create(&temporary)?, temporary, target };
-        existing.map_or(Ok(()), |existing| copy_permissions(&existing, &replacement.file))?;
-        Ok(Some(replacement))
+        let atomic = AtomicFile { file: create(&temporary)?, temporary, target };
+        existing.map_or(Ok(()), |existing| copy_permissions(&existing, &atomic.file))?;
+        Ok(Some(atomic))
     }
 
     pub(crate) fn commit(self) -> io::Result<()> {
@@ -45,7 +47,7 @@ impl Replacement {
     }
 }
 
-impl Drop for Replacement {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         _ = fs::remove_file(&self.temporary);
     }
@@ -57,6 +59,12 @@ pub(crate) fn spool() -> Option<File> {
     let path = temporary_name(&std::env::temp_dir().join("devts"));
     let file = create(&path).ok()?;
     fs::remove_file(path).ok().map(|()| file)
+}
+
+/// Reports that a write to a [`spool`] has failed.
+pub(crate) fn note_spool_error(why: impl Display) {
+    let directory = std::env::temp_dir();
+    note(format!("cannot buffer the backup in TMPDIR ({}), using memory: {why}", directory.display()));
 }
 
 /// Writes the whole content of `spool` to a pipe or a device.

@@ -8,8 +8,11 @@ use crate::output::{json, line, note};
 use devts_nodes::backup::{Backup, RestoredMap};
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+
+/// The size of the pieces in which a pipe is buffered.
+const PIECE: u64 = 1 << 20;
 
 /// Restore a file of `devts backup` into a running cluster
 ///
@@ -34,15 +37,29 @@ enum Input {
 
 impl Input {
     fn open(path: &Path) -> io::Result<Input> {
-        let mut file = File::open(path)?;
+        let file = File::open(path)?;
         if file.metadata()?.is_file() {
             return Ok(Input::File(file));
         }
-        if let Some(mut spool) = files::spool() {
-            return io::copy(&mut file, &mut spool).map(|_| Input::File(spool));
+        let Some(mut spool) = files::spool() else { return Input::load(file) };
+        let mut spooled = 0;
+        loop {
+            let mut piece = Vec::new();
+            if (&file).take(PIECE).read_to_end(&mut piece)? == 0 {
+                return Ok(Input::File(spool));
+            }
+            if let Err(error) = spool.write_all(&piece) {
+                files::note_spool_error(error);
+                spool.rewind()?;
+                return Input::load(spool.take(spooled).chain(&piece[..]).chain(file));
+            }
+            spooled += piece.len() as u64;
         }
+    }
+
+    fn load(mut source: impl Read) -> io::Result<Input> {
         let mut content = Vec::new();
-        file.read_to_end(&mut content).map(|_| Input::Memory(content))
+        source.read_to_end(&mut content).map(|_| Input::Memory(content))
     }
 }
 

@@ -21,8 +21,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// The replacement of one store.
-struct Replacement<'a> {
+/// Takes the nodes of one store through their replacement.
+struct Coordinator<'a> {
     client: &'a Backups,
     kind: &'a str,
     source: Source<'a>,
@@ -51,7 +51,7 @@ impl Backups {
         let (lost, running): (Vec<_>, Vec<_>) = nodes.iter().partition(is_lost);
         let founders =
             |nodes: Vec<&SurveyedNode>| nodes.iter().map(|node| node.survey.founders.clone()).collect();
-        let mut replacement = Replacement {
+        let mut coordinator = Coordinator {
             client: self,
             kind,
             source,
@@ -69,12 +69,12 @@ impl Backups {
         // the last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
         let len = self.upload(kind, source, &targets).await?;
-        replacement.replace_all(&targets, len, condition).await?;
-        replacement.wait_for_leader().await
+        coordinator.replace_all(&targets, len, condition).await?;
+        coordinator.wait_for_leader().await
     }
 }
 
-impl Replacement<'_> {
+impl Coordinator<'_> {
     /// Replaces the replicas of nodes that have an upload of `len` bytes, one after the other.
     async fn replace_all(
         &mut self,
@@ -82,13 +82,13 @@ impl Replacement<'_> {
         len: u64,
         condition: impl Fn(&Survey) -> Condition,
     ) -> Result<(), BackupError> {
-        let Replacement { client, kind, .. } = *self;
+        let Coordinator { client, kind, .. } = *self;
         while let Some(node) = nodes.split_off_first() {
             let mut replaced = pin!(self.replace(node, condition(&node.survey)));
             loop {
                 let outcome =
                     client.cluster.with_timeout(KEEP_ALIVE, &mut replaced).await.ok().transpose()?;
-                client.confirm_upload(kind, nodes, len).await?;
+                client.renew_upload(kind, nodes, len).await?;
                 if outcome.is_some() {
                     break;
                 }
@@ -99,7 +99,7 @@ impl Replacement<'_> {
 
     /// Replaces the replica of one node, and waits until the node has reopened its directory.
     async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
-        let Replacement { client, kind, .. } = *self;
+        let Coordinator { client, kind, .. } = *self;
         let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
         let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
         let mut wait = Wait::start(client, kind, format!("checking {kind} at {}", node.member.address));

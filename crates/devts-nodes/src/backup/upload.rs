@@ -54,38 +54,35 @@ impl Backups {
                     download.estimated_len(),
                 ),
             };
-            if !bytes.is_empty() {
-                self.send_piece(kind, nodes, len, &bytes).await?;
-                len += bytes.len() as u64;
-            }
+            let piece = Upload { offset: len, bytes, is_last };
+            len += piece.bytes.len() as u64;
+            self.send_piece(kind, nodes, piece).await?;
             if is_last {
-                return self.confirm_upload(kind, nodes, len).await.map(|()| len);
+                return Ok(len);
             }
             progress.report(len, total);
         }
     }
 
-    /// Checks that the nodes have the complete file, and keeps it from expiring there.
-    pub(super) async fn confirm_upload(
+    /// Keeps an upload of `len` bytes from expiring. Fails if a node no longer has it.
+    pub(super) async fn renew_upload(
         &self,
         kind: &str,
         nodes: &[&SurveyedNode],
         len: u64,
     ) -> Result<(), BackupError> {
-        self.send_piece(kind, nodes, len, &Bytes::new()).await
+        self.send_piece(kind, nodes, Upload { offset: len, bytes: Bytes::new(), is_last: false }).await
     }
 
     async fn send_piece(
         &self,
         kind: &str,
         nodes: &[&SurveyedNode],
-        offset: u64,
-        bytes: &Bytes,
+        piece: Upload,
     ) -> Result<(), BackupError> {
         let mut requests = Vec::new();
         for node in nodes {
-            let upload = Upload { offset, bytes: bytes.clone() };
-            requests.push(self.cluster.request(node.member.id, upload).timeout(self.timeout));
+            requests.push(self.cluster.request(node.member.id, piece.clone()).timeout(self.timeout));
         }
         try_join_all(requests).await.map(drop).map_err(BackupError::request(kind))
     }

@@ -59,14 +59,10 @@ impl Read for Spool {
         let Some(name) = self.names.front() else { return Ok(0) };
         let mut unread = match self.reading.take() {
             Some(unread) => unread,
-            None => {
-                let file = self.disk.open(name)?;
-                let len = file.size()?;
-                Blob::File(file.into(), 0..len)
-            }
+            None => Blob::of_file(self.disk.open(name)?.into())?,
         };
         let count = unread.read(out)?;
-        if unread.len() > 0 {
+        if !unread.is_empty() {
             self.reading = Some(unread);
         } else {
             self.disk.remove(name)?;

@@ -27,6 +27,18 @@ impl Download {
         self.estimated_len
     }
 
+    /// Collects all pieces in memory.
+    pub async fn into_bytes(mut self) -> Result<Bytes, RequestError> {
+        let mut file = Vec::new();
+        loop {
+            let (piece, is_last) = self.next_piece().await?;
+            file.extend_from_slice(&piece);
+            if is_last {
+                return Ok(file.into());
+            }
+        }
+    }
+
     /// Returns the next piece, which may be empty, and whether it is the last one.
     pub async fn next_piece(&mut self) -> Result<(Bytes, bool), RequestError> {
         let piece = match self.from {

@@ -206,15 +206,7 @@ impl RemoteStore {
     /// [timeout](RemoteStore::within) applies to each piece of 1 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
         let pinned = RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout);
-        let mut download = Download::new(pinned, false);
-        let mut file = Vec::new();
-        loop {
-            let (piece, is_last) = download.next_piece().await?;
-            file.extend_from_slice(&piece);
-            if is_last {
-                return Ok(file.into());
-            }
-        }
+        Download::new(pinned, false).into_bytes().await
     }
 
     /// Streams all later changes of keys that start with `prefix`, like

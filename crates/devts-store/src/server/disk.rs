@@ -92,7 +92,7 @@ impl Server {
     /// Resumes from the contents of a journal that has just been opened.
     fn on_opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&opened, cx);
-        let Opened { journal, contents, peers, backup_index, has_received, retained } = opened;
+        let Opened { journal, contents, peers, backup_index, has_received, lost, retained } = opened;
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.reconfiguration = Reconfiguration::default();
@@ -107,6 +107,7 @@ impl Server {
         self.worker.set_backup_image(None);
         self.backup_index = backup_index;
         self.replacement.has_received = has_received;
+        self.replacement.lost = lost;
         self.replacement.is_in_progress = false;
         match contents? {
             Contents::Nothing => {}

@@ -8,13 +8,15 @@ use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::incoming::remove_partial_uploads;
 use crate::storage::journal::rewrite;
+use crate::storage::lost_store;
 use crate::storage::progress::{self, PeerProgress};
-use crate::storage::record::{DurableState, RecoveredState, read};
+use crate::storage::record::{DiskId, DurableState, RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::{Scratch, remove_leftovers};
 use bytes::Bytes;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ pub(super) struct Opened {
     /// The index of the backup that the disk is waiting to restore, or that was uploaded to it.
     pub(super) backup_index: Option<u64>,
     pub(super) has_received: bool,
+    /// If a recovery has uploaded the backup, the founders of the store that it is from.
+    pub(super) lost: Option<BTreeSet<DiskId>>,
     pub(super) retained: RetainedLog,
 }
 
@@ -77,6 +81,7 @@ pub(super) fn open(
         .map_or(0, |RecoveredState { saved, .. }| saved.start.index + saved.entries.len() as u64);
     let retained = RetainedLog::open(&*disk, journal.identity().disk, last_index);
     let has_received = name == Some(RECEIVED);
+    let lost = if has_received { lost_store::load(&*disk)? } else { None };
     let mut backup_index = file.filter(|_| has_received).and_then(|file| file.index(machine_type.kind));
     let contents = match (stored, archive.zip(name)) {
         (Some(mut stored), _) => load(machine_type, scratch, &mut journal, &mut stored).map(|loaded| {
@@ -98,7 +103,15 @@ pub(super) fn open(
         }
         (None, None) => Ok(Contents::Nothing),
     };
-    Ok(Opened { journal, contents, peers: progress::load(&*disk), backup_index, has_received, retained })
+    Ok(Opened {
+        journal,
+        contents,
+        peers: progress::load(&*disk),
+        backup_index,
+        has_received,
+        lost,
+        retained,
+    })
 }
 
 /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that

@@ -1,7 +1,7 @@
 //! Counts the bytes that blocking work has processed, which tells slow work from work that has stalled.
 
 use devts::rt::{Disk, File, Lock};
-use std::io;
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -18,6 +18,11 @@ impl Activity {
         self.0.load(Relaxed)
     }
 
+    /// Wraps a reader so that its reads count.
+    pub(crate) fn watch_reader<R: Read>(&self, reader: R) -> impl Read + use<R> {
+        Counted { inner: reader, activity: self.clone() }
+    }
+
     /// Wraps a disk so that its reads and writes count.
     pub(crate) fn watch(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(Counted { inner: disk, activity: self.clone() })
@@ -28,6 +33,12 @@ impl Activity {
 struct Counted<T> {
     inner: T,
     activity: Activity,
+}
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.inner.read(out).inspect(|len| self.activity.add(*len))
+    }
 }
 
 impl Disk for Counted<Arc<dyn Disk>> {

@@ -40,6 +40,6 @@ impl Appender {
     /// Fsyncs the file, and returns its content.
     pub(crate) fn finish(&self) -> io::Result<Blob> {
         self.file.sync()?;
-        Ok(Blob::File(self.file.clone(), 0..self.len))
+        Blob::of_file(self.file.clone())
     }
 }

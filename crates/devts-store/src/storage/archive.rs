@@ -58,11 +58,13 @@ pub struct Section {
     pub first_number: Option<u64>,
     pub(super) data: Blob,
     pub(super) has_image: bool,
+    /// See [`Archive::record_crcs`].
+    crc: Option<u32>,
 }
 
 impl Section {
     fn new(kind: Option<String>, data: Blob, has_image: bool) -> io::Result<Section> {
-        Ok(Section { kind, first_number: take_number(&mut data.clone())?, data, has_image })
+        Ok(Section { kind, first_number: take_number(&mut data.clone())?, data, has_image, crc: None })
     }
 
     /// Returns whether `kind` is that of a `Kv`, with or without a name. The kind of a store can contain `#`
@@ -81,14 +83,24 @@ impl Section {
 
     /// Reads the whole section into memory.
     pub fn read(&self) -> io::Result<Bytes> {
-        self.data.clone().into_bytes()
+        let bytes = self.data.clone().into_bytes()?;
+        self.check_unchanged(&bytes.clone().into()).map(|()| bytes)
     }
 
     /// Returns a file with only this section, which must be that of a store.
     pub fn to_file(&self) -> io::Result<StoreFile> {
-        match self.has_image {
-            true => Ok(StoreFile::sealed(self.data.clone(), Some(self.size()))),
-            false => StoreFile::without_image(vec![self.data.clone()]),
+        if self.has_image {
+            return Ok(StoreFile::sealed(self.data.clone(), Some(self.size())));
+        }
+        // The new hash reveals later changes, but would vouch for earlier ones.
+        let file = StoreFile::without_image(vec![self.data.clone()])?;
+        self.check_unchanged(&self.data).map(|()| file)
+    }
+
+    fn check_unchanged(&self, data: &Blob) -> io::Result<()> {
+        match self.crc {
+            Some(crc) if crc != crc_of(data)? => Err(damaged()),
+            _ => Ok(()),
         }
     }
 }
@@ -118,12 +130,22 @@ impl Archive {
 
     /// Opens and verifies a file. Calls `checked` with the length of each piece that it has read.
     pub fn from_file(file: Box<dyn File>, checked: impl Fn(u64)) -> io::Result<Archive> {
-        Archive::parse_file(file)?.verify(checked)
+        Archive::parse_file(file)?.record_crcs()?.verify(checked)
     }
 
     /// Reads the whole file into memory.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         self.file.into_bytes()
+    }
+
+    /// Lets the sections detect a later change of the file. One with an image contains its CRC already.
+    fn record_crcs(mut self) -> io::Result<Archive> {
+        for section in &mut self.sections {
+            if !section.has_image && matches!(section.data, Blob::File(..)) {
+                section.crc = Some(crc_of(&section.data)?);
+            }
+        }
+        Ok(self)
     }
 
     fn verify(self, checked: impl Fn(u64)) -> io::Result<Archive> {
@@ -136,8 +158,7 @@ impl Archive {
     }
 
     pub(super) fn parse_file(file: Box<dyn File>) -> io::Result<Archive> {
-        let len = file.size()?;
-        Archive::parse(Blob::File(file.into(), 0..len))
+        Archive::parse(Blob::of_file(file.into())?)
     }
 
     /// Finds the sections of a file, without verifying its checksum.
@@ -187,6 +208,12 @@ pub(super) fn take_number(blob: &mut Blob) -> io::Result<Option<u64>> {
     let Ok((number, rest)) = postcard::take_from_bytes(&start) else { return Ok(None) };
     blob.split_to((start.len() - rest.len()) as u64);
     Ok(Some(number))
+}
+
+fn crc_of(blob: &Blob) -> io::Result<u32> {
+    let mut crc = 0;
+    for_each_piece(blob.clone(), |piece| crc = crc32c::crc32c_append(crc, piece))?;
+    Ok(crc)
 }
 
 fn for_each_piece(mut blob: Blob, mut visit: impl FnMut(&[u8])) -> io::Result<()> {

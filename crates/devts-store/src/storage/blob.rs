@@ -19,6 +19,14 @@ pub(crate) enum Blob {
 }
 
 impl Blob {
+    /// Returns the content of a file. One without random access is loaded now, instead of at every read.
+    pub(crate) fn of_file(file: Arc<dyn File>) -> io::Result<Blob> {
+        match file.has_random_access() {
+            true => file.size().map(|len| Blob::File(file, 0..len)),
+            false => file.read().map(|content| Blob::Memory(content.into())),
+        }
+    }
+
     pub(crate) fn len(&self) -> u64 {
         match self {
             Blob::Memory(bytes) => bytes.len() as u64,

@@ -4,7 +4,10 @@ use super::appender::Appender;
 use super::archive::Archive;
 use super::archive::header::Verifier;
 use super::backup::RECEIVED;
+use super::lost_store;
+use super::record::DiskId;
 use devts::rt::Disk;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -39,7 +42,12 @@ impl IncomingBackup {
     }
 
     /// Makes the finished file the backup that this directory restores, atomically and durably.
-    pub(crate) fn keep(self) -> io::Result<()> {
+    /// In a recovery, `lost` has the founders of the store that the backup is from.
+    pub(crate) fn keep(self, lost: Option<&BTreeSet<DiskId>>) -> io::Result<()> {
+        match lost {
+            Some(founders) => lost_store::save(&*self.disk, founders)?,
+            None => lost_store::remove(&*self.disk),
+        }
         self.disk.rename(&self.name, RECEIVED)?;
         self.disk.sync()
     }

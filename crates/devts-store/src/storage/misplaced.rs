@@ -3,6 +3,7 @@
 use super::archive::header::{HEAD_LEN, Head};
 use super::backup::{FILE, RECEIVED};
 use devts::rt::Disk;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Returns the backups in a store's own directory that have another name than the store looks for.
@@ -16,7 +17,7 @@ pub(crate) fn misnamed_backups(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf
 pub(crate) fn backups_in(disk: &dyn Disk, directory: &Path) -> Vec<PathBuf> {
     let mut names = disk.list().unwrap_or_default();
     // A simulated disk also lists the files of subdirectories.
-    names.retain(|name| !name.contains('/') && !is_journal_file(name) && is_backup(disk, name));
+    names.retain(|name| !name.contains('/') && !is_journal_file(name) && is_backup(disk, directory, name));
     names.sort();
     names.into_iter().map(|name| directory.join(name)).collect()
 }
@@ -27,8 +28,15 @@ fn is_journal_file(name: &str) -> bool {
 }
 
 /// Returns whether a file starts like a backup.
-pub(crate) fn is_backup(disk: &dyn Disk, name: &str) -> bool {
+pub(crate) fn is_backup(disk: &dyn Disk, directory: &Path, name: &str) -> bool {
+    let path = directory.join(name);
     let mut head = [0; HEAD_LEN];
-    disk.open_read_only(name).and_then(|file| file.read_into(0, &mut head)).is_ok()
-        && Head::of(&head).is_some()
+    let read = disk.open_read_only(name).and_then(|mut file| {
+        // An unrelated file can be huge, so bypass a disk that would read all of it.
+        if !file.has_random_access() && !directory.as_os_str().is_empty() && path.is_file() {
+            file = Box::new(fs::File::open(path)?);
+        }
+        file.read_into(0, &mut head)
+    });
+    read.is_ok() && Head::of(&head).is_some()
 }

@@ -10,6 +10,7 @@ pub(crate) mod encoded;
 pub(crate) mod excerpt;
 pub(crate) mod incoming;
 pub(crate) mod journal;
+pub(crate) mod lost_store;
 pub(crate) mod map;
 pub(crate) mod misplaced;
 pub(crate) mod parser;

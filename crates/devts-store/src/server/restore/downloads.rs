@@ -1,9 +1,11 @@
 //! The backups that other nodes are downloading. A task serves each one, and releases it when it completes.
 
 use crate::server::context::Cx;
+use crate::storage::activity::Activity;
 use crate::storage::archive::StoreFile;
 use crate::storage::backup::{IDLE_TIMEOUT, Piece};
 use crate::storage::discard::discard;
+use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
 use devts::{Cluster, Error};
@@ -15,10 +17,12 @@ use std::time::Duration;
 
 /// Each download pins a state. One more aborts the oldest, whose next request then fails.
 const MAX_DOWNLOADS: usize = 4;
-/// While a backup is being prepared, a request gets an empty piece after this time, so that it does not expire.
+/// While its data is not ready, a request gets an empty piece after this time, so that it does not expire.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The time for preparing a backup, which can decode and encode a whole `Machine` without a sign of progress.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time for reading one record of a snapshot.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The offset of a requested piece, and the reply for it.
 type Request = (u64, Reply<Piece>);
@@ -38,9 +42,16 @@ impl Downloads {
         let id = cx.random();
         let (sender, requests) = mpsc::channel(0);
         self.0.push_back((id, sender));
-        let mut task = Task { node: Cluster::clone(cx), id, offset: 0, requests };
+        let mut task = Task {
+            node: Cluster::clone(cx),
+            id,
+            offset: 0,
+            estimated_len: None,
+            activity: Activity::default(),
+            requests,
+        };
         cx.spawn(async move {
-            if let Some((file, reply)) = task.prepare(file, reply).await {
+            if let Some((file, reply)) = task.wait_for(file, PREPARATION_TIMEOUT, reply).await {
                 task.send(file, reply).await;
             }
         });
@@ -61,59 +72,69 @@ struct Task {
     node: Cluster,
     id: u64,
     offset: u64,
+    estimated_len: Option<u64>,
+    activity: Activity,
     requests: mpsc::Receiver<Request>,
 }
 
 impl Task {
-    /// Waits for the file. Returns it with the request that is pending by then.
-    async fn prepare(
+    /// Waits for `work`, unless it shows no activity for `timeout`. Also returns the request that is pending
+    /// by then.
+    async fn wait_for<T: 'static>(
         &mut self,
-        mut file: Preparation,
+        mut work: BoxFuture<'static, devts::Result<T>>,
+        timeout: Duration,
         mut reply: Reply<Piece>,
-    ) -> Option<(StoreFile, Reply<Piece>)> {
-        let deadline = self.node.now() + PREPARATION_TIMEOUT;
+    ) -> Option<(T, Reply<Piece>)> {
+        let mut deadline = self.node.now() + timeout;
+        let mut seen = self.activity.bytes();
         loop {
-            match self.node.with_timeout(HEARTBEAT, &mut file).await {
-                Ok(Ok(file)) => return Some((file, reply)),
-                Ok(Err(error)) => reply.fail(error),
-                Err(_) if self.node.now() >= deadline => {
-                    reply.fail(Error::msg("the node has not prepared its backup in time: see its log"));
-                }
-                Err(_) => {
-                    if let Some(next) = self.respond(reply, Piece::default()).await {
-                        reply = next;
-                        continue;
-                    }
-                }
+            let outcome = self.node.with_timeout(HEARTBEAT, &mut work).await;
+            if seen != self.activity.bytes() {
+                seen = self.activity.bytes();
+                deadline = self.node.now() + timeout;
             }
-            discard(&self.node, file);
-            return None;
+            match outcome {
+                Ok(Ok(value)) => return Some((value, reply)),
+                Ok(Err(error)) => break reply.fail(error),
+                Err(_) if self.node.now() >= deadline => {
+                    break reply
+                        .fail(Error::msg(format!("reading the store's data has stalled for {timeout:?}")));
+                }
+                Err(_) => {}
+            }
+            let Some(next) = self.respond(reply, Bytes::new()).await else { break };
+            reply = next;
         }
+        discard(&self.node, work);
+        None
     }
 
     async fn send(&mut self, mut file: StoreFile, mut reply: Reply<Piece>) {
-        let estimated_len = file.estimated_len();
+        self.estimated_len = file.estimated_len();
+        self.activity = file.activity.clone();
         loop {
-            let read;
-            (read, file) = unblock_disk(&self.node, move || (file.next_piece(), file)).await;
-            match read {
-                Err(error) => break reply.fail(Error::msg(format!("cannot read the store's data: {error}"))),
-                Ok((bytes, true)) => break reply.send(Piece { bytes, next: None, estimated_len }),
-                Ok((bytes, false)) => {
-                    match self.respond(reply, Piece { bytes, next: None, estimated_len }).await {
-                        Some(next) => reply = next,
-                        None => break,
-                    }
-                }
-            }
+            let read = unblock_disk(&self.node, move || match file.next_piece() {
+                Ok((bytes, is_last)) => Ok((bytes, (!is_last).then_some(file))),
+                Err(error) => Err(Error::msg(format!("cannot read the store's data: {error}"))),
+            });
+            let Some(((bytes, rest), pending)) = self.wait_for(Box::pin(read), READ_TIMEOUT, reply).await
+            else {
+                return;
+            };
+            let Some(rest) = rest else {
+                return pending.send(Piece { bytes, next: None, estimated_len: self.estimated_len });
+            };
+            let Some(next) = self.respond(pending, bytes).await else { return discard(&self.node, rest) };
+            file = rest;
+            reply = next;
         }
-        discard(&self.node, file);
     }
 
     /// Sends a piece that is not the last, and waits for the next request. Returns `None` if there is none.
-    async fn respond(&mut self, reply: Reply<Piece>, piece: Piece) -> Option<Reply<Piece>> {
-        self.offset += piece.bytes.len() as u64;
-        reply.send(Piece { next: Some((self.id, self.offset)), ..piece });
+    async fn respond(&mut self, reply: Reply<Piece>, bytes: Bytes) -> Option<Reply<Piece>> {
+        self.offset += bytes.len() as u64;
+        reply.send(Piece { bytes, next: Some((self.id, self.offset)), estimated_len: self.estimated_len });
         let (offset, reply) = self.node.with_timeout(IDLE_TIMEOUT, self.requests.next()).await.ok()??;
         if offset != self.offset {
             reply.fail(aborted());

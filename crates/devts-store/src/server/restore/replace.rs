@@ -8,6 +8,7 @@
 
 use super::survey::Survey;
 use super::upload::OpenUpload;
+use crate::disk_machine::image::ImageReader;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Hello;
@@ -18,7 +19,9 @@ use crate::storage::backup::{self, MAX_DISK_ID};
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
 use crate::storage::journal::JournalState;
+use crate::storage::lost_store;
 use crate::storage::record::{DiskId, Position};
+use crate::storage::scratch::Scratch;
 use crate::support::logging::log_line;
 use crate::support::sync::lock;
 use devts::handlers::Reply;
@@ -70,7 +73,7 @@ pub(crate) struct Replacement {
     /// The bytes that the store had processed when the last such check started.
     pub(super) earlier_activity: u64,
     /// During a recovery, the founders of the store that this node has left.
-    lost: Option<BTreeSet<DiskId>>,
+    pub(in crate::server) lost: Option<BTreeSet<DiskId>>,
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<BTreeSet<DiskId>>,
     /// Whether the directory holds an uploaded backup.
@@ -105,7 +108,8 @@ impl Server {
         self.replacement.is_checking = true;
         self.replacement.earlier_activity = self.machine.scratch.activity.bytes();
         let machine_type = self.machine_type;
-        let checked = unblock_disk(cx, move || check(machine_type, &file).map(|()| file));
+        let scratch = self.machine.scratch.clone();
+        let checked = unblock_disk(cx, move || check(machine_type, &scratch, &file).map(|()| file));
         cx.then(checked, move |server, cx, checked| {
             server.replacement.is_checking = false;
             let survey = server.survey(cx);
@@ -117,15 +121,23 @@ impl Server {
                 }
                 Ok(file) => {
                     server.replacement.abandoned = replace.abandoned;
-                    server.replacement.lost =
-                        matches!(replace.condition, Condition::EndsAt(_)).then_some(survey.founders);
-                    server.replace_with(file, reply, cx);
+                    // In a repeated recovery, this node has left the lost store already.
+                    let earlier = server.replacement.lost.clone().filter(|_| survey.founders.is_empty());
+                    let is_recovery = matches!(replace.condition, Condition::EndsAt(_));
+                    let lost = is_recovery.then(|| earlier.unwrap_or(survey.founders));
+                    server.replace_with(file, lost, reply, cx);
                 }
             }
         });
     }
 
-    fn replace_with(&mut self, file: IncomingBackup, reply: Reply<()>, cx: &mut Cx) {
+    fn replace_with(
+        &mut self,
+        file: IncomingBackup,
+        lost: Option<BTreeSet<DiskId>>,
+        reply: Reply<()>,
+        cx: &mut Cx,
+    ) {
         let Some(journal) = self.journal.get().cloned() else { return };
         let text = match self.machine_type.is_on_disk() {
             true => {
@@ -141,7 +153,7 @@ impl Server {
         held.for_each(|ownership| ownership.give_up());
         self.machine.callers().tick(Position::default(), Duration::MAX);
         let stored = unblock_disk(cx, move || {
-            file.keep()?;
+            file.keep(lost.as_ref())?;
             lock(&journal).set_aside()
         });
         cx.then(stored, |server, cx, stored| {
@@ -179,18 +191,22 @@ impl Server {
             self.backup_index = None;
             let disk = self.disk.clone();
             // After a failure, the next start finds the file and retries.
-            cx.spawn(unblock_disk(cx, move || _ = disk.remove(backup::RECEIVED)));
+            cx.spawn(unblock_disk(cx, move || {
+                lost_store::remove(&*disk);
+                _ = disk.remove(backup::RECEIVED);
+            }));
         }
     }
 }
 
 /// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, file: &IncomingBackup) -> Result<(), String> {
+fn check(machine_type: MachineType, scratch: &Scratch, file: &IncomingBackup) -> Result<(), String> {
     let archive = file.finish().map_err(|error| error.to_string())?;
     let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
-    DecodedMachine::of(machine_type, &mut data.map.machine)?;
-    if machine_type.is_on_disk() && data.image.is_none() {
-        return Err(format!("the file has no data of the `DiskMachine` `{}`", machine_type.name));
+    DecodedMachine::load(machine_type, scratch, &mut data.map.machine)?;
+    if machine_type.is_on_disk() {
+        let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
+        ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;
     }
     Ok(())
 }

@@ -2,9 +2,11 @@
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
+use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::storage::blob::LARGE;
 use crate::storage::record::{DiskId, Position};
 use devts::Event;
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,8 @@ pub struct Survey {
     pub is_missing_machine_files: bool,
     /// A number of bytes that changes while the node checks, receives or installs a state.
     pub progress: Option<u64>,
+    /// Whether a recovery should stream the data instead of holding a copy. Nodes of 0.1.1 never report that.
+    pub is_large: bool,
 }
 
 impl Server {
@@ -48,6 +52,7 @@ impl Server {
             expected: cx.expected(),
             backup: self.backup_index.filter(|_| !self.has_entries()),
             progress: self.transfer_progress().or_else(|| self.loading_progress()),
+            is_large: self.is_large(),
             ..Survey::default()
         };
         let Some(replica) = &self.replica else { return survey };
@@ -63,6 +68,13 @@ impl Server {
             is_missing_machine_files: !self.has_machine_files(),
             ..survey
         }
+    }
+
+    fn is_large(&self) -> bool {
+        let backup = self.backup.as_ref().map(|(saved, _)| &saved.map);
+        let map = self.replica.as_ref().map(Replica::map).or(backup);
+        let len = map.map_or(0, |map| map.machine.base().state.len() + map.machine.commands_len() as u64);
+        self.machine_type.is_on_disk() || len >= LARGE
     }
 
     /// Counts only whole MiB, so that the votes of elections which keep failing do not pass for progress.

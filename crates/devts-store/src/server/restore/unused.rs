@@ -77,12 +77,12 @@ impl Server {
                 let disk = node.open_directory(neighbour);
                 found.misplaced.extend(disk.iter().flat_map(|disk| backups_in(&**disk, neighbour)));
             }
-            if is_file_unused && is_backup(&*disk, FILE) {
+            if is_file_unused && is_backup(&*disk, &directory, FILE) {
                 found.others.push(directory.join(FILE));
             }
             // Without neighbours, the parent can be any directory, and its files are not ours to search.
             if let Some(parent) = directory.parent().filter(|_| neighbours.is_empty())
-                && node.open_directory(parent).is_ok_and(|disk| is_backup(&*disk, FILE))
+                && node.open_directory(parent).is_ok_and(|disk| is_backup(&*disk, parent, FILE))
             {
                 found.others.push(parent.join(FILE));
             }

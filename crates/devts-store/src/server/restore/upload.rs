@@ -20,13 +20,15 @@ const UPLOAD_MARGIN: usize = 64 << 20;
 
 /// A piece of a backup file. The sender awaits each response before it sends its next request.
 ///
-/// The piece at offset 0 starts a new upload. Empty pieces may follow the last one: they fail unless the file
-/// is complete and durable, and keep the upload from expiring.
-#[derive(Debug, Serialize, Deserialize, Event)]
+/// The piece at offset 0 starts a new upload. Every piece keeps it from expiring, even an empty one.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.upload", codec = "cbor", reply = (), background)]
 pub struct Upload {
     pub offset: u64,
     pub bytes: Bytes,
+    /// Makes the request fail unless the file is now complete and durable. 0.1.1 checks that only in `Replace`.
+    #[serde(default)]
+    pub is_last: bool,
 }
 
 /// An upload in progress. A node keeps only the latest one.
@@ -40,7 +42,8 @@ pub(super) struct OpenUpload {
 }
 
 impl Server {
-    pub(crate) fn on_upload(&mut self, Upload { offset, bytes }: Upload, reply: Reply<()>, cx: &mut Cx) {
+    pub(crate) fn on_upload(&mut self, piece: Upload, reply: Reply<()>, cx: &mut Cx) {
+        let Upload { offset, bytes, is_last } = piece;
         let len = offset.saturating_add(bytes.len() as u64);
         let limit = self.machine_type.max_bytes.saturating_mul(2).saturating_add(UPLOAD_MARGIN);
         if len > limit as u64 && !self.machine_type.is_on_disk() {
@@ -59,9 +62,9 @@ impl Server {
         let disk = self.machine.scratch.activity.watch(self.disk.clone());
         let written = unblock_disk(cx, move || {
             let mut file = file.map_or_else(|| IncomingBackup::create(disk, id), Ok)?;
-            match bytes.is_empty() {
-                true => _ = file.finish()?,
-                false => file.append(&bytes)?,
+            file.append(&bytes)?;
+            if is_last {
+                file.finish()?;
             }
             Ok(file)
         });

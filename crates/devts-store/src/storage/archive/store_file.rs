@@ -2,6 +2,7 @@
 
 use super::header::Head;
 use super::{PIECE, for_each_piece};
+use crate::storage::activity::Activity;
 use crate::storage::blob::Blob;
 use crate::support::hash::Hasher;
 use bytes::Bytes;
@@ -17,6 +18,8 @@ const CRC_RESIDUE: u64 = 0x4867_4bc7;
 pub struct StoreFile {
     content: Box<dyn Read + Send>,
     estimated_len: Option<u64>,
+    /// Advances within a piece too, which can consist of many slow records.
+    pub(crate) activity: Activity,
 }
 
 impl StoreFile {
@@ -47,7 +50,9 @@ impl StoreFile {
     }
 
     fn new(header: Vec<u8>, section: impl Read + Send + 'static, estimated_len: Option<u64>) -> StoreFile {
-        StoreFile { content: Box::new(Cursor::new(header).chain(section)), estimated_len }
+        let activity = Activity::default();
+        let content = Box::new(Cursor::new(header).chain(activity.watch_reader(section)));
+        StoreFile { content, estimated_len, activity }
     }
 
     pub fn estimated_len(&self) -> Option<u64> {

@@ -82,7 +82,7 @@ impl ArchiveWriter {
             let head = if starts_with_map { Head::Kv } else { Head::Store };
             head.header(self.hash.finish())
         };
-        Archive::parse(match self.output {
+        let file = match self.output {
             Output::Memory(mut file) => {
                 file[..HEADER_LEN].copy_from_slice(&header);
                 Blob::Memory(file.into())
@@ -91,7 +91,8 @@ impl ArchiveWriter {
                 appender.file().write_at(0, &header)?;
                 appender.finish()?
             }
-        })
+        };
+        Archive::parse(file)?.record_crcs()
     }
 
     fn append_table(&mut self, table: &[u8], tail: &[u8]) -> io::Result<()> {

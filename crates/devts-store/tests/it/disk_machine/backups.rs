@@ -1,14 +1,16 @@
 //! Backups, restores and recoveries of a disk machine.
 
-use super::{Instance, directory, ledger};
+use super::{Instance, directory, ledger, power_cycle};
 use crate::hosts::{SECOND, with_hosts};
 use bytes::Bytes;
 use devts::Result;
+use devts::rt::File;
 use devts::sim::{Fault, Machine, Shared, World};
-use devts_nodes::backup::{Backup, BackupError, Backups};
+use devts_nodes::backup::{Backup, BackupError, Backups, Recovery};
 use devts_store::internal::{Download, Upload};
-use devts_store::{RemoteStore, Store};
-use futures_util::future::{join, try_join_all};
+use devts_store::{RemoteStore, Store, StoreHandle};
+use futures_util::future::{join, select, try_join_all};
+use std::io;
 use std::time::Duration;
 
 /// Four entries of this size make a backup of two pieces.
@@ -122,7 +124,7 @@ fn new_store_starts_from_the_backup_in_its_directory() {
 fn stale_backup_has_the_commands_that_the_machine_has_not_applied() {
     with_hosts(3, async |world, hosts| {
         let (mut nodes, mut entries) = filled(hosts, 3, 10).await?;
-        nodes[0].before("apply", || Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into()));
+        nodes[0].before("apply", || Err(io::Error::from(io::ErrorKind::StorageFull).into()));
         entries.push("unapplied".into());
         nodes[1].store.apply("unapplied".into()).await?;
         world.sleep(SECOND).await;
@@ -150,25 +152,163 @@ fn survivor_without_its_files_is_no_source_for_a_recovery() {
     });
 }
 
+/// Plans a recovery, and then lets the blank nodes start an empty store.
+async fn outdated_plan(world: &World, hosts: &[Machine], nodes: &mut Vec<Instance>) -> Result<Recovery> {
+    lose_two_voters(world, hosts, nodes).await?;
+    let plan = backups(&nodes[0]).plan_recovery().await?.remove(0);
+    let third = world.machine("n6");
+    world.apply(&Fault::isolate(hosts[0].id(), 6))?;
+    world.sleep(30 * SECOND).await;
+    nodes.push(Instance::start(&third).await?);
+    assert!(nodes[3].read().await?.is_empty());
+    world.apply(&Fault::Heal)?;
+    world.sleep(30 * SECOND).await;
+    // The survivor hears from the empty store while the upload to this node is under way.
+    throttle(world, &hosts[0], &third, 2000)?;
+    Ok(plan)
+}
+
 /// The survivor has the only copy of the data, which a snapshot of the empty store would overwrite.
 #[test]
 fn recovery_replaces_an_empty_store_that_has_started_since_the_plan() {
     with_hosts(10, async |world, hosts| {
         let (mut nodes, entries) = filled(hosts, 3, 10).await?;
-        lose_two_voters(world, hosts, &mut nodes).await?;
-        let client = backups(&nodes[0]);
-        let plan = client.plan_recovery().await?.remove(0);
-        let third = world.machine("n6");
-        world.apply(&Fault::isolate(hosts[0].id(), 6))?;
-        world.sleep(30 * SECOND).await;
-        nodes.push(Instance::start(&third).await?);
-        assert!(nodes[3].read().await?.is_empty());
-        world.apply(&Fault::Heal)?;
-        world.sleep(30 * SECOND).await;
-        // The survivor hears from the empty store while the upload to this node is under way.
-        throttle(world, &hosts[0], &third, 2000)?;
-        client.recover(&plan).await?;
+        let plan = outdated_plan(world, hosts, &mut nodes).await?;
+        backups(&nodes[0]).recover(&plan).await?;
         assert_all_have(&nodes, &entries).await
+    });
+}
+
+#[test]
+fn survivor_that_restarts_during_a_recovery_stays_out_of_an_empty_store() {
+    with_hosts(10, async |world, hosts| {
+        let (mut nodes, entries) = filled(hosts, 3, 10).await?;
+        let plan = outdated_plan(world, hosts, &mut nodes).await?;
+        let client = backups(&nodes[1]);
+        let replaced = async {
+            while !hosts[0].disk().list().iter().any(|name| name.contains("replaced-")) {
+                world.sleep(Duration::from_millis(1)).await;
+            }
+        };
+        select(Box::pin(client.recover(&plan)), Box::pin(replaced)).await;
+        nodes[0] = Instance::start(&power_cycle(world, &hosts[0])).await?;
+        world.sleep(20 * SECOND).await;
+        recover(&client).await?;
+        assert_all_have(&nodes, &entries).await?;
+        world.sleep(5 * SECOND).await;
+        assert_eq!(uploads(hosts), 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn unreadable_image_is_refused_before_the_node_is_replaced() {
+    with_hosts(11, async |_, hosts| {
+        let (nodes, entries) = filled(hosts, 1, 10).await?;
+        let mut file = remote(&nodes[0]).backup().await?.to_vec();
+        let (section, crc) = file[24..].split_last_chunk_mut().unwrap();
+        // The image's header is followed by a frame of 18 bytes, and an end marker of 8.
+        section[section.len() - 27] ^= 1;
+        *crc = crc32c::crc32c(section).to_le_bytes();
+        let error = backups(&nodes[0]).replace(&Backup::from_bytes(file)?).await.unwrap_err();
+        assert!(format!("{error:?}").contains("the snapshot is damaged"), "{error:?}");
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+/// Follows the steps in `docs/backups.md`.
+#[test]
+fn previous_store_can_be_put_back_after_a_failed_install() {
+    with_hosts(12, async |world, hosts| {
+        let (nodes, mut entries) = filled(hosts, 3, 10).await?;
+        let backup = backups(&nodes[0]).take().await?;
+        entries.push("later".into());
+        nodes[0].store.apply("later".into()).await?;
+        for node in &nodes {
+            node.before("install", || Err(devts::Error::msg("unknown schema")));
+        }
+        backups(&nodes[0]).replace(&backup).await.unwrap_err();
+        let hosts = Vec::from_iter(hosts[..3].iter().map(|host| power_cycle(world, host)));
+        for disk in hosts.iter().map(|host| directory(host, "store")) {
+            let (old, new): (Vec<_>, _) =
+                disk.list()?.into_iter().partition(|name| name.starts_with("replaced-"));
+            new.iter().try_for_each(|name| disk.remove(name))?;
+            old.iter().try_for_each(|name| disk.rename(name, name.splitn(3, '-').last().unwrap()))?;
+        }
+        assert_all_have(&Instance::start_all(&hosts).await?, &entries).await
+    });
+}
+
+#[test]
+fn file_without_an_image_is_refused_if_it_has_changed_since_its_check() {
+    with_hosts(13, async |_, hosts| {
+        let node = devts::join((), Store::on(directory(&hosts[0], "plain"))).runtime(hosts[0].clone());
+        let node = node.expect(1).await?;
+        StoreHandle::from(node.clone()).put("key", "x".repeat(1000)).await?;
+        let client = Backups::new(&node);
+        let file = || directory(&hosts[4], "operator").open("monday");
+        let checked = [client.take_into(file()?).await?, client.open(file()?).await?];
+        file()?.write_at(500, b"y")?;
+        for backup in &checked {
+            assert_eq!(client.replace(backup).await.unwrap_err(), BackupError::Damaged);
+        }
+        Ok(())
+    });
+}
+
+/// A file with only the required methods, which counts its reads.
+#[derive(Debug)]
+struct BasicFile(Box<dyn File>, Shared<usize>);
+
+impl File for BasicFile {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        self.1.with(|reads| *reads += 1);
+        self.0.read()
+    }
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_at(offset, bytes)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync()
+    }
+}
+
+#[test]
+fn file_without_random_access_is_not_read_again_for_each_piece() {
+    with_hosts(14, async |_, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        let client = backups(&node);
+        let reads = Shared::<usize>::default();
+        let files = directory(&hosts[4], "operator");
+        let file = || files.open("monday").map(|file| Box::new(BasicFile(file, reads.clone())));
+        client.take_into(file()?).await?;
+        client.replace(&client.open(file()?).await?).await?;
+        assert_eq!(reads.get(), 4);
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_waits_30_seconds_for_a_record() {
+    with_hosts(15, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        node.store.apply("tea".into()).await?;
+        world.sleep(3 * SECOND).await;
+        hosts[0].disk().set_speed(Some(10_000));
+        let take = async |seconds: usize| {
+            let engine = directory(&hosts[0], "engine");
+            node.before("record", move || {
+                Ok(engine.open("copy")?.write_at(0, &vec![0; seconds * 10_000])?)
+            });
+            backups(&node).take().await
+        };
+        take(25).await?;
+        let error = take(40).await.unwrap_err();
+        assert!(format!("{error:?}").contains("stalled for 30s"), "{error:?}");
+        Ok(())
     });
 }
 
@@ -204,7 +344,7 @@ fn full_disk_or_unsuitable_file_is_refused_before_any_node_is_replaced() {
 fn upload_that_a_crash_has_interrupted_is_removed_at_the_next_start() {
     with_hosts(6, async |world, hosts| {
         let node = Instance::start_expecting(&hosts[0], 1).await?.store.node().clone();
-        node.request(node.id(), Upload { offset: 0, bytes: "devts".into() }).await?;
+        node.request(node.id(), Upload { offset: 0, bytes: "devts".into(), is_last: false }).await?;
         kill(world, &hosts[..1])?;
         assert_eq!(uploads(hosts), 1);
         Instance::start_expecting(&hosts[0].start(), 1).await?;

@@ -76,7 +76,10 @@ impl DiskMachine for Ledger {
         self.enter("snapshot")?;
         let entries = self.entries.with(|entries| entries.clone());
         let size = entries.iter().map(|entry| entry.len() as u64).sum();
-        Ok(Snapshot::new(entries.into_iter().map(|entry| Ok(entry.into()))).estimated_size(size))
+        let hook = self.hook.with(|hook| hook.clone());
+        let read =
+            move |entry: Bytes| hook.as_ref().map_or(Ok(()), |hook| hook("record")).map(|()| entry.into());
+        Ok(Snapshot::new(entries.into_iter().map(read)).estimated_size(size))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
