@@ -3,7 +3,8 @@
 //! Each install creates a file with the next generation number, such as `2.db`. SQLite finds the write-ahead
 //! log by the name of the database, so reusing a name would mix the new file with the log of the old one.
 
-use devts::Result;
+use devts::rt::Lock;
+use devts::{Error, Result};
 use devts_store::Snapshot;
 use rusqlite::{Connection, OpenFlags};
 use std::fs::{self, File};
@@ -18,19 +19,22 @@ const UNPOISONED: &str = "no code panics while it holds the lock";
 pub(crate) struct Files {
     directory: PathBuf,
     generation: RwLock<u64>,
+    /// Keeps a second process from removing an install that is in progress.
+    _lock: Lock,
 }
 
 impl Files {
     pub(crate) fn open(directory: PathBuf) -> Result<Files> {
-        fs::create_dir_all(&directory)?;
-        File::open(directory.join(".."))?.sync_all()?;
+        let lock = devts::rt::directory(&directory)?.lock("lock").map_err(|error| {
+            Error::msg(format!("cannot lock {}: {error}. Is another process using it?", directory.display()))
+        })?;
         let mut newest = 0;
         for entry in fs::read_dir(&directory)? {
             let name = entry?.file_name();
             let generation = name.to_str().and_then(|name| name.strip_suffix(".db")?.parse().ok());
             newest = newest.max(generation.unwrap_or(0));
         }
-        let files = Files { directory, generation: RwLock::new(newest) };
+        let files = Files { directory, generation: RwLock::new(newest), _lock: lock };
         files.remove_unused()?;
         Ok(files)
     }
@@ -87,7 +91,9 @@ impl Files {
         File::open(&self.directory)?.sync_all()?;
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            if path.file_stem() != self.current().file_stem() {
+            let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+            let is_ours = stem == "incoming" || stem.parse::<u64>().is_ok();
+            if is_ours && path.file_stem() != self.current().file_stem() {
                 fs::remove_file(path)?;
             }
         }
