@@ -1,0 +1,127 @@
+//! The program and the test of `docs/disk-machines.md`.
+
+#![allow(clippy::print_stdout, reason = "a program prints its result")]
+
+use devts::{Process, Result};
+use devts_store::{At, DiskMachine, Snapshot, Store, StoreHandle};
+use redb::{Database, Durability, ReadableDatabase, TableDefinition};
+use std::{path::Path, sync::Arc};
+
+const NOTES: TableDefinition<&str, &str> = TableDefinition::new("notes");
+const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
+
+/// The store writes through one clone, and your tasks read through others.
+#[derive(Clone)]
+struct Notes(Arc<Database>);
+
+impl Notes {
+    fn open(directory: &Path) -> Result<Notes> {
+        std::fs::create_dir_all(directory)?;
+        let database = Database::create(directory.join("notes.redb"))?;
+        let transaction = database.begin_write()?;
+        transaction.open_table(NOTES)?;
+        transaction.open_table(POSITION)?;
+        transaction.commit()?;
+        Ok(Notes(Arc::new(database)))
+    }
+
+    /// The iterator owns a read transaction, so later writes do not affect it.
+    fn all(&self) -> Result<impl Iterator<Item = Result<(String, String)>> + use<>> {
+        let rows = self.0.begin_read()?.open_table(NOTES)?.range_owned(..)?;
+        Ok(rows.map(|row| Ok(row.map(|(title, text)| (title.value().into(), text.value().into()))?)))
+    }
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Edit {
+    Write { title: String, text: String },
+    Delete { title: String },
+}
+
+impl DiskMachine for Notes {
+    const NAME: &'static str = "notes";
+    type Command = Edit;
+    type Reply = bool; // whether the note existed
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        let position = self.0.begin_read()?.open_table(POSITION)?.get_owned(())?;
+        Ok(position.map(|position| position.value().into()))
+    }
+
+    fn apply(&mut self, batch: Vec<(Edit, At)>, position: &[u8]) -> Result<Vec<bool>> {
+        let mut transaction = self.0.begin_write()?;
+        transaction.set_durability(Durability::None)?;
+        let mut replies = Vec::new();
+        for (edit, _at) in batch {
+            let mut notes = transaction.open_table(NOTES)?;
+            replies.push(match edit {
+                Edit::Write { title, text } => notes.insert(&*title, &*text)?.is_some(),
+                Edit::Delete { title } => notes.remove(&*title)?.is_some(),
+            });
+        }
+        transaction.open_table(POSITION)?.insert((), position)?;
+        transaction.commit()?;
+        Ok(replies)
+    }
+
+    fn sync(&mut self) -> Result {
+        Ok(self.0.begin_write()?.commit()?) // a durable commit persists the earlier ones too
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        Ok(Snapshot::new(self.all()?.map(|note| Ok(postcard::to_allocvec(&note?)?))))
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        let transaction = self.0.begin_write()?;
+        transaction.delete_table(NOTES)?;
+        let mut notes = transaction.open_table(NOTES)?;
+        for record in snapshot {
+            let (title, text): (String, String) = postcard::from_bytes(&record?)?;
+            notes.insert(&*title, &*text)?;
+        }
+        drop(notes);
+        transaction.open_table(POSITION)?.insert((), position)?;
+        Ok(transaction.commit()?)
+    }
+}
+
+fn main() -> Result {
+    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
+    devts::block_on(async {
+        let process = Process::from_env()?;
+        let notes = Notes::open(&process.path("notes")?)?;
+        let store = Store::open(process.path("raft")?)?.disk_machine(notes.clone());
+        let store = StoreHandle::from(process.join(store).await?);
+
+        // A service makes these calls in its request handlers.
+        store.apply(Edit::Write { title: "shopping".into(), text: "tea".into() }).await?;
+        store.barrier().await?;
+        println!("{} notes", notes.all()?.count());
+        process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
+    })
+}
+
+#[test]
+fn notes_follow_the_rules() -> Result {
+    let edit = |rng: &mut devts::sim::host::Rng| {
+        let title = rng.below(10).to_string();
+        match rng.below(4) {
+            0 => Edit::Delete { title },
+            _ => Edit::Write { title, text: rng.below(1000).to_string() },
+        }
+    };
+    let state = |notes: &mut Notes| notes.all()?.collect::<Result<Vec<_>>>();
+    devts_store::kit::check_in_directories(2, Notes::open, edit, state)?;
+    Ok(())
+}
+
+#[test]
+fn the_manual_shows_this_code() {
+    let page = include_str!("../../../docs/disk-machines.md");
+    let blocks: Vec<_> = page.split("```").filter_map(|block| block.strip_prefix("rust,ignore\n")).collect();
+    assert_eq!(blocks.len(), 2);
+    for block in blocks {
+        assert!(include_str!("notes.rs").contains(block), "{block}");
+    }
+}
