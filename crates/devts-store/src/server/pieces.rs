@@ -23,7 +23,10 @@ pub(super) type Inbound = Channel<(), Bytes>;
 pub(super) enum Interruption {
     /// The receiver has declined the snapshot or has gone. It logs any failure of its own.
     Closed,
-    Failed(String),
+    /// The receiver takes no more bytes.
+    Stalled(String),
+    /// The source has failed or stalled.
+    Unreadable(String),
 }
 
 /// Sends all bytes of a source, which is only read and dropped on blocking threads.
@@ -40,8 +43,8 @@ pub(super) async fn send_all(
         let read = node
             .with_timeout(STALL_TIMEOUT, read)
             .await
-            .map_err(|_| Interruption::Failed(stalled("reading it")))?;
-        let Some((block, rest)) = read.map_err(|error| Interruption::Failed(error.to_string()))? else {
+            .map_err(|_| Interruption::Unreadable(stalled("reading it")))?;
+        let Some((block, rest)) = read.map_err(|error| Interruption::Unreadable(error.to_string()))? else {
             return Ok(());
         };
         source = rest;
@@ -71,7 +74,7 @@ fn read_block(source: &mut impl Read, clock: &Cluster) -> io::Result<Bytes> {
 pub(super) async fn send_piece(node: &Cluster, channel: &Outbound, piece: Bytes) -> Result<(), Interruption> {
     match node.with_timeout(STALL_TIMEOUT, channel.send(piece)).await {
         Ok(sent) => sent.map_err(|_| Interruption::Closed),
-        Err(_) => Err(Interruption::Failed(stalled("the receiver"))),
+        Err(_) => Err(Interruption::Stalled(stalled("the receiver"))),
     }
 }
 

@@ -99,7 +99,10 @@ impl Server {
         log_line(cx, Level::Info, LOG_TARGET, text);
         cx.then(send(Cluster::clone(cx), node, packet, state, image), move |server, cx, sent| {
             server.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
-            if let Err(Interruption::Failed(why)) = sent {
+            if let Err(Interruption::Unreadable(_)) = sent {
+                server.worker.snapshot_failures.record(cx.now());
+            }
+            if let Err(Interruption::Stalled(why) | Interruption::Unreadable(why)) = sent {
                 let text = format!("cannot send a snapshot to node {}, retrying: {why}", short(node));
                 warn_throttled(cx, LOG_TARGET, "send", text);
             }

@@ -1,8 +1,8 @@
 //! Moves the leadership away from a node whose disk machine is stuck.
 //!
-//! Once its backlog is full, such a leader refuses the commands of all nodes. It does not simply step down,
-//! because its peers may have the same problem, or may need entries that only it has. Instead it asks them to
-//! campaign, which only a healthy one does.
+//! Such a leader refuses the commands of all nodes once its backlog is full, or cannot send a new node its
+//! snapshot. It does not simply step down, because its peers may have the same problem, or may need entries
+//! that only it has. Instead it asks them to campaign, which only a healthy one does.
 
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -16,6 +16,23 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::leadership";
 
 /// The lag at which a machine with a full backlog counts as stuck rather than slow.
 const STUCK_LAG: Duration = Duration::from_secs(30);
+/// How long a failed snapshot counts. If the snapshots of all nodes fail, this limits the rate of elections.
+const FAILURE_MEMORY: Duration = Duration::from_secs(300);
+
+/// The times at which the last three snapshots have failed, oldest first.
+#[derive(Debug, Default)]
+pub(in crate::server) struct SnapshotFailures([Option<Duration>; 3]);
+
+impl SnapshotFailures {
+    pub(in crate::server) fn record(&mut self, now: Duration) {
+        self.0[0] = Some(now);
+        self.0.rotate_left(1);
+    }
+
+    fn are_repeated(&self, now: Duration) -> bool {
+        self.0[0].is_some_and(|oldest| now < oldest + FAILURE_MEMORY)
+    }
+}
 
 /// The leader of `term` asks the receiver to start an election.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -25,11 +42,15 @@ pub(crate) struct CampaignRequest {
 }
 
 impl Server {
+    fn is_machine_broken(&self, now: Duration) -> bool {
+        self.machine_problem().is_some() || self.worker.snapshot_failures.are_repeated(now)
+    }
+
     pub(super) fn request_successor(&self, peer: Option<NodeId>, cx: &Cx) {
         let hangs = self.backlog_refusal().is_some() && self.worker.backlog.lag(cx.now()) >= STUCK_LAG;
         if let Some((replica, peer)) = self.replica.as_ref().zip(peer)
             && replica.is_ready()
-            && (hangs || self.machine_problem().is_some())
+            && (hangs || self.is_machine_broken(cx.now()))
         {
             let request = CampaignRequest { term: replica.term() };
             let node = cx.handle();
@@ -38,7 +59,7 @@ impl Server {
     }
 
     pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
-        let is_healthy = self.machine_problem().is_none()
+        let is_healthy = !self.is_machine_broken(cx.now())
             && self.machine_delay(cx.now()).is_none()
             && !self.is_disk_full();
         let may_campaign = self.replica.as_ref().is_some_and(|replica| {

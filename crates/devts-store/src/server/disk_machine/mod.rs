@@ -34,6 +34,7 @@ use crate::storage::record::DiskId;
 use founding::Founding;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
+use leadership::SnapshotFailures;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -54,6 +55,7 @@ pub(super) struct Worker {
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     founding: Founding,
+    pub(super) snapshot_failures: SnapshotFailures,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].
     is_verified: bool,
     /// When this node next asks its peers for what its machine needs, and how often it has done so.

@@ -52,6 +52,7 @@ impl Server {
                     Err(server.machine_timeout())
                 }
                 Err(Postponed(why)) => {
+                    server.worker.snapshot_failures.record(cx.now());
                     warn_throttled(
                         cx,
                         LOG_TARGET,

@@ -74,3 +74,16 @@ fn leader_whose_machine_has_a_full_disk_hands_over() {
         Ok(())
     });
 }
+
+#[test]
+fn new_node_joins_although_the_leader_cannot_take_a_snapshot() {
+    with_hosts(5, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].fill(1).await?;
+        nodes[leader(world, &nodes).await].before("snapshot", || Err(Error::msg("no such file")));
+        let new = Instance::start(&hosts[3]).await?;
+        world.sleep(15 * SECOND).await;
+        assert_eq!(new.read().await?.len(), 1);
+        Ok(())
+    });
+}
