@@ -104,6 +104,7 @@ use timers::{PendingTimers, Refusals};
 ///
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
+#[diagnostic::on_unimplemented(note = "if `{Self}` is a `DiskMachine`, write `OnDisk<{Self}>`")]
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
     /// `raft-store/<NAME>`.
