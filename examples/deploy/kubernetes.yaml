@@ -117,7 +117,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 2Gi # up to three checkpoints of the map (256 MiB by default), plus the write-ahead log and the store
+            storage: 4Gi # three checkpoints of the map, and nine times the queues and streams, at their default capacities
 ---
 # Evict one pod at a time when hosts are drained, so that the store keeps its quorum.
 apiVersion: policy/v1
