@@ -51,9 +51,21 @@ fn instances_do_not_read_from_the_leader_while_claims_are_renewed() {
         hosts.jobs(0).workers(1, async |_| pending::<()>().await);
         hosts.jobs(0).push(0).await?;
         let busy = calls_in_ten_seconds(hosts, 3..5).await?;
-        // Each of the two instances responds to the leader once for each of the eleven commands. A read per
-        // second would add 20 calls.
-        assert!(busy <= idle + 2 * 11 + 5, "{idle} calls while idle, and {busy} while a job runs");
+        // For each of the eleven commands, both instances respond to its append and to its commit. How many
+        // heartbeats that saves depends on their phase.
+        let bound = idle + 2 * 2 * 11;
+        assert!(busy <= bound, "{idle} calls while idle, and {busy} while a job runs");
+
+        for queues in &hosts.queues[3..5] {
+            let store = queues.store().clone();
+            hosts.world.spawn(async move {
+                while store.get("key").await.is_ok() {
+                    store.node().sleep(SECOND).await;
+                }
+            });
+        }
+        let reading = calls_in_ten_seconds(hosts, 3..5).await?;
+        assert!(reading > bound, "the bound of {bound} would not reveal a read per second: {reading} calls");
         Ok(())
     });
 }
