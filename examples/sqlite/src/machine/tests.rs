@@ -7,19 +7,24 @@ const ENDLESS: &str = "WITH RECURSIVE r(n) AS (VALUES (1) UNION ALL SELECT n + 1
 
 struct Replica {
     machine: Sqlite,
-    directory: PathBuf,
+    directory: Directory,
 }
+
+/// Removed on drop.
+struct Directory(PathBuf);
 
 impl Replica {
     fn new() -> Replica {
         let directory = std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..)));
-        let mut replica = Replica { machine: Sqlite::open(directory.clone()).unwrap(), directory };
+        let mut replica =
+            Replica { machine: Sqlite::open(directory.clone()).unwrap(), directory: Directory(directory) };
         replica.run("CREATE TABLE t (v UNIQUE)");
         replica
     }
 
-    fn reopen(&mut self) {
-        self.machine = Sqlite::open(self.directory.clone()).unwrap();
+    fn reopen(self) -> Replica {
+        drop(self.machine);
+        Replica { machine: Sqlite::open(self.directory.0.clone()).unwrap(), directory: self.directory }
     }
 
     fn try_run(&mut self, statement: impl Into<Value>) -> Value {
@@ -39,9 +44,9 @@ impl Replica {
     }
 }
 
-impl Drop for Replica {
+impl Drop for Directory {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.directory);
+        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -71,7 +76,7 @@ fn results_do_not_depend_on_batches_or_restarts() {
 
     let mut replica = Replica::new();
     for (command, expected) in commands().zip(together) {
-        replica.reopen();
+        replica = replica.reopen();
         assert_eq!(replica.machine.apply(vec![command], b"applied").unwrap(), [expected]);
     }
 }
@@ -214,7 +219,7 @@ fn a_damaged_file_is_an_error_of_the_node() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[2 * 4096..].fill(0xff); // everything but the schema and the position
     fs::write(path, bytes).unwrap();
-    replica.reopen();
+    replica = replica.reopen();
     assert!(replica.machine.apply(vec![command(1, &json!(["INSERT INTO t VALUES (1)"]))], b"later").is_err());
     assert_eq!(replica.machine.applied().unwrap().unwrap(), b"applied");
 }
@@ -231,15 +236,15 @@ fn overlapping_snapshots_outlive_writes_checkpoints_and_installs() {
     for (rows, snapshot) in snapshots.into_iter().enumerate() {
         replica.machine.install(snapshot, b"installed").unwrap();
         replica.machine.sync().unwrap();
-        replica.reopen();
+        replica = replica.reopen();
         assert_eq!(replica.machine.applied().unwrap().unwrap(), b"installed");
         assert_eq!(replica.run("SELECT count(*) FROM t"), json!([[rows]]));
         assert_eq!(replica.run("PRAGMA integrity_check"), json!([["ok"]]));
     }
     assert_eq!(
-        fs::read_dir(&replica.directory).unwrap().count(),
-        3,
-        "the database, its log and the log's index"
+        fs::read_dir(&replica.directory.0).unwrap().count(),
+        4,
+        "the lock, the database, its log and the log's index"
     );
 }
 
@@ -249,7 +254,7 @@ fn an_interrupted_install_changes_nothing() {
     let cut = replica.machine.snapshot().unwrap().chain([Err(Error::msg("cut"))]);
     replica.run("INSERT INTO t VALUES (1)");
     assert!(replica.machine.install(Snapshot::new(cut), b"installed").is_err());
-    replica.reopen();
+    replica = replica.reopen();
     assert_eq!(replica.machine.applied().unwrap().unwrap(), b"applied");
     assert_eq!(replica.run("SELECT * FROM t"), json!([[1]]));
 }
