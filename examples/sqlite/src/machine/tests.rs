@@ -105,7 +105,7 @@ fn the_current_time_is_that_of_the_command() {
 #[test]
 fn other_files_the_position_and_connection_state_are_out_of_reach() {
     let mut replica = Replica::new();
-    let other = replica.directory.join("other");
+    let other = replica.directory.0.join("other");
     replica.assert_fails(&format!("ATTACH '{}' AS other", other.display()), "not authorized");
     replica.assert_fails(&format!("VACUUM INTO '{}'", other.display()), "cannot VACUUM");
     replica.assert_fails(&format!("SELECT load_extension('{}')", other.display()), "not authorized");
