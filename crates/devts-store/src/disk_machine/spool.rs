@@ -4,24 +4,22 @@
 //! into files `snapshot-N`, each of which is removed once it has been read. So an installation needs free space
 //! for the state only once. All functions block.
 
+use crate::storage::appender::Appender;
 use crate::storage::blob::Blob;
-use devts::rt::{Disk, File};
+use devts::rt::Disk;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::Arc;
 
 const PREFIX: &str = "snapshot-";
-/// The size after which a file is fsynced and the next one starts. The fsync is not for durability: on many
-/// file systems, a commit of the journal would otherwise wait for all unsynced data.
-const FILE_BYTES: u64 = 8 << 20;
 
 /// An image that is first appended to, and then read.
 pub(crate) struct Spool {
     disk: Arc<dyn Disk>,
     /// The names of the files that have not been read to their end.
     names: VecDeque<String>,
-    /// The file that is being written, and its length.
-    writing: Option<(Box<dyn File>, u64)>,
+    /// The file that is being written. The next one starts after each periodic fsync.
+    writing: Option<Appender>,
     /// The unread part of the first file.
     reading: Option<Blob>,
 }
@@ -32,23 +30,15 @@ impl Spool {
     }
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let (file, offset) = match self.writing.take() {
-            Some(writing) => writing,
-            None => (self.create_file()?, 0),
-        };
-        file.write_at(offset, bytes)?;
-        let len = offset + bytes.len() as u64;
-        if len >= FILE_BYTES {
-            return file.sync();
-        }
-        self.writing = Some((file, len));
+        let mut file = self.writing.take().map_or_else(|| self.create_file(), Ok)?;
+        file.append(bytes)?;
+        self.writing = (!file.is_synced()).then_some(file);
         Ok(())
     }
 
-    fn create_file(&mut self) -> io::Result<Box<dyn File>> {
+    fn create_file(&mut self) -> io::Result<Appender> {
         let name = format!("{PREFIX}{}", self.names.len());
-        let file = self.disk.open(&name)?;
-        file.set_len(0)?;
+        let file = Appender::new(self.disk.open(&name)?)?;
         self.names.push_back(name);
         Ok(file)
     }

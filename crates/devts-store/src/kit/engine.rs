@@ -1,10 +1,10 @@
 //! Erases the types of the machine under test, so that the rest of the kit is compiled only once.
 
 use super::report::{Rule, contrast};
-use crate::disk_machine::DiskMachine;
 use crate::disk_machine::snapshot::Snapshot;
+use crate::disk_machine::{DiskMachine, erased};
 use crate::machine::At;
-use crate::machine::format::{decode, encode};
+use crate::machine::format::encode;
 use bytes::Bytes;
 use devts::rt::Disk;
 use devts::sim::host::Rng;
@@ -77,8 +77,7 @@ impl<D: DiskMachine, S: State, F: Fn(&mut D) -> Result<S> + Send + Sync> Engine 
 
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<String>> {
         let len = batch.len();
-        let decoded = batch.into_iter().map(|(command, at)| Ok((decode(&command).map_err(Error::msg)?, at)));
-        let replies = self.machine.apply(decoded.collect::<Result<_>>()?, position)?;
+        let replies = erased::AnyDiskMachine::apply(&mut self.machine, batch, position)?;
         if replies.len() != len {
             return Err(Rule::REPLIES.broken(format!("{len} commands have {} replies", replies.len())));
         }

@@ -1,22 +1,29 @@
 //! The snapshot transfers that are in progress, so that a slow follower is not sent the same snapshot twice.
 
 use crate::storage::record::DiskId;
+use devts::toolkit::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The minimum delay between two snapshots to the same follower.
 const RETRY: Duration = Duration::from_secs(3);
-/// The longest time for which a follower declines snapshots after a failure, such as a full disk.
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// How long a follower declines snapshots after a failure, such as a full disk.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Transfers {
     /// When each follower may be sent its next snapshot.
     next: BTreeMap<DiskId, Duration>,
     is_receiving: bool,
-    /// When this node accepts the next snapshot, and how much later it will after another failure.
+    /// When this node accepts the next snapshot.
     accepts_at: Duration,
-    backoff: Duration,
+    backoff: Backoff,
+}
+
+impl Default for Transfers {
+    fn default() -> Transfers {
+        Transfers { next: BTreeMap::new(), is_receiving: false, accepts_at: Duration::ZERO, backoff: BACKOFF }
+    }
 }
 
 impl Transfers {
@@ -43,12 +50,11 @@ impl Transfers {
 
     pub(crate) fn finish_receiving(&mut self) {
         self.is_receiving = false;
-        self.backoff = Duration::ZERO;
+        self.backoff.reset();
     }
 
     pub(crate) fn fail_receiving(&mut self, now: Duration) {
         self.is_receiving = false;
-        self.accepts_at = now + self.backoff;
-        self.backoff = (2 * self.backoff).clamp(RETRY, MAX_BACKOFF);
+        self.accepts_at = now + self.backoff.next_delay();
     }
 }

@@ -33,6 +33,10 @@ impl Appender {
         Ok(())
     }
 
+    pub(crate) fn is_synced(&self) -> bool {
+        self.synced == self.len
+    }
+
     pub(crate) fn file(&self) -> &dyn File {
         &*self.file
     }

@@ -31,6 +31,7 @@ pub use store_file::StoreFile;
 pub use writer::ArchiveWriter;
 
 use super::blob::Blob;
+use super::parser::Parser;
 use bytes::{Buf, Bytes};
 use devts::rt::File;
 use header::{HEADER_LEN, Head, Verifier, damaged};
@@ -45,7 +46,6 @@ const TAIL_3: &[u8] = b"devts backup 3\0\xff";
 const TAIL_5: &[u8] = b"devts backup 5\0\xff";
 /// Limits the allocation for a table of contents whose length is wrong.
 const MAX_TABLE_LEN: u64 = 16 << 20;
-const MAX_VARINT_LEN: u64 = 10;
 /// The kind of the section that holds the map of the unnamed `Kv` nodes.
 pub const KV: &str = "kv";
 
@@ -64,7 +64,11 @@ pub struct Section {
 
 impl Section {
     fn new(kind: Option<String>, data: Blob, has_image: bool) -> io::Result<Section> {
-        Ok(Section { kind, first_number: take_number(&mut data.clone())?, data, has_image, crc: None })
+        let first_number = match Parser::new(&mut data.clone()).value() {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+            number => Some(number?),
+        };
+        Ok(Section { kind, first_number, data, has_image, crc: None })
     }
 
     /// Returns whether `kind` is that of a `Kv`, with or without a name. The kind of a store can contain `#`
@@ -200,14 +204,6 @@ fn take_table(head: Head, body: &mut Blob) -> io::Result<(Contents, Vec<bool>)> 
 pub(super) fn take_end(blob: &mut Blob, len: u64) -> io::Result<Bytes> {
     let front = blob.split_to(blob.len().checked_sub(len).ok_or_else(damaged)?);
     std::mem::replace(blob, front).into_bytes()
-}
-
-/// Removes a number in postcard from the front of a blob.
-pub(super) fn take_number(blob: &mut Blob) -> io::Result<Option<u64>> {
-    let start = blob.clone().split_to(MAX_VARINT_LEN).into_bytes()?;
-    let Ok((number, rest)) = postcard::take_from_bytes(&start) else { return Ok(None) };
-    blob.split_to((start.len() - rest.len()) as u64);
-    Ok(Some(number))
 }
 
 fn crc_of(blob: &Blob) -> io::Result<u32> {

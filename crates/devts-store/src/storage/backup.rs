@@ -3,9 +3,10 @@
 //! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
 //! twice.
 
-use super::archive::{Archive, Section, StoreFile, take_end, take_number};
+use super::archive::{Archive, Section, StoreFile, take_end};
 use super::blob::Blob;
 use super::map::Map;
+use super::parser::Parser;
 use super::record::{DiskId, DurableState, Position, encode};
 use crate::support::logging::log_line;
 use bytes::Bytes;
@@ -85,7 +86,7 @@ pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String>
 
 fn decode(section: &Section) -> io::Result<StoreData> {
     let mut rest = section.data.clone();
-    let index = take_number(&mut rest)?.ok_or(ErrorKind::InvalidData)?;
+    let index = Parser::new(&mut rest).value()?;
     let map = Map::take_from(&mut rest)?;
     if section.has_image {
         take_end(&mut rest, size_of::<u32>() as u64)?; // the CRC

@@ -1,7 +1,7 @@
 //! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
 
 pub(crate) mod activity;
-mod appender;
+pub(crate) mod appender;
 pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod blob;
