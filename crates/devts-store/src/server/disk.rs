@@ -239,7 +239,6 @@ impl Server {
         if self.machine_type.is_on_disk() {
             self.advance_disk_machine(cx);
         } else {
-            self.maintain_scratch(cx);
             self.begin_compaction(cx);
         }
         self.readers.respond(self.replica.as_ref(), cx.now());

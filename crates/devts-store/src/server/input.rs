@@ -20,6 +20,7 @@ impl Server {
         }
         self.machine.tick(self.machine_applied_at(), cx.now());
         self.review_disk_machine(cx);
+        self.maintain_scratch(cx);
         self.advance(cx);
         self.heartbeat_during_write(cx);
         self.publish_readiness(cx);

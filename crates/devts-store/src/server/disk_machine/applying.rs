@@ -34,7 +34,7 @@ impl Worker {
     /// Called when the disk was replaced. The indexes that callers wait for belong to the previous history.
     pub(in crate::server) fn forget_history(&mut self) {
         self.is_verified = false;
-        for (_, waiter) in self.waiters.drain(..) {
+        for waiter in std::mem::take(&mut self.waiters).into_values().flatten() {
             _ = waiter
                 .send(Err(StoreError::Invalid { text: "the store is being restored, and gets another id" }));
         }
@@ -67,7 +67,7 @@ impl Server {
         if self.has_verified_files() && self.files_cover(index) {
             _ = sender.send(Ok(self.worker.files.applied.index));
         } else {
-            self.worker.waiters.push((index, sender));
+            self.worker.waiters.entry(index).or_default().push(sender);
         }
         receiver
     }
@@ -82,10 +82,10 @@ impl Server {
         let worker = &mut self.worker;
         let applied = worker.files.applied;
         worker.backlog.remove_until(applied.index);
-        for (_, waiter) in
-            worker.waiters.extract_if(.., |(index, _)| worker.is_verified && *index <= applied.index)
+        while worker.is_verified
+            && let Some(due) = worker.waiters.first_entry().filter(|first| *first.key() <= applied.index)
         {
-            _ = waiter.send(Ok(applied.index));
+            due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
         }
         self.machine.set_time(applied.time);
         if !worker.jobs.is_idle()

@@ -35,6 +35,7 @@ use founding::Founding;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
+use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -50,8 +51,8 @@ pub(super) struct Worker {
     next_sync: Duration,
     /// When to retry, while the machine's disk is full.
     full_disk_retry: Option<Duration>,
-    /// The local callers that wait for the machine, each with the index of a command.
-    waiters: Vec<(u64, Sender<Result<u64, StoreError>>)>,
+    /// The local callers that wait for the machine, by the index of the command that they need.
+    waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     founding: Founding,

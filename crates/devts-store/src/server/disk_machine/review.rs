@@ -12,7 +12,10 @@ impl Server {
         if !self.machine_type.is_on_disk() {
             return;
         }
-        self.worker.waiters.retain(|(_, waiter)| !waiter.is_canceled());
+        self.worker.waiters.retain(|_, waiters| {
+            waiters.retain(|waiter| !waiter.is_canceled());
+            !waiters.is_empty()
+        });
         self.protect_foreign_files(cx);
         self.log_progress(cx);
         if cx.now() >= self.worker.next_requests {
