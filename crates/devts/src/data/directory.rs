@@ -99,15 +99,9 @@ impl Chain {
         for (&number, content) in &segments {
             let name = segment_name(number);
             check(&name, content)?;
-            // Only the last segment may have a torn tail. Each header records the length of the previous
-            // segment, which also reveals a truncation at a frame boundary.
-            let next_segment = segments.get(&(number + 1));
-            let len = next_segment
-                .and_then(|next_segment| next_segment.header.before)
-                .unwrap_or(content.end as u64);
             if number < first {
                 unused.push(name);
-            } else if number < last && !(content.complete && len == content.end as u64) {
+            } else if number < last && is_truncated(content, segments.get(&(number + 1))) {
                 return Err(DataError::Incomplete { file: name });
             } else {
                 found.commits.extend(content.frames.iter().cloned());
@@ -116,6 +110,13 @@ impl Chain {
         make_private(disk, &names);
         Ok(Chain { found, state_file, header, last, end: Some(end), unused })
     }
+}
+
+/// Returns whether a segment is missing its end, which only the last one may. Each header records the length
+/// of the previous segment, which also reveals a truncation at a frame boundary.
+fn is_truncated(segment: &Content, next: Option<&Content>) -> bool {
+    let recorded_len = next.and_then(|next| next.header.before);
+    !segment.complete || recorded_len.is_some_and(|len| len != segment.end as u64)
 }
 
 /// Opens a checkpoint, if it can be read in pieces, is intact, and belongs to the same disk as `segment`.
