@@ -99,6 +99,10 @@ impl File for FaultyFile {
         self.file.read_into(offset, out)
     }
 
+    fn has_random_access(&self) -> bool {
+        true
+    }
+
     fn size(&self) -> io::Result<u64> {
         self.file.size()
     }
