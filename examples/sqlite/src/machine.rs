@@ -109,8 +109,8 @@ impl Sqlite {
                     replies.push(vec![json!({ "error": format!("the request was rolled back: {reason}") })]);
                     continue;
                 }
-                // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on how
-                // this node has cut its batches.
+                // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on
+                // how this node has cut its batches.
                 store_position(&transaction, None)?;
                 let max_pages = i64::from(page_count(&transaction)?) + MAX_NEW_PAGES;
                 transaction.pragma_update(None, "max_page_count", max_pages)?;

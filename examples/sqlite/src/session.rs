@@ -78,7 +78,7 @@ impl Session {
         Ok(results)
     }
 
-    /// Turns an error into the result of its statement, if every replica gets it and the request can go on.
+    /// Makes an error the result of its statement, if it is deterministic and the request can continue.
     fn classify(&self, error: Error) -> Result<Value, Failure> {
         use ErrorCode::*;
         match error.sqlite_error_code() {

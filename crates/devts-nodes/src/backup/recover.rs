@@ -155,7 +155,8 @@ impl Backups {
             true => Condition::EndsAt(survey.last),
             false => Condition::NoData,
         };
-        // A node of 0.1.1 gives up its backup for an empty store that starts meanwhile, so it needs this copy.
+        // A node of 0.1.1 gives up its backup for an empty store that starts meanwhile, so it needs this
+        // copy.
         let node = plan.source.member.id;
         let copy = if plan.source.survey.is_large { None } else { Some(self.copy(&plan.kind, node).await?) };
         let source = copy.as_ref().map_or(Source::Node(node), Source::Section);

@@ -16,7 +16,8 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     ///
     /// ```no_run
     /// # use devts_store::{DiskMachine, OnDisk, StoreHandle};
-    /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>, count_rows: fn() -> u64) -> devts::Result {
+    /// # fn count_rows() -> u64 { 0 }
+    /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>) -> devts::Result {
     /// db.barrier().await?;
     /// let rows = devts::toolkit::unblock_disk(db.node(), count_rows).await;
     /// # Ok(()) }

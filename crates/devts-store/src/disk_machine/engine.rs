@@ -27,7 +27,7 @@ pub(crate) struct Postponed(pub(crate) String);
 /// The replies to a batch, each with the id of its call.
 pub(crate) type Replies = Vec<(u64, Box<dyn AnyReply>)>;
 
-/// How far the files of a machine have got.
+/// The positions of a machine's files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Files {
     pub(crate) applied: FilePosition,
@@ -38,8 +38,8 @@ pub(crate) struct Files {
 pub(crate) struct Engine {
     machine: Box<dyn AnyDiskMachine>,
     files: Files,
-    /// Held until the machine is dropped, which a slow batch can delay beyond the end of the node. A successor
-    /// that read the position earlier would apply that batch again.
+    /// Held until the machine is dropped, which a slow batch can delay beyond the end of the node. A
+    /// successor that read the position earlier would apply that batch again.
     lock: Option<Lock>,
 }
 
@@ -104,7 +104,8 @@ impl Engine {
         Ok(())
     }
 
-    /// A failure leaves the node running. Otherwise a follower that asks each node in turn could stop them all.
+    /// A failure leaves the node running. Otherwise a follower that asks each node in turn could stop them
+    /// all.
     pub(crate) fn image(&mut self) -> Result<Image, Postponed> {
         let snapshot = self.machine.snapshot().map_err(failed("snapshot")).map_err(Postponed)?;
         Ok(Image::new(snapshot, self.files.applied))

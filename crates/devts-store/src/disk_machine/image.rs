@@ -1,8 +1,8 @@
 //! An *image* is a snapshot as a stream of bytes, for a follower or a backup file.
 //!
-//! Format 1 is a sequence of frames: the [`Header`] in postcard, one for each record, and an end marker. A frame
-//! has the length of its payload (4 bytes), the payload, and the CRC-32C of all lengths and payloads so far (4
-//! bytes). The end marker has the length [`END`] and no payload. Integers are little endian.
+//! Format 1 is a sequence of frames: the [`Header`] in postcard, one for each record, and an end marker. A
+//! frame has the length of its payload (4 bytes), the payload, and the CRC-32C of all lengths and payloads so
+//! far (4 bytes). The end marker has the length [`END`] and no payload. Integers are little endian.
 
 use super::erased::describe;
 use super::position::FilePosition;

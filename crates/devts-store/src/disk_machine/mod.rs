@@ -79,7 +79,8 @@ pub trait DiskMachine: Send + 'static {
 
     /// Makes everything that has been applied durable.
     ///
-    /// The store calls this about once a second or after 8 MiB of commands, and keeps the commands until then.
+    /// The store calls this about once a second or after 8 MiB of commands, and keeps the commands until
+    /// then.
     fn sync(&mut self) -> Result;
 
     /// Pins the current state, for a follower or a backup. Typically this starts a read transaction.

@@ -15,7 +15,8 @@ pub(crate) struct FilePosition {
     pub(crate) founder: Option<DiskId>,
     /// The index of the last command, or 0 before the first one.
     pub(crate) index: u64,
-    /// The random id of the last command, which tells it from one with the same index in another history.
+    /// The random id of the last command, which distinguishes it from a command with the same index in
+    /// another history.
     pub(crate) id: u64,
     /// The time of the last command.
     pub(crate) time: Duration,

@@ -1,8 +1,8 @@
 //! Holds a received image on disk until it is installed.
 //!
 //! The machine is then never held up by the network, and sees no image that was cut off. The image is split
-//! into files `snapshot-N`, each of which is removed once it has been read. So an installation needs free space
-//! for the state only once. All functions block.
+//! into files `snapshot-N`, each of which is removed once it has been read. So an installation needs free
+//! space for the state only once. All functions block.
 
 use crate::storage::appender::Appender;
 use crate::storage::blob::Blob;
@@ -62,8 +62,8 @@ impl Read for Spool {
     }
 }
 
-/// Removes what a failed transfer or an earlier process has left. Errors are ignored, because this is repeated
-/// after each transfer and at each start.
+/// Removes what a failed transfer or an earlier process has left. Errors are ignored, because this is
+/// repeated after each transfer and at each start.
 pub(crate) fn remove_leftovers(disk: &dyn Disk) {
     let is_spooled =
         |name: &&String| name.strip_prefix(PREFIX).is_some_and(|rest| rest.parse::<u64>().is_ok());

@@ -27,7 +27,7 @@ pub(crate) trait AnyMachine: Any + Send {
 
     fn encode(&self) -> Result<Bytes, String>;
 
-    /// Encodes the state in pieces. Returns whether only decoding them shows if they are valid.
+    /// Encodes the state in pieces. Returns whether the caller must check that the result decodes.
     fn write(&self, is_human_readable: bool, out: &mut dyn FnMut(&[u8])) -> Result<bool, String>;
 
     fn publish_gauges(&self, node: &Cluster, time: Duration);

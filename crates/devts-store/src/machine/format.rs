@@ -62,7 +62,7 @@ pub(super) fn decode_state<T: DeserializeOwned>(
         let seed = Filtered::new(PhantomData::<T>, hides);
         match guard(|| read_cbor_seed(&mut state.clone(), seed).map_err(|error| error.to_string()))? {
             Ok(decoded) => return Ok(decoded),
-            // The routine result of hiding a required field.
+            // Compactions routinely hide a required field, which must not load the whole state.
             Err(error) if error.to_string().contains("missing field") => return Err(error.to_string()),
             // A handwritten `Deserialize` may ask for a `&str`, which needs the whole input in memory.
             Err(_) => {}

@@ -235,7 +235,8 @@ impl At {
         At::seeded(index, time, index)
     }
 
-    /// Creates the context for a disk machine. No machine has its type of command, so `timers` refuses all.
+    /// Creates the context for a disk machine. `At` is not the command type of any machine, so [`At::timers`]
+    /// panics instead of accepting a timer that would never fire.
     pub(crate) fn without_timers(index: u64, time: Duration, random: u64) -> At {
         At { command_type: Some(TypeId::of::<At>()), ..At::seeded(index, time, random) }
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 /// The size of a message.
 const PIECE: usize = 64 << 10;
-/// The size of a read or a write on a blocking thread. It equals the default window of a channel, so the network
-/// is busy meanwhile.
+/// The size of a read or a write on a blocking thread. It equals the default window of a channel, so the
+/// network is busy meanwhile.
 pub(super) const BLOCK: usize = 256 << 10;
 /// The time after which a partial block is sent, so that a slow source does not look like a stalled one.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);

@@ -74,7 +74,7 @@ impl Server {
     /// Returns why calls to the store cannot succeed at the moment.
     fn unavailability(&self, cx: &Cx) -> Option<String> {
         Some(if self.is_machine_far_behind(cx.now()) {
-            // A slow command delays all nodes alike.
+            // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
         } else if self.readiness.has_caught_up {
             return None;

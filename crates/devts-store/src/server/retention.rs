@@ -73,8 +73,8 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Ends a suspension that has expired. Only a checkpoint does so, or the retained log could take the space
-    /// for every checkpoint before it is due.
+    /// Ends a suspension that has expired. Only a checkpoint does so, or the retained log could take the
+    /// space for every checkpoint before it is due.
     pub(super) fn on_checkpoint(&mut self, now: Duration) {
         self.suspended_until.take_if(|until| now >= *until);
     }
@@ -101,7 +101,8 @@ impl Server {
         let needed = match retained {
             None => replica.needed_after(is_connected),
             Some(_) if replica.bytes_in_memory() > 4 * limits.memory => retained,
-            // In a burst of writes, the followers outside of the quorum are briefly behind by more than the limit.
+            // In a burst of writes, the followers outside of the quorum are briefly behind by more than the
+            // limit.
             Some(retained) => {
                 let needed = replica.needed_after(|disk| is_connected(disk) && !replica.is_far_behind(disk));
                 Some(needed.map_or(retained, |needed| needed.min(retained)))

@@ -1,4 +1,4 @@
-//! Counts the bytes that blocking work has processed, which tells slow work from work that has stalled.
+//! Counts the bytes that blocking work has processed, to distinguish slow work from a stall.
 
 use devts::rt::{Disk, File, Lock};
 use std::io::{self, Read};

@@ -96,7 +96,8 @@ impl Section {
         if self.has_image {
             return Ok(StoreFile::sealed(self.data.clone(), Some(self.size())));
         }
-        // The new hash reveals later changes, but would vouch for earlier ones.
+        // The new hash is computed from the file as it is now, so check that it has not changed since it was
+        // opened.
         let file = StoreFile::without_image(vec![self.data.clone()])?;
         self.check_unchanged(&self.data).map(|()| file)
     }

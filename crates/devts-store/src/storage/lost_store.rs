@@ -1,4 +1,5 @@
-//! Marks an uploaded backup as that of a recovery, which may be the only copy of the data. All of this blocks.
+//! Marks an uploaded backup as that of a recovery, which may be the only copy of the data. All of this
+//! blocks.
 //!
 //! The file is format 1: that number in one byte, and the founders of the lost store in postcard.
 

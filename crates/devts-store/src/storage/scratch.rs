@@ -2,7 +2,8 @@
 //!
 //! They are never the durable copy of anything, so they are not fsynced. Each is unlinked as soon as it is
 //! open, so its space is freed with the last handle, even after a crash. Every block that is read back is
-//! compared with a checksum in memory. A block that cannot be written stays in memory, so writing never fails.
+//! compared with a checksum in memory. A block that cannot be written stays in memory, so writing never
+//! fails.
 
 use super::activity::Activity;
 use super::blob::{Blob, LARGE};
@@ -129,7 +130,8 @@ impl Scratch {
     }
 }
 
-/// Removes the files whose unlinking a crash has prevented or undone. The caller must hold the directory lock.
+/// Removes the files whose unlinking a crash has prevented or undone. The caller must hold the directory
+/// lock.
 pub(crate) fn remove_leftovers(disk: &dyn Disk) {
     for name in disk.list().unwrap_or_default().iter().filter(|name| name.starts_with(PREFIX)) {
         _ = disk.remove(name); // retried at the next start

@@ -1,4 +1,4 @@
-//! Passes committed commands to a disk machine, syncs it, and wakes those who wait for it.
+//! Passes committed commands to a disk machine, syncs it, and wakes the callers that wait for it.
 
 use super::Worker;
 use crate::disk_machine::backlog::Backlog;

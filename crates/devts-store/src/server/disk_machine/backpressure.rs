@@ -1,8 +1,8 @@
 //! Bounds the backlog of a disk machine that is slower than the Raft log.
 //!
 //! A node first holds back its own callers, and as the leader those of all nodes. A follower that is slower
-//! than its leader stops taking entries, and later catches up like one that was absent. Its bound is the higher
-//! one, so when all machines are slow, the log keeps moving for leases and the map.
+//! than its leader stops taking entries, and later catches up like one that was absent. Its bound is the
+//! higher one, so when all machines are slow, the log keeps moving for leases and the map.
 
 use crate::error::StoreError;
 use crate::raft::message::{Body, Packet, Refusal};

@@ -29,7 +29,8 @@ impl Worker {
 }
 
 impl Server {
-    /// Returns whether this node's state machine is ready for it to found a store. If not, starts to prepare it.
+    /// Returns whether this node's state machine is ready for it to found a store. If not, starts to prepare
+    /// it.
     pub(in crate::server) fn prepare_founding(&mut self, cx: &mut Cx) -> bool {
         if !self.machine_type.is_on_disk() || matches!(self.worker.founding, Founding::Prepared) {
             return true;
@@ -57,14 +58,15 @@ impl Server {
         false
     }
 
-    /// Stops the node if a snapshot would overwrite the data of another store, and no restore has asked for that.
+    /// Stops the node if a snapshot would overwrite the data of another store, and no restore has asked for
+    /// that.
     pub(in crate::server) fn protect_foreign_files(&mut self, cx: &Cx) {
         if self.replica.is_some() && self.has_foreign_files() && !self.replacement.has_received {
             self.halt(FOREIGN_FILES.into(), cx);
         }
     }
 
-    /// Files that name this disk as their founder were prepared for a store that it did not get to found.
+    /// Files that name this disk as their founder are left over from its own interrupted bootstrap.
     fn has_foreign_files(&self) -> bool {
         let position = self.worker.files.applied;
         position.index > 0 && position.founder != self.founder() && position.founder != Some(self.me)

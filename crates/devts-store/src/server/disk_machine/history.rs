@@ -1,7 +1,7 @@
 //! Verifies that the files from an earlier process follow this replica's Raft log.
 //!
-//! After a restart, the files are often ahead of what the replica knows to be committed. They look the same if
-//! the store's directories were put back from older copies. The log then reuses their indexes for other
+//! After a restart, the files are often ahead of what the replica knows to be committed. They look the same
+//! if the store's directories were put back from older copies. The log then reuses their indexes for other
 //! commands, which the machine would skip. So the files serve no caller until the replica has applied their
 //! last command, with the same id.
 
@@ -20,7 +20,8 @@ impl Server {
         !self.worker.is_verified && self.has_machine_files()
     }
 
-    /// This must run before the map forgets synced commands.
+    /// Looks up the last command of the files in the map, so it must run before the map drops synced
+    /// commands.
     pub(super) fn verify_files(&mut self, cx: &Cx) {
         let files = self.worker.files.applied;
         let Some(map) = self.map_at(files.index).filter(|_| self.awaits_verification()) else { return };

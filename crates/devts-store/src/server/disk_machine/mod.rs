@@ -1,8 +1,8 @@
 //! How the server drives a disk machine.
 //!
-//! The replica applies a committed command by adding it to its map, and the machine follows on another thread.
-//! The map has every command after the index of its base. The machine's files are therefore *usable* if they
-//! belong to this store and have reached that index, and these rules keep them so:
+//! The replica applies a committed command by adding it to its map, and the machine follows on another
+//! thread. The map has every command after the index of its base. The machine's files are therefore *usable*
+//! if they belong to this store and have reached that index, and these rules keep them so:
 //!
 //! * The base advances only to a position that the machine has synced.
 //! * A snapshot is installed in the machine, durably, before the replica gets its map. So a node acknowledges
@@ -10,8 +10,8 @@
 //! * The founder prepares its files before it creates the store.
 //!
 //! Files that are ahead of the replica are ordinary, for example after a crash during an installation. The
-//! commands that they already contain are skipped. Files that are not usable were deleted or replaced, or have
-//! lost synced data, and `repair` fetches a snapshot for them.
+//! commands that they already contain are skipped. Files that are not usable were deleted or replaced, or
+//! have lost synced data, and `repair` fetches a snapshot for them.
 
 mod applying;
 mod backpressure;
@@ -59,7 +59,7 @@ pub(super) struct Worker {
     pub(super) snapshot_failures: SnapshotFailures,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].
     is_verified: bool,
-    /// When this node next asks its peers for what its machine needs, and how often it has done so.
+    /// When the periodic requests of [`review`] are due, and a counter that selects their peer.
     next_requests: Duration,
     request_rounds: usize,
     /// The image that is being received or installed.

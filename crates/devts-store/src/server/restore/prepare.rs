@@ -28,7 +28,8 @@ impl Server {
         }))
     }
 
-    /// Backs up the entries that the replica has applied. Fails if a disk error has set it back before `index`.
+    /// Backs up the entries that the replica has applied. Fails if a disk error has set it back before
+    /// `index`.
     pub(crate) fn applied_backup(&mut self, index: u64, cx: &mut Cx) -> Preparation {
         self.back_up(
             move |replica| (replica.applied() >= index).then(|| (replica.applied(), replica.map().clone())),
@@ -36,8 +37,8 @@ impl Server {
         )
     }
 
-    /// `copy` returns an index and the map at that index. It runs in the turn that receives the image of a disk
-    /// machine, because only then is the map known to have all commands that the image is missing.
+    /// `copy` returns an index and the map at that index. It runs in the turn that receives the image of a
+    /// disk machine, because only then is the map known to have all commands that the image is missing.
     fn back_up(
         &mut self,
         copy: impl FnOnce(&Replica) -> Option<(u64, Map)> + Send + 'static,

@@ -1,8 +1,8 @@
 //! Replaces a running node's replica with a backup that another node uploads.
 //!
-//! The node receives the backup into its directory, checks it, sets its journal aside, and reopens as a new disk.
-//! From there on it is an ordinary first start with a backup. The backup is durable before the journal is set
-//! aside, so after a crash at any point the disk has either its replica or the backup.
+//! The node receives the backup into its directory, checks it, sets its journal aside, and reopens as a new
+//! disk. From there on it is an ordinary first start with a backup. The backup is durable before the journal
+//! is set aside, so after a crash at any point the disk has either its replica or the backup.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 

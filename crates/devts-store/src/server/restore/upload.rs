@@ -26,7 +26,8 @@ const UPLOAD_MARGIN: usize = 64 << 20;
 pub struct Upload {
     pub offset: u64,
     pub bytes: Bytes,
-    /// Makes the request fail unless the file is now complete and durable. 0.1.1 checks that only in `Replace`.
+    /// Makes the request fail unless the file is now complete and durable. 0.1.1 checks that only in
+    /// `Replace`.
     #[serde(default)]
     pub is_last: bool,
 }

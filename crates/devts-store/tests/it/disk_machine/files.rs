@@ -101,8 +101,8 @@ fn existing_files_become_the_initial_state() {
     });
 }
 
-/// Two nodes are rolled back completely. The third keeps its files, and returns before or after the new history
-/// has reached their index.
+/// Two nodes are rolled back completely. The third keeps its files, and returns before or after the new
+/// history has reached their index.
 #[test]
 fn files_that_are_ahead_of_a_rolled_back_store_stop_their_node() {
     for new_commands in [0, 10] {
