@@ -6,6 +6,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// The default of [`Config::stop_timeout`].
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The limits and timeouts of a node.
 ///
 /// Start from a preset such as [`Config::lan`], change the fields that you need, and pass the result to
@@ -41,6 +44,9 @@ pub struct Config {
     /// stalls for this long.
     pub donor_timeout: Duration,
     /// How long `stop` waits for queued messages to be handled, and for acknowledgements. Default 5 s.
+    ///
+    /// A node gets less if the [deadline of the stop](crate::Process::stop) is near, unless you raise this
+    /// value.
     pub stop_timeout: Duration,
     /// How long a node with [`OnMinority::Stop`] keeps running without a majority. Default 10 s, minimum 1 s.
     ///
@@ -67,7 +73,7 @@ impl Config {
             join_timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(5),
             donor_timeout: Duration::from_secs(10),
-            stop_timeout: Duration::from_secs(5),
+            stop_timeout: STOP_TIMEOUT,
             minority_timeout: Duration::from_secs(10),
             connections: 1024,
             ungreeted: 128,

@@ -63,7 +63,8 @@ impl<M: DeserializeOwned + Clone + Send + Sync + 'static> PresenceFeed<M> {
         PresenceFeed { changes: changes(node, topic.clone()), topic }
     }
 
-    /// Waits for the next item. Returns `None` once the hub has stopped.
+    /// Waits for the next item. Returns `None` once the hub has stopped or the process
+    /// [waits for its server to exit](devts::Process::shutdown_signal).
     ///
     /// # Cancel safety
     ///

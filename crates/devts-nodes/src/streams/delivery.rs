@@ -22,16 +22,13 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Starts the task. It runs until `shutdown` completes or the node stops.
-pub(super) fn start(
-    store: StoreHandle<History>,
-    mirror: Arc<Mirror>,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) {
+/// Starts the task. It runs until the process no longer serves requests.
+pub(super) fn start(store: StoreHandle<History>, mirror: Arc<Mirror>) {
     let node = store.node().clone();
     let mirror = CloseOnDrop(mirror);
     let task = async move {
         let mirror = mirror; // moves the whole guard into the task, and not only its field
+        let shutdown = first(store.node().subscriptions_closed(), store.node().stop_requested());
         first(shutdown, first(run(&store, &mirror.0), mirror.0.wake_readers())).await;
     };
     devts::traces::untraced(|| node.spawn(task));

@@ -82,7 +82,7 @@ impl Streams {
         let store = StoreHandle::from(process.join(store).await?);
         bootstrap::allow_beside_other_stores(store.clone());
         let streams = Streams { store, mirror: Arc::default(), retention };
-        delivery::start(streams.store.clone(), streams.mirror.clone(), process.shutdown_signal());
+        delivery::start(streams.store.clone(), streams.mirror.clone());
         let catch_up = async {
             // Without this, a subscription right after a restart would take old messages for new ones.
             streams.cursor().await?;

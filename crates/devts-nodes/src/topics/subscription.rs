@@ -66,7 +66,8 @@ impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Subscription<T> {
         Subscription { encoded, message: PhantomData }
     }
 
-    /// Waits for the next message. Returns `None` once the hub has stopped and all messages have been read.
+    /// Waits for the next message. Returns `None` after the last one, once the hub has stopped or the
+    /// process [waits for its server to exit](devts::Process::shutdown_signal).
     ///
     /// # Cancel safety
     ///

@@ -212,6 +212,7 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     async fn stopping(&mut self, cx: &mut Context<Self>) {
+        self.server().report_departure(cx);
         self.server().release_leases(cx).await;
         self.server().close_disk_machine(cx).await;
     }

@@ -64,6 +64,11 @@ impl Members {
         self.stopping.values().find(|(stopping, _)| *stopping == disk).map(|(_, since)| *since)
     }
 
+    /// Returns whether the node with this disk has announced its stop, or has already left.
+    pub(crate) fn is_leaving(&self, disk: DiskId) -> bool {
+        self.has_left(disk) || self.stopping_since(disk).is_some()
+    }
+
     /// Returns the disks that belong to no store yet, including `me`.
     pub(crate) fn blank(&self, me: DiskId) -> BTreeSet<DiskId> {
         let others = self.known.values().filter(|hello| hello.founders.is_empty());

@@ -23,6 +23,14 @@ pub(crate) const MIN_RESILIENT: usize = 3;
 /// scripts, could otherwise take the quorum with them.
 const ESTABLISHED: Duration = Duration::from_secs(10);
 
+/// How far a spare may lag behind and still take the vote of a node that is stopping or absent. On an
+/// overloaded machine, it may never get closer.
+const URGENT_LAG: Duration = Duration::from_secs(5);
+
+pub(crate) fn quorum_of(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Reconfiguration {
@@ -32,9 +40,9 @@ pub(crate) struct Reconfiguration {
     present_since: BTreeMap<DiskId, Duration>,
     /// The voters at the previous review.
     voters: Option<BTreeSet<DiskId>>,
-    /// The commit index at the previous review. A spare that has reached it counts as caught up, because
-    /// under continuous writes it never has the latest entries.
-    committed: Option<u64>,
+    /// The commit index at an earlier review, and the time of that review. A spare that has reached the index
+    /// counts as caught up, because under continuous writes it never has the latest entries.
+    committed: Option<(u64, Duration)>,
     /// The heartbeat round that a spare must echo before it is promoted. It starts when a promotion is due.
     ///
     /// A spare that has just died still looks caught up. In a store with one or two voters, the joint
@@ -72,7 +80,8 @@ impl Reconfiguration {
         node: &Cluster,
     ) {
         let Configuration { voters, learners, .. } = replica.voters();
-        let committed = self.committed.replace(replica.committed());
+        let is_urgent = handover.is_some() || !voters.is_subset(present);
+        let committed = self.catch_up_target(replica, is_urgent, node.now());
         self.track_presence(voters.union(&learners), present, node.now());
         let before = self.voters.get_or_insert_with(|| voters.clone());
         if !replica.is_ready() || !replica.is_config_stable() {
@@ -110,6 +119,18 @@ impl Reconfiguration {
         if change.learners != learners || !change.new_voters.is_empty() {
             replica.propose_config(&change);
         }
+    }
+
+    /// Returns the index that a spare must have reached to be promoted, and sets the next one.
+    fn catch_up_target(&mut self, replica: &Replica, is_urgent: bool, now: Duration) -> Option<u64> {
+        let target = self.committed;
+        // The commit index of a new leader can be arbitrarily old.
+        if !replica.is_ready() {
+            self.committed = None;
+        } else if !is_urgent || target.is_none_or(|(_, since)| now >= since + URGENT_LAG) {
+            self.committed = Some((replica.committed(), now));
+        }
+        target.map(|(index, _)| index)
     }
 
     fn track_presence<'a>(

@@ -116,6 +116,12 @@ impl Server {
         self.restart_timer(cx);
     }
 
+    /// Returns whether a node of this kind is in the view, but has not introduced its disk yet.
+    pub(super) fn awaits_hello(&self, cx: &Cx) -> bool {
+        let is_peer = |member: &&Member| member.kind == self.machine_type.kind && member.id != cx.id();
+        cx.view().iter().filter(is_peer).any(|member| self.members.disk(member.id).is_none())
+    }
+
     /// Notifies the peers that this disk now belongs to a store.
     pub(crate) fn announce(&self, cx: &mut Cx) {
         for node in self.members.nodes() {
@@ -155,6 +161,7 @@ impl Server {
         let is_peer = |member: &&Member| member.kind == self.machine_type.kind && member.id != cx.id();
         let others: Vec<NodeId> = cx.view().iter().filter(is_peer).map(|member| member.id).collect();
         self.members.retain_nodes(&others);
+        self.track_successors(cx);
         let founders = self.replica.as_ref().map(Replica::founders).cloned().unwrap_or_default();
         for node in &others {
             // Keep sending until the peer has joined this store. A blank peer needs to learn about this store

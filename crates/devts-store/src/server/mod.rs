@@ -56,6 +56,7 @@ use restore::downloads::Downloads;
 use restore::replace::Replacement;
 use retention::Retention;
 use rollback::Rollback;
+use shutdown::departure::Departure;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -91,6 +92,7 @@ pub(crate) struct Server {
     /// Whether the program has overridden [`Builder::bootstrap`](devts::Builder::bootstrap) since the start.
     is_bootstrap_allowed: bool,
     readiness: Readiness,
+    departure: Departure,
     shortfall: Option<Shortfall>,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
@@ -133,6 +135,7 @@ impl Server {
             has_joined_store: false,
             is_bootstrap_allowed: false,
             readiness: Readiness::default(),
+            departure: Departure::default(),
             shortfall: None,
             writes_checkpoint: false,
             members: Members::default(),

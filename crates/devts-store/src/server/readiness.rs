@@ -11,6 +11,20 @@ use std::time::Duration;
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
 /// exchange of `Hello` messages and an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a node waits for each [`JoinStep`]. It may never complete, for example if only this node cannot
+/// reach a voter.
+const JOIN_STEP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a new node still needs before a deployment may stop the next instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum JoinStep {
+    /// The peers have yet to report whether they have a store.
+    Hello,
+    /// The node has joined a working store, and has yet to receive its data.
+    Data,
+    /// The node is a spare, and a voter is missing.
+    Vote,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
@@ -22,6 +36,8 @@ pub(super) struct Readiness {
     is_startup_over: bool,
     /// When the starting node last knew of a leader, or else when it started.
     waits_since: Option<Duration>,
+    /// The step that the node is waiting for, and since when.
+    join_step: Option<(JoinStep, Duration)>,
 }
 
 impl Server {
@@ -54,14 +70,37 @@ impl Server {
         replica.is_quorum(|disk| may_vote(disk) && !self.abstains(disk, cx.now()))
     }
 
+    fn join_step(&self, cx: &Cx) -> Option<JoinStep> {
+        let Some(replica) = &self.replica else { return self.awaits_hello(cx).then_some(JoinStep::Hello) };
+        let voters = replica.voters().voters;
+        if voters.contains(&self.me) {
+            None
+        } else if replica.applied() == 0 {
+            Some(JoinStep::Data)
+        } else {
+            (self.has_quorum(cx) && !voters.is_subset(&self.present())).then_some(JoinStep::Vote)
+        }
+    }
+
+    /// Returns whether the node is waiting for a step that has not timed out.
+    fn track_join(&mut self, cx: &Cx) -> bool {
+        let step = if self.readiness.has_caught_up { None } else { self.join_step(cx) };
+        let tracked = &mut self.readiness.join_step;
+        if tracked.map(|(step, _)| step) != step {
+            *tracked = step.map(|step| (step, cx.now()));
+        }
+        tracked.is_some_and(|(_, since)| cx.now() < since + JOIN_STEP_TIMEOUT)
+    }
+
     fn track_readiness(&mut self, cx: &Cx) {
         let has_quorum = self.has_quorum(cx);
-        let is_current =
-            self.replica.as_ref().is_some_and(|replica| replica.has_caught_up(self.machine_applied_at()));
+        let is_joining = self.track_join(cx);
+        let is_current = !is_joining
+            && self.replica.as_ref().is_some_and(|replica| replica.has_caught_up(self.machine_applied_at()));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
         let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;
-        let keeps_waiting = is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
+        let keeps_waiting = is_joining || is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.
         let may_be_current = has_quorum && !self.is_abstaining();
         let readiness = &mut self.readiness;
@@ -82,6 +121,8 @@ impl Server {
             "the store is being restored".into()
         } else if self.is_abstaining() {
             "the store's disk is an old copy, and has not caught up with a leader".into()
+        } else if matches!(self.readiness.join_step, Some((JoinStep::Vote, _))) {
+            "the store is catching up, and has yet to replace a missing voter".into()
         } else if self.has_quorum(cx) {
             let stuck = self
                 .awaited_founder()

@@ -138,7 +138,7 @@ fn user_writes_do_not_starve_lease_renewals() {
     });
 }
 
-/// The leader fails, and the lease holder stops before a new leader is elected.
+/// The leader leaves, and the lease holder stops before a new leader is elected.
 #[test]
 fn stopping_node_releases_its_lease_even_without_a_leader() {
     seeds(1).check(|sim: &mut Sim<Store>| {
@@ -159,7 +159,7 @@ fn stopping_node_releases_its_lease_even_without_a_leader() {
                 run.sleep(Duration::from_secs(1)).await;
             }
             assert_eq!(work.get(), 1);
-            run.kill(at);
+            run.node(at).expect("the node is running").stop().await?;
             while owner.view().len() == 3 {
                 run.sleep(Duration::from_millis(10)).await;
             }

@@ -4,6 +4,7 @@ use crate::api::cluster::Cluster;
 use crate::api::handle::{NodeHandle, StopError};
 use crate::error::{Error, Result};
 use crate::node_core::grace::Phase;
+use crate::node_core::stop_deadline;
 use futures_util::future::{Either, select, select_all};
 use std::error::Error as StdError;
 use std::pin::pin;
@@ -152,10 +153,22 @@ pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), Stop
         node.core.wait_for_stop_guards().await;
     }
     enter(Phase::Over);
+    leave_in_order(nodes).await
+}
+
+/// Stops the nodes one after another, each within its share of the time until the deadline.
+async fn leave_in_order(nodes: &[&Cluster]) -> std::result::Result<(), StopError> {
+    let mut remaining = nodes.iter().map(|node| node.core.until_stop_deadline()).max().unwrap_or_default();
     let mut result = Ok(());
-    for node in nodes {
-        let stopped = NodeHandle::<()>::new(node.core.clone()).stop().await;
-        result = result.and(stopped);
+    for (node, later) in nodes.iter().zip((0..nodes.len()).rev()) {
+        let share = stop_deadline::share(remaining, later);
+        node.core.set_time_to_leave(share);
+        let started = node.core.runtime.now();
+        result = result.and(NodeHandle::<()>::new(node.core.clone()).stop().await);
+        // The extra time for a large state or a raised timeout is not taken from the later nodes.
+        if !stop_deadline::is_raised(node.core.config.stop_timeout) {
+            remaining -= share.min(node.core.runtime.now().saturating_sub(started));
+        }
     }
     result
 }

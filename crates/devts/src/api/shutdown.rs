@@ -125,6 +125,12 @@ impl Cluster {
         self.core.wait_for_phase(Phase::Requested).await;
     }
 
+    /// Waits until the process ends its subscriptions, so that its server can exit. Only for `devts-nodes`.
+    #[doc(hidden)]
+    pub async fn subscriptions_closed(&self) {
+        self.core.subscriptions_closed.wait().await;
+    }
+
     /// Returns whether the node has begun to stop, or is about to because its process is stopping.
     ///
     /// Unlike [`stop_requested`](Cluster::stop_requested), this stays `false` while stop guards delay the

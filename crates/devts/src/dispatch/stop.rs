@@ -48,7 +48,7 @@ impl Dispatch {
     /// is requeued behind them so that they are handled first.
     pub(super) async fn stop(&mut self) {
         self.stopping = true;
-        let last = self.drain_limit.next(self.core.runtime.now(), self.core.config.stop_timeout);
+        let last = self.drain_limit.next(self.core.runtime.now(), self.core.leave_timeouts().flush);
         if last.is_some_and(|is_last| self.core.outbox().refuse_own(is_last)) {
             self.core.mailbox.push(Item::Stop);
             return;

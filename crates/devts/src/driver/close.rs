@@ -9,10 +9,6 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
-
-/// The timeout for closing a stream.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// The number of streams that are being closed.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +38,7 @@ impl Closing {
         let closing = ClosingStream { closing: self.clone(), core: core.clone() };
         core.tasks.spawn(async move {
             let end = Box::pin(write_and_close(stream, rest));
-            within(&*closing.core.runtime, LINGER, end).await;
+            within(&*closing.core.runtime, closing.core.leave_timeouts().linger, end).await;
         });
     }
 }

@@ -134,7 +134,7 @@ impl Driver {
             Command::Stop => self.begin_stop(now),
             Command::Drained => {
                 engine.refuse_calls();
-                let stopping = Stopping::new(now, self.core.config.stop_timeout);
+                let stopping = Stopping::new(now, self.core.leave_timeouts().flush);
                 let stopping = self.stopping.get_or_insert(stopping);
                 stopping.drained = true;
                 let for_state =
@@ -145,7 +145,7 @@ impl Driver {
     }
 
     fn begin_stop(&mut self, now: Instant) {
-        self.stopping.get_or_insert(Stopping::new(now, self.core.config.stop_timeout));
+        self.stopping.get_or_insert(Stopping::new(now, self.core.leave_timeouts().flush));
         // Only requests are refused for now. A node that uses Raft needs further sends from its peers to
         // complete the requests that it has accepted.
         self.engine.refuse_requests();

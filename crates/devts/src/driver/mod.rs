@@ -415,7 +415,7 @@ impl Driver {
         if !stopping.drained && log.is_none_or(|log| log.has_capacity()) {
             self.core.set_stop_error(Cause::Overdue);
         } else if let Some(log) = log.filter(|log| !log.is_idle()) {
-            let limit = self.core.config.stop_timeout;
+            let limit = self.core.leave_timeouts().flush;
             let has_events = log.has_all_events() && log.has_handled_events();
             if self.core.event_sourced.load(Relaxed) && has_events {
                 let text = format!(

@@ -1,6 +1,7 @@
 //! The phases that precede a requested stop. The node keeps working normally in all of them, until every
 //! `StopGuard` has been dropped or has timed out.
 
+use super::stop_deadline::{LEAVE, STANDBY, WORK};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -66,6 +67,10 @@ pub(super) struct Grace {
     /// How long after the signal the node's process may need for its requests and the work of all its nodes.
     /// `None` until the process drains.
     pub(super) process_time_to_finish: Option<Duration>,
+    /// When the stop should be complete. See [`super::stop_deadline`].
+    deadline: Duration,
+    /// This node's share of the time until the deadline. `None` until it is the node's turn to leave.
+    pub(super) time_to_leave: Option<Duration>,
 }
 
 impl Grace {
@@ -94,9 +99,12 @@ impl Grace {
     }
 
     /// Advances to `phase`. Returns the id and timeout of each guard whose timer the caller must now start.
-    pub(super) fn advance(&mut self, phase: Phase) -> Vec<(u64, Duration)> {
+    pub(super) fn advance(&mut self, phase: Phase, now: Duration) -> Vec<(u64, Duration)> {
         let before = self.phase;
         self.phase = before.max(phase);
+        if phase > before {
+            self.deadline = self.deadline.max(now.saturating_add(self.reserve(before)));
+        }
         let starts_now =
             |guard: &Guard| before < guard.purpose.starts_in() && guard.purpose.starts_in() <= phase;
         self.guards
@@ -104,6 +112,19 @@ impl Grace {
             .filter(|(_, guard)| starts_now(guard))
             .map(|(id, guard)| (*id, guard.grace))
             .collect()
+    }
+
+    /// Returns the least time that the stop needs when it has just advanced from the phase `before`.
+    fn reserve(&self, before: Phase) -> Duration {
+        if before == Phase::Running {
+            let work = self.time_to_finish(Duration::ZERO).max(self.process_time_to_finish);
+            return work.unwrap_or_default().max(WORK).saturating_add(STANDBY + LEAVE);
+        }
+        if self.phase == Phase::Over { LEAVE } else { STANDBY + LEAVE }
+    }
+
+    pub(super) fn until_deadline(&self, now: Duration) -> Duration {
+        self.deadline.saturating_sub(now)
     }
 
     /// Returns how long after the signal the guards may delay the stop, apart from those of a standby, if the

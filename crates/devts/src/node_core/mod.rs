@@ -17,6 +17,7 @@ pub(crate) mod outcomes;
 pub(crate) mod outgoing;
 pub(crate) mod rounds;
 pub(crate) mod seed_fault;
+pub(crate) mod stop_deadline;
 mod stop_guards;
 pub(crate) mod tasks;
 pub(crate) mod turn;
@@ -98,6 +99,8 @@ pub(crate) struct Core {
     pub(crate) subscribers: Subscribers,
     /// Set once no turn will run any more.
     pub(crate) turns_ended: Latch,
+    /// Set when open subscriptions may be keeping the server of the node's process from exiting.
+    pub(crate) subscriptions_closed: Latch,
     pub(crate) infos: Arc<Infos>,
     /// The events that this node handles.
     pub(crate) handled: Vec<HandledEvent>,
@@ -197,6 +200,7 @@ impl Core {
             messages: MessageSchemas::default(),
             subscribers: Subscribers::default(),
             turns_ended: Latch::default(),
+            subscriptions_closed: Latch::default(),
             infos: Arc::default(),
             handled: parts.handled,
             tasks: Tasks::new(parts.runtime.clone()),

@@ -1,6 +1,7 @@
 //! Takes a node through the phases of a requested stop, and times out its guards. See [`super::grace`].
 
 use super::grace::{Grace, Phase, Purpose};
+use super::stop_deadline::{LEAVE, LeaveTimeouts};
 use super::{Cause, Core, turn};
 use crate::sync::lock;
 use log::Level;
@@ -26,7 +27,7 @@ impl Core {
         let waiting_task = self.current_task().filter(|_| phase == Phase::Requested);
         let timers = self.change_grace(|grace| {
             waiting_task.into_iter().for_each(|task| grace.remove_of_task(task));
-            grace.advance(phase)
+            grace.advance(phase, self.runtime.now())
         });
         for (id, grace) in timers {
             let core = self.clone();
@@ -90,6 +91,30 @@ impl Core {
         lock(&self.lifecycle).grace.process_time_to_finish = Some(time);
     }
 
+    pub(crate) fn until_stop_deadline(&self) -> Duration {
+        let now = self.runtime.now();
+        lock(&self.lifecycle).grace.until_deadline(now)
+    }
+
+    /// Waits until the work has finished, and only the time for leaving is left.
+    pub(crate) async fn wait_for_standby_deadline(&self) {
+        self.wait_for_phase(Phase::Standby).await;
+        if self.is_stopping() {
+            // A node that has failed has no deadline, and its tasks should not report that they missed one.
+            self.wait_for_end().await;
+        } else {
+            self.runtime.sleep(self.until_stop_deadline().saturating_sub(LEAVE)).await;
+        }
+    }
+
+    pub(crate) fn set_time_to_leave(&self, share: Duration) {
+        lock(&self.lifecycle).grace.time_to_leave = Some(share);
+    }
+
+    pub(crate) fn leave_timeouts(&self) -> LeaveTimeouts {
+        LeaveTimeouts::new(self.config.stop_timeout, lock(&self.lifecycle).grace.time_to_leave)
+    }
+
     /// Returns the id of this node's task that is running on the current thread, if any.
     fn current_task(&self) -> Option<u64> {
         turn::on_thread(self)?.task
@@ -103,10 +128,14 @@ impl Core {
         if grace.phase() == Phase::Running {
             return result;
         }
+        let now = self.runtime.now();
         if grace.stops_alone && grace.has_only_standby_guards() {
-            grace.advance(Phase::Standby); // no timer starts in this phase
+            grace.advance(Phase::Standby, now); // no timer starts in this phase
         }
         let stops = grace.stops_alone && !grace.has_guards();
+        if stops && grace.time_to_leave.is_none() {
+            grace.time_to_leave = Some(grace.until_deadline(now).max(LEAVE));
+        }
         let woken = lifecycle.waiters.take();
         drop(lifecycle);
         if stops {

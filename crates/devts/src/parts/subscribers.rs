@@ -66,8 +66,14 @@ impl<T> Default for Subscribers<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
-    pub(crate) fn start(&self, node: &Cluster) {
+    pub(crate) fn start(self: &Arc<Self>, node: &Cluster) {
         lock(&self.0).core = Arc::downgrade(&node.core);
+        let closed = node.core.subscriptions_closed.wait();
+        let subscribers = Arc::downgrade(self);
+        node.core.tasks.spawn(async move {
+            closed.await;
+            subscribers.upgrade().inspect(|subscribers| subscribers.close());
+        });
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Arc<str>) -> Subscriber<T> {
@@ -128,7 +134,9 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
 
     /// Using a ring wakes a subscriber, which may unsubscribe at once, so the lock must be released first.
     fn ring(&self, topic: &str) -> Option<Arc<FeedRing<T>>> {
-        lock(&self.0).topics.get(topic).map(|topic| topic.ring.clone())
+        let registry = lock(&self.0);
+        // A slow subscriber would never reach the end of a closed ring that kept growing.
+        registry.topics.get(topic).filter(|_| !registry.is_closed).map(|topic| topic.ring.clone())
     }
 
     fn rings(&self) -> Vec<Arc<FeedRing<T>>> {

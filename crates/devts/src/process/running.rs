@@ -20,6 +20,9 @@ use std::time::Duration;
 
 /// How long a server gets to finish its requests after [`Process::shutdown_signal`].
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
+/// A server that has not exited this long after its signal may be sending subscriptions as responses. Without
+/// such a server they stay open, because running jobs may still use them.
+const IDLE_SERVER_EXIT: Duration = Duration::from_millis(100);
 
 /// The output of a future for [`Process::run_until`]: `()`, or a `Result` whose error converts to a boxed
 /// error.
@@ -127,7 +130,8 @@ impl Process {
     ///
     /// That is after ctrl-c or `SIGTERM` and the [drain timeout](Process::with_drain_timeout), or when the
     /// process stops for another reason. After a signal, [`Process::run_until`] then gives the server up to 5
-    /// s to finish its requests before it stops the nodes. With axum:
+    /// s to finish its requests before it stops the nodes. Unless the server exits at once, the
+    /// subscriptions to streams, topics and presence end, so that no response stays open for them. With axum:
     ///
     /// ```text
     /// let server = axum::serve(listener, app).with_graceful_shutdown(process.shutdown_signal());
@@ -143,9 +147,13 @@ impl Process {
     /// while all nodes are still working. Then the nodes stop in the reverse of the order in which they
     /// joined, so the `stopping` hook of a node can use the nodes that were started before it.
     ///
+    /// All steps and nodes share one deadline, 29 s after the stop signal or this call. It is later if you
+    /// allow work more than 22 s, raise `Config::stop_timeout`, or have a large state to write.
+    ///
     /// # Errors
     ///
-    /// Returns the error of a node that failed, after all nodes have stopped.
+    /// Returns the error of a node that failed, after all nodes have stopped. That includes a store that this
+    /// stop has left without its quorum.
     ///
     /// # Cancel safety
     ///
@@ -219,7 +227,9 @@ impl Process {
         first.log_line(Level::Info, "devts", text);
         first.runtime.sleep(timeout).await;
         if self.0.shutdown.set() {
-            first.runtime.sleep(LAST_REQUESTS).await;
+            first.runtime.sleep(IDLE_SERVER_EXIT).await;
+            self.nodes().iter().for_each(|node| _ = node.subscriptions_closed.set());
+            first.runtime.sleep(LAST_REQUESTS - IDLE_SERVER_EXIT).await;
             let text = format!(
                 "stopping although the server has not finished its requests within {LAST_REQUESTS:?}"
             );

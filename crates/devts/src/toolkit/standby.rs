@@ -45,6 +45,32 @@ impl Cluster {
         self.core.wait_for_phase(Phase::Standby).await;
     }
 
+    /// Waits until a handover has to give up, because the nodes need the rest of the time until the
+    /// [deadline of the stop](crate::Process::stop) to leave.
+    ///
+    /// That is 25 s after the stop signal by default, and at least 3 s after [`Cluster::work_finished`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures_util::future::select;
+    /// use std::{pin::pin, time::Duration};
+    ///
+    /// # async fn hand_over(_: &devts::Cluster) {}
+    /// async fn hand_over_in_time(node: &devts::Cluster) {
+    ///     let _guard = node.stand_by(Duration::MAX);
+    ///     node.draining().await;
+    ///     select(pin!(hand_over(node)), pin!(node.standby_expired())).await;
+    /// }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn standby_expired(&self) {
+        self.core.wait_for_standby_deadline().await;
+    }
+
     /// Returns how long after its stop signal the node may need before [`Cluster::work_finished`] completes,
     /// or `None` if it has no work. Peers can use it to limit their wait.
     ///

@@ -8,9 +8,12 @@ use devts::membership::{GUEST, Life};
 use devts::operations::StopGuard;
 use devts::toolkit::log_line;
 use devts::{Cluster, Context};
+use futures_channel::oneshot;
 use futures_util::future::join_all;
+use futures_util::future::{Either, select};
 use log::Level;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 /// How many buckets one step of a sweep examines. It bounds the duration of a turn.
@@ -19,8 +22,6 @@ const BUCKETS_PER_STEP: usize = 8 * RECORDS_PER_MESSAGE;
 const STEPS_IN_FLIGHT: usize = 4;
 /// The pause after a failed request. Requests are retried until the peer leaves the view.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a stop waits for the hand-over.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
@@ -29,34 +30,34 @@ pub(super) struct Sweep {
     /// The last bucket that has been examined. A step that fails moves it back.
     cursor: Option<BucketId>,
     steps_in_flight: usize,
-    stop_guard: Option<StopGuard>,
+    /// The stop waits until this is dropped.
+    unfinished: Option<oneshot::Sender<()>>,
 }
 
 /// The buckets of one step, by their owner.
 type Outgoing = BTreeMap<Life, Vec<Record>>;
+
+/// Holds the guard until the hand-over has finished or its time is up.
+async fn delay_stop(node: Cluster, _guard: StopGuard, finished: oneshot::Receiver<()>) {
+    if let Either::Right(_) = select(finished, pin!(node.standby_expired())).await {
+        let text = "cannot hand over all rate limit keys before the deadline of the stop, so the rest start with \
+                    a full bucket. Check whether the other instances are overloaded or unreachable";
+        log_line(&node, Level::Warn, "devts::hub", text);
+    }
+}
 
 impl RateLimits {
     pub(crate) fn joined(&mut self, cx: &Context<impl Host>) {
         if cx.kind() == GUEST {
             return;
         }
-        // The guard outlasts the timeout, so that the warning in `leave` explains the delay.
-        self.sweep.stop_guard = cx.stand_by(STOP_TIMEOUT + Duration::from_secs(1));
+        if let Some(guard) = cx.stand_by(Duration::MAX) {
+            let (unfinished, finished) = oneshot::channel();
+            self.sweep.unfinished = Some(unfinished);
+            cx.spawn(delay_stop(Cluster::clone(cx), guard, finished));
+        }
         let cluster = Cluster::clone(cx);
-        then(cx, async move { cluster.stop_requested().await }, |limits, cx, ()| limits.leave(cx));
-    }
-
-    fn leave(&mut self, cx: &Context<impl Host>) {
-        self.roster.leave(cx);
-        then(cx, cx.sleep(STOP_TIMEOUT), |limits, cx, ()| {
-            if limits.sweep.stop_guard.take().is_some() {
-                let text = format!(
-                    "cannot hand over all rate limit keys within {STOP_TIMEOUT:?}, so the rest start with a \
-                     full bucket. Check whether the other instances are overloaded or unreachable"
-                );
-                log_line(cx, Level::Warn, "devts::hub", text);
-            }
-        });
+        then(cx, async move { cluster.stop_requested().await }, |limits, cx, ()| limits.roster.leave(cx));
     }
 
     /// Does whatever the hand-over needs next. It is idempotent, and is called after anything has changed.
@@ -68,7 +69,7 @@ impl RateLimits {
         self.notify_peers(cx);
         self.serve_waiting(cx);
         if self.roster.progress.is_leaving && self.may_stop(cx) {
-            self.sweep.stop_guard = None;
+            self.sweep.unfinished = None;
         }
     }
 

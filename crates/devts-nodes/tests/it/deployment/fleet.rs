@@ -85,6 +85,8 @@ impl Fleet {
                 services,
                 has_open_request: Shared::default(),
                 exited_at: Shared::default(),
+                is_terminated: Shared::default(),
+                error: Shared::default(),
             };
             instance.machine.spawn(Box::pin(instance.clone().serve(fleet.world.clone())));
             instance
@@ -105,11 +107,23 @@ impl Fleet {
 
     /// Sends `SIGTERM`, and `SIGKILL` after `timeout`. Returns how long the instance took to exit by itself.
     pub(super) async fn terminate(&self, instance: &Instance, timeout: Duration) -> Option<Duration> {
+        let (took, error) = self.try_terminate(instance, timeout).await;
+        assert_eq!(error, None);
+        took
+    }
+
+    /// Like [`Fleet::terminate`], but also returns the error with which the instance has exited.
+    pub(super) async fn try_terminate(
+        &self,
+        instance: &Instance,
+        timeout: Duration,
+    ) -> (Option<Duration>, Option<String>) {
+        instance.is_terminated.set(true);
         let signalled_at = self.world.now();
         instance.process.drain();
         self.within(timeout, || instance.exited_at.get().is_some()).await;
         self.kill(instance);
-        instance.exited_at.get().map(|exited_at| exited_at - signalled_at)
+        (instance.exited_at.get().map(|exited_at| exited_at - signalled_at), instance.error.get())
     }
 
     /// Terminates the instances together.
@@ -149,6 +163,8 @@ pub(super) struct Instance {
     /// Keeps the server running after its shutdown signal, as a page with server-sent events does.
     pub(super) has_open_request: Shared<bool>,
     exited_at: Shared<Option<Duration>>,
+    is_terminated: Shared<bool>,
+    error: Shared<Option<String>>,
 }
 
 impl Instance {
@@ -159,7 +175,8 @@ impl Instance {
                 std::future::pending::<()>().await;
             }
         };
-        self.process.run_until(server).await.unwrap();
+        self.error.set(self.process.run_until(server).await.err().map(|error| error.to_string()));
+        assert!(self.is_terminated.get() || self.error.get().is_none(), "{:?}", self.error.get());
         self.exited_at.set(Some(world.now()));
     }
 

@@ -5,6 +5,7 @@ mod availability;
 mod bootstrap;
 mod builder;
 mod fleet;
+mod handover;
 mod old_copies;
 mod probes;
 mod replacement;

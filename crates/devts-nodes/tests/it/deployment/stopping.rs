@@ -3,7 +3,11 @@
 use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared};
-use futures_util::future::{join, join_all};
+use devts::{Context, Node, Process};
+use devts_nodes::Services;
+use devts_nodes::streams::Streams;
+use futures_util::StreamExt;
+use futures_util::future::{join, join_all, join4};
 use std::future::pending;
 use std::time::Duration;
 
@@ -160,4 +164,89 @@ fn stop_fits_into_30_seconds_whatever_hangs() {
             Ok(())
         });
     }
+}
+
+/// A node whose `stopping` hook takes this long.
+struct SlowStopper(Duration);
+
+#[devts::node("slow-stopper")]
+impl Node for SlowStopper {
+    async fn stopping(&mut self, cx: &mut Context<Self>) {
+        cx.sleep(self.0).await;
+    }
+}
+
+fn single_process(fleet: &Fleet) -> Process {
+    Process::new(()).with_data("data").with_runtime(fleet.new_machine()).with_drain_timeout(2 * SECOND)
+}
+
+#[test]
+fn nodes_that_hang_share_one_deadline() {
+    with_fleet(7, async |fleet| {
+        let process = single_process(fleet);
+        let healthy = process.join(SlowStopper(SECOND / 4)).await?;
+        for _ in 0..4 {
+            process.join(SlowStopper(3600 * SECOND)).await?;
+        }
+        let _job = healthy.start_work(22 * SECOND);
+        let signalled_at = fleet.world.now();
+        process.stop().await.unwrap_err();
+        let took = fleet.world.now() - signalled_at;
+        assert!(took < KUBERNETES, "{took:?}");
+        Ok(healthy.stopped().await?)
+    });
+}
+
+#[test]
+fn longer_grace_period_and_stop_timeout_move_the_deadline() {
+    with_fleet(8, async |fleet| {
+        let process = single_process(fleet);
+        let first = process.join(SlowStopper(3 * SECOND)).await?;
+        let mut config = devts::Config::default();
+        config.stop_timeout = 60 * SECOND;
+        process.join(SlowStopper(50 * SECOND)).config(config).await?;
+        let _job = first.start_work(60 * SECOND);
+        process.stop().await
+    });
+}
+
+#[test]
+fn server_with_open_subscriptions_exits_at_its_shutdown_signal() {
+    with_fleet(9, async |fleet| {
+        let process = single_process(fleet);
+        let services = Services::start(&process).await?;
+        let responses = join4(
+            process.shutdown_signal(),
+            Streams::start(&process).await?.subscribe::<u8>("room", None).count(),
+            services.subscribe::<u8>("room").count(),
+            services.presence("room").follow::<u8>().count(),
+        );
+        let signalled_at = fleet.world.now();
+        process.drain();
+        process.run_until(async { _ = responses.await }).await?;
+        assert_eq!((fleet.world.now() - signalled_at).as_secs(), 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn process_without_a_server_waits_for_no_requests_and_keeps_the_subscriptions_of_its_jobs() {
+    with_fleet(10, async |fleet| {
+        let process = single_process(fleet);
+        let services = Services::start(&process).await?;
+        Streams::start(&process).await?;
+        let mut prices = services.subscribe::<u8>("prices");
+        let guard = services.hub().node().start_work(20 * SECOND);
+        let job = async {
+            fleet.world.sleep(4 * SECOND).await;
+            services.publish("prices", 1_u8).await.unwrap();
+            assert!(prices.next().await.is_some());
+            drop(guard);
+        };
+        let signalled_at = fleet.world.now();
+        process.drain();
+        join(process.run_until(pending::<()>()), job).await.0?;
+        assert_eq!((fleet.world.now() - signalled_at).as_secs(), 4);
+        Ok(())
+    });
 }

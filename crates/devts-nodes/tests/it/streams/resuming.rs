@@ -223,6 +223,7 @@ fn open_subscription_does_not_delay_a_graceful_stop() {
         let signalled_at = instances.0.world().now();
         process.drain();
         let server = async {
+            process.shutdown_signal().await;
             while subscription.next().await.is_some() {}
             assert_eq!((instances.0.world().now() - signalled_at).as_secs(), 2);
         };

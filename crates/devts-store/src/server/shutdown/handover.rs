@@ -4,24 +4,21 @@
 //! to the spares that stay, while the node keeps serving. The node leaves only with the leader's permission.
 //! Because the leader decides for all nodes, any number of them can stop at once.
 
-use crate::raft::voters::VoteHandover;
+use super::LATE_TURN;
+use crate::raft::voters::{VoteHandover, quorum_of};
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
 use crate::storage::record::DiskId;
-use crate::support::logging::log_line;
+use crate::support::attempt::first;
 use devts::{Event, NodeId};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::handover";
-
-/// How long after the stop request a node waits for the leader's permission.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long each announcement waits for responses.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between two requests for permission.
 const RETRY: Duration = Duration::from_millis(100);
 /// The interval between two announcements.
@@ -39,7 +36,10 @@ pub(crate) struct StopAnnouncement {}
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LeavePermission {
+    /// Whether the leader has no vote to move, which is also the case if it sees no spare.
     may_leave: bool,
+    /// Whether the voters that stay form a quorum. 0.1.1 does not send this.
+    keeps_quorum: bool,
 }
 
 impl Server {
@@ -50,7 +50,14 @@ impl Server {
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
             self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_config_stable());
-        LeavePermission { may_leave: is_stable && self.handover(cx).is_none() }
+        let staying = self.staying();
+        LeavePermission {
+            may_leave: is_stable && self.handover(cx).is_none(),
+            keeps_quorum: self
+                .replica
+                .as_ref()
+                .is_some_and(|replica| replica.is_quorum(|disk| staying.contains(&disk))),
+        }
     }
 
     /// Returns the disks of this store whose nodes are running, including this one.
@@ -59,14 +66,17 @@ impl Server {
         others.unwrap_or_default().into_iter().chain([self.me]).collect()
     }
 
+    /// Returns the present disks whose nodes have not announced a stop.
+    pub(super) fn staying(&self) -> BTreeSet<DiskId> {
+        self.present().into_iter().filter(|disk| self.members.stopping_since(*disk).is_none()).collect()
+    }
+
     /// Returns the vote that has to move. Returns `None` if no voter is leaving, or if the nodes that stay
     /// could not make up for it.
     pub(crate) fn handover(&self, cx: &Cx) -> Option<VoteHandover> {
         let voters = self.replica.as_ref()?.voters().voters;
         let present = self.present();
-        let staying: BTreeSet<DiskId> =
-            present.iter().copied().filter(|disk| self.members.stopping_since(*disk).is_none()).collect();
-        let quorum_of = |voters: usize| voters / 2 + 1;
+        let staying = self.staying();
         if staying.len() < quorum_of(voters.len().min(cx.expected())) {
             return None;
         }
@@ -90,7 +100,14 @@ impl Server {
     fn needs_release(&self, cx: &Cx) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
         let voters = replica.voters().voters;
-        !self.present().is_subset(&voters) || voters.len() > cx.expected() || !replica.is_config_stable()
+        let can_move = !self.present().is_subset(&voters) || voters.len() > cx.expected();
+        !replica.is_config_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
+    }
+
+    fn may_leave(&mut self, permission: &LeavePermission, cx: &Cx) -> bool {
+        self.track_successors(cx);
+        (permission.may_leave || !self.needs_release(cx))
+            && (permission.keeps_quorum || !self.is_quorum_at_stake(cx))
     }
 }
 
@@ -102,27 +119,36 @@ pub(super) async fn keep_announcing(node: &Handle) {
     }
 }
 
-/// Waits for the leader's permission to leave, if the node needs it.
-pub(super) async fn wait_for_release(node: &Handle, requested_at: Duration) {
-    while node.with(|server, cx| server.needs_release(cx)).await.unwrap_or(false) && !announce(node).await {
-        if node.now() >= requested_at + TIMEOUT {
-            let text = format!(
-                "stopping, although no leader confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
-                 calls fail with `NoMajority`, restart this node with its directory"
-            );
-            return log_line(node, Level::Warn, LOG_TARGET, text);
+/// Waits until the node may leave, for as long as the deadline of the stop allows.
+pub(super) async fn wait_for_release(node: &Handle) {
+    let may_leave = async |permission| {
+        node.with(move |server, cx| server.may_leave(&permission, cx)).await.unwrap_or(true)
+    };
+    let released = async {
+        while !may_leave(LeavePermission::default()).await && !may_leave(announce(node).await).await {
+            node.sleep(RETRY).await;
         }
-        node.sleep(RETRY).await;
-    }
+    };
+    let expired = async {
+        node.standby_expired().await;
+        let verdict = node.with(|server, cx| {
+            if !server.may_leave(&LeavePermission::default(), cx) {
+                server.give_up_handover(cx);
+            }
+        });
+        let verdict = verdict.map(drop).shared();
+        // The task keeps a late turn queued, so that it still runs before the `stopping` hook.
+        node.spawn(verdict.clone());
+        _ = node.with_timeout(LATE_TURN, verdict).await;
+    };
+    first(released, expired).await;
 }
 
-/// Announces the stop to all nodes of the store, including this one. Returns whether the node may leave.
-async fn announce(node: &Handle) -> bool {
+/// Announces the stop to all nodes of the store, including this one. Returns the leader's permission, if any.
+async fn announce(node: &Handle) -> LeavePermission {
     let find = |server: &mut Server, cx: &mut Cx| server.members.nodes().chain([cx.id()]).collect::<Vec<_>>();
-    let Ok(audience) = node.with(find).await else { return true };
-    let query = async |to: &NodeId| {
-        let response = node.request(*to, StopAnnouncement {}).timeout(REQUEST_TIMEOUT).await;
-        response.is_ok_and(|release| release.may_leave)
-    };
-    join_all(audience.iter().map(query)).await.contains(&true)
+    let audience = node.with(find).await.unwrap_or_default();
+    let query = async |to: &NodeId| node.request(*to, StopAnnouncement {}).timeout(REQUEST_TIMEOUT).await;
+    let responses = join_all(audience.iter().map(query)).await;
+    responses.into_iter().flatten().find(|permission| permission.may_leave).unwrap_or_default()
 }

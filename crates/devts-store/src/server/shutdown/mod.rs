@@ -1,23 +1,27 @@
 //! Graceful shutdown. A stopping node hands over its vote at the stop signal, stays while other stopping
 //! nodes need it for their quorum, and finally releases its leases.
 
+pub(super) mod departure;
 pub(crate) mod handover;
 mod leases;
 pub(crate) mod standby;
 
 use super::Server;
 use super::context::{Cx, Handle};
+use crate::support::attempt::first;
 use devts::operations::StopGuard;
+use futures_util::FutureExt;
 use futures_util::future::join;
 use std::time::Duration;
 
-/// Only a last resort: the handover and the standby each end by a deadline of their own.
-const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
+/// How long a turn may take once the time for the handover is up.
+const LATE_TURN: Duration = Duration::from_millis(500);
 
 impl Server {
     /// Starts the task that waits for the stop signal.
     pub(crate) fn prepare_shutdown(cx: &Cx) {
-        if let Some(guard) = cx.stand_by(MAX_DELAY) {
+        // The guard has no limit of its own, because peers can need this node beyond its deadline.
+        if let Some(guard) = cx.stand_by(Duration::MAX) {
             cx.spawn(shut_down(cx.handle(), guard));
         }
     }
@@ -30,9 +34,18 @@ async fn shut_down(node: Handle, guard: StopGuard) {
         node.stop_requested().await;
         let requested_at = node.now();
         node.work_finished().await;
-        handover::wait_for_release(&node, requested_at).await;
         standby::support_peers(&node, signalled_at, requested_at).await;
+        handover::wait_for_release(&node).await;
         drop(guard);
     };
     join(handover::keep_announcing(&node), leave).await;
+}
+
+/// Runs a turn. Returns `None` if the node has stopped, or hangs beyond the time for the handover.
+async fn query_in_time<T: Send + 'static>(
+    node: &Handle,
+    query: impl FnOnce(&mut Server, &mut Cx) -> T + Send + 'static,
+) -> Option<T> {
+    let expired = join(node.standby_expired(), node.sleep(LATE_TURN));
+    first(node.with(query).map(Result::ok), expired.map(|_| None)).await
 }

@@ -7,6 +7,7 @@
 //! A node reports that it has finished before it queries its peers. So two nodes cannot both leave on the
 //! assumption that the other one stays, and two finished nodes never wait for each other.
 
+use super::query_in_time;
 use crate::server::Server;
 use crate::server::context::Handle;
 use crate::support::attempt::{COMMIT_TIMEOUT, DEFAULT_GRACE};
@@ -88,7 +89,7 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
         let stays =
             |peer: &NodeId| activities.get(peer).is_some_and(|activity| activity.has_finished != Some(true));
         let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
-        if !node.with(move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
+        if !query_in_time(node, move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
             return;
         }
         node.sleep(POLL).await;
@@ -101,5 +102,5 @@ async fn dependent_peers(node: &Handle) -> Option<Vec<NodeId>> {
         let matters = server.sees_quorum() && server.is_vote_needed(&BTreeSet::new());
         matters.then(|| server.members().nodes().collect())
     };
-    node.with(find).await.ok()?
+    query_in_time(node, find).await?
 }

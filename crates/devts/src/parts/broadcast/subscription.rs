@@ -135,7 +135,8 @@ impl<T> Subscription<T> {
 }
 
 impl<T: Value> Subscription<T> {
-    /// Waits for the next message. Returns `None` once the node has stopped and all messages have been read.
+    /// Waits for the next message. Returns `None` after the last one, once the node has stopped or the
+    /// process [waits for its server to exit](crate::Process::shutdown_signal).
     ///
     /// # Cancel safety
     ///

@@ -162,7 +162,8 @@ impl<T: Send + 'static> Changes<T> {
         Changes { items: unfold(follower, Follower::next).fuse().boxed() }
     }
 
-    /// Waits for the next item. Returns `None` once the node has stopped.
+    /// Waits for the next item. Returns `None` once the node has stopped or the process
+    /// [waits for its server to exit](crate::Process::shutdown_signal).
     ///
     /// # Cancel safety
     ///

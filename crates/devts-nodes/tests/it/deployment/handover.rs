@@ -1,0 +1,122 @@
+//! A stop either keeps the quorum of the store or fails, unless the whole cluster is being shut down.
+
+use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
+use devts::sim::Fault;
+use futures_util::future::{join, join_all, select};
+use std::pin::pin;
+use std::time::Duration;
+
+const KUBERNETES: Duration = Duration::from_secs(30);
+
+fn pause(fleet: &Fleet, instances: &[Instance], time: Duration) {
+    for instance in instances {
+        fleet.world.apply(&Fault::pause(instance.machine.id(), time)).unwrap();
+    }
+}
+
+async fn assert_stops_fail(fleet: &Fleet, instances: &[Instance]) {
+    for (_, error) in join_all(instances.iter().map(|old| fleet.try_terminate(old, KUBERNETES))).await {
+        assert!(error.as_ref().is_some_and(|error| error.contains("without a quorum")), "{error:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn handover_waits_for_replacements_that_stall() {
+    with_fleet(1, async |fleet| {
+        let old = fleet.deploy(3, Settings::THREE).await;
+        let new = fleet.deploy(3, Settings::THREE).await;
+        pause(fleet, &new, 16 * SECOND);
+        assert!(!fleet.terminate_all(&old, KUBERNETES).await.contains(&None));
+        fleet.world.sleep(12 * SECOND).await;
+        new[0].services.store().put("the store", "has a quorum").await?;
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn votes_move_to_starved_replacements_under_continuous_writes() {
+    with_fleet(2, async |fleet| {
+        let old = fleet.deploy(3, Settings::THREE).await;
+        let new = fleet.deploy(3, Settings::THREE).await;
+        for node in new.iter().map(|instance| instance.machine.id()) {
+            fleet.world.apply(&Fault::Starve { node, delay: SECOND / 4, time: KUBERNETES })?;
+        }
+        let write = async {
+            loop {
+                _ = old[0].services.store().put("load", "").await;
+                fleet.world.sleep(SECOND / 10).await;
+            }
+        };
+        select(pin!(fleet.terminate_all(&old, KUBERNETES)), pin!(write)).await;
+        fleet.world.sleep(KUBERNETES).await;
+        new[0].services.store().put("the store", "has a quorum").await?;
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn stop_fails_in_time_if_the_replacements_never_take_the_votes() {
+    with_fleet(3, async |fleet| {
+        let old = fleet.deploy(3, Settings::THREE).await;
+        pause(fleet, &fleet.deploy(3, Settings::THREE).await, 60 * SECOND);
+        assert_stops_fail(fleet, &old).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn stop_beside_a_crashed_voter_fails() {
+    with_fleet(4, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        fleet.kill(&instances[0]);
+        assert_stops_fail(fleet, &instances[1..2]).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn stop_beside_a_crashed_voter_waits_for_its_replacement() {
+    with_fleet(5, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        fleet.kill(&instances[0]);
+        let replace = async {
+            fleet.world.sleep(12 * SECOND).await;
+            fleet.deploy(1, Settings::THREE).await
+        };
+        let (_, new) = join(fleet.terminate(&instances[1], KUBERNETES), replace).await;
+        new[0].services.store().put("the store", "has a quorum").await?;
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn whole_cluster_stops_without_waiting_for_a_handover() {
+    for (count, crashed, at_once) in [(1, 0, 1), (3, 0, 1), (3, 1, 2), (3, 2, 1), (5, 0, 5), (4, 0, 1)] {
+        with_fleet(6, async |fleet| {
+            let instances = fleet.deploy(count, Settings { expect: count.min(3), ..Settings::THREE }).await;
+            instances[..crashed].iter().for_each(|instance| fleet.kill(instance));
+            for batch in instances[crashed..].chunks(at_once) {
+                let exits = fleet.terminate_all(batch, 7 * SECOND).await;
+                assert!(!exits.contains(&None), "{count} instances, {crashed} crashed, {at_once} at once");
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn next_disk_can_be_lost_as_soon_as_a_replacement_can_serve() {
+    with_fleet(7, async |fleet| {
+        for old in fleet.deploy(3, Settings::THREE).await {
+            fleet.kill(&old);
+            let new = fleet.start(Settings::THREE).await;
+            assert!(fleet.within(20 * SECOND, || new.process.can_serve().is_ok()).await);
+            assert!(new.votes().await);
+        }
+        Ok(())
+    });
+}

@@ -1,0 +1,111 @@
+//! Decides whether the stop of this node would cost the store its quorum.
+//!
+//! The leader cannot decide that alone. On an overloaded machine there may be no leader for a while, and the
+//! nodes that should take over may be missing from the view, which looks like a stop of the whole cluster.
+//! A peer therefore counts as staying until it has announced its stop or has left.
+
+use crate::raft::replica::Replica;
+use crate::raft::voters::quorum_of;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::record::DiskId;
+use crate::support::logging::{log_line, with_store_name};
+use log::Level;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::departure";
+
+/// A quorum that was lost less than this long before the stop signal is expected to return.
+const RECENT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(in crate::server) struct Departure {
+    /// The peers that have been present, and are not known to stop. An absent one is forgotten when it is
+    /// removed from the Raft configuration, unless it is in `seen_since_signal`.
+    successors: BTreeSet<DiskId>,
+    seen_since_signal: BTreeSet<DiskId>,
+    last_quorum_at: Option<Duration>,
+    signalled_at: Option<Duration>,
+    /// Whether the handover has run out of time while the quorum depended on this node.
+    has_failed: bool,
+}
+
+impl Server {
+    /// Must run before `Members` forgets which disks have left.
+    pub(in crate::server) fn track_successors(&mut self, cx: &Cx) {
+        let Some(replica) = &self.replica else { return };
+        let staying = self.staying();
+        if self.is_serving() {
+            self.departure.last_quorum_at = Some(cx.now());
+        }
+        let Departure { successors, seen_since_signal, signalled_at, .. } = &mut self.departure;
+        if cx.is_draining() {
+            signalled_at.get_or_insert(cx.now());
+            seen_since_signal.extend(&staying);
+        }
+        let learners = replica.voters().learners;
+        successors.extend(staying);
+        successors.retain(|disk| {
+            let is_known =
+                replica.is_voter(*disk) || learners.contains(disk) || seen_since_signal.contains(disk);
+            is_known && *disk != self.me && !self.members.is_leaving(*disk)
+        });
+    }
+
+    /// Returns whether a node without a vote stays, including one that has yet to join the store.
+    fn has_successor_without_vote(&self, replica: &Replica, cx: &Cx) -> bool {
+        let voters = replica.voters().voters;
+        let is_spare =
+            |disk: &DiskId| *disk != self.me && !voters.contains(disk) && !self.members.is_leaving(*disk);
+        self.departure.successors.union(&self.members.blank(self.me)).any(is_spare) || self.awaits_hello(cx)
+    }
+
+    /// Returns whether the operator has stopped most voters without starting a replacement. That is how a
+    /// whole cluster is shut down, at once or one instance after another.
+    pub(super) fn is_cluster_stopping(&self, replica: &Replica, cx: &Cx) -> bool {
+        let voters = replica.voters().voters;
+        let remaining = voters.iter().filter(|disk| **disk != self.me && !self.members.is_leaving(**disk));
+        remaining.count() < quorum_of(voters.len().min(cx.expected()))
+            && !self.has_successor_without_vote(replica, cx)
+    }
+
+    fn others_have_quorum(&self, replica: &Replica) -> bool {
+        let staying = self.staying();
+        replica.is_quorum(|disk| disk != self.me && staying.contains(&disk))
+    }
+
+    /// Returns whether nodes that are meant to keep running would lose their quorum if this one left now.
+    pub(super) fn is_quorum_at_stake(&self, cx: &Cx) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|_| !self.members.is_behind()) else { return false };
+        let signalled_at = self.departure.signalled_at.unwrap_or(cx.now());
+        let had_quorum = self.departure.last_quorum_at.is_some_and(|at| signalled_at < at + RECENT);
+        let can_hand_over = self.is_serving() || (had_quorum && self.has_successor_without_vote(replica, cx));
+        let may_be_voter = replica.is_voter(self.me) || !replica.is_config_stable();
+        can_hand_over
+            && may_be_voter
+            && !self.others_have_quorum(replica)
+            && !self.is_cluster_stopping(replica, cx)
+    }
+
+    /// Records that the node leaves without the leader's permission, because the time is up.
+    pub(super) fn give_up_handover(&mut self, cx: &Cx) {
+        self.departure.has_failed = self.is_quorum_at_stake(cx);
+        if !self.departure.has_failed {
+            let text = "stopping, although no leader has confirmed the handover before the deadline of the stop. \
+                        If calls fail with `NoMajority`, restart this node with its directory";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+        }
+    }
+
+    /// Fails the stop if it costs the quorum. This runs in the `stopping` hook, because an earlier error would
+    /// stop the store before the nodes that use it.
+    pub(crate) fn report_departure(&self, cx: &Cx) {
+        if self.departure.has_failed {
+            let text = "this stop leaves the other instances without a quorum, because too few of them could take \
+                        over before its deadline. Restart this instance with its directory. If that is lost, run \
+                        `devts store recover`";
+            cx.stop_with_error(with_store_name(cx, text));
+        }
+    }
+}
