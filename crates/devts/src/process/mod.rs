@@ -268,6 +268,12 @@ impl Process {
         self.nodes().iter().all(|node| node.has_stopped())
     }
 
+    /// Returns the number of instances in the view of the node that sees the fewest.
+    #[cfg(feature = "sim")]
+    pub(crate) fn fewest_visible_instances(&self) -> usize {
+        self.nodes().iter().map(|node| node.views.view().instances().len()).min().unwrap_or(0)
+    }
+
     /// Returns the nodes in join order, except those that have stopped on request.
     fn nodes(&self) -> Vec<Arc<Core>> {
         let nodes = lock(&self.0.state).nodes.clone();

@@ -20,7 +20,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The port that every node listens on.
-const PORT: u16 = 4000;
+pub(super) const PORT: u16 = 4000;
+/// The delay before a failed node is restarted.
+pub(super) const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// The user's closure, called each time a machine starts its program.
 type Make<N> = Box<dyn FnMut(&Place) -> Program<N> + Send>;

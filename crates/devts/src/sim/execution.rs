@@ -83,7 +83,7 @@ pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfi
     let (broken, values) = drive(&world, &cluster, &run, sim, &plan);
     drop(capture);
     let notes = cluster.recorder().notes();
-    let nodes = cluster.len();
+    let nodes = (0..).map_while(|index| world.at(index)).count();
     let sometimes = cluster.recorder().invariants().held();
     let outcome = Outcome { counts: cluster.counts(), sometimes, ..outcome(config, &world) };
     let trace = world.take_trace();
@@ -94,7 +94,10 @@ pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfi
 /// Returns the fault plan for a run. Plans are generated from a separate RNG, so the scenario's own random
 /// choices do not affect them.
 fn plan(seed: u64, options: &Options, nodes: usize) -> Plan {
-    options.plan.clone().unwrap_or_else(|| options.faults.plan(seed, nodes, options.lasting()))
+    options.plan.clone().unwrap_or_else(|| match &options.releases {
+        Some(releases) => releases.plan(seed, options),
+        None => options.faults.plan(seed, nodes, options.lasting()),
+    })
 }
 
 /// Drives the world until the run finishes. Returns the first failure, if any, and the observed values.
@@ -164,9 +167,10 @@ async fn run_phases<N: Node>(
     workloads: Vec<Workload<N>>,
     plan: &Plan,
 ) -> Result<(), Broken> {
-    plan.check(cluster.len()).map_err(|error| Broken::Test { text: error.to_string() })?;
+    let hosts = options.releases.as_ref().map_or(cluster.len(), |releases| releases.instances);
+    plan.check(hosts).map_err(|error| Broken::Test { text: error.to_string() })?;
     let within = options.settling(cluster.len());
-    if options.cold {
+    if options.cold || cluster.is_empty() {
         (0..cluster.len()).for_each(|node| cluster.launch(node));
     } else {
         cluster.form(within).await.map_err(|missing| Broken::Unsettled { within, missing })?;
@@ -176,9 +180,13 @@ async fn run_phases<N: Node>(
         let handle = run.clone();
         run.spawn(async move { workload(handle).await });
     }
-    cluster.play(plan).await.map_err(|error| Broken::Test { text: error.to_string() })?;
-    cluster.world().sleep(options.lasting().saturating_sub(cluster.world().now())).await;
-    cluster.heal();
+    if let Some(releases) = &options.releases {
+        releases.run(cluster.world(), cluster.recorder(), options, plan).await?;
+    } else {
+        cluster.play(plan).await.map_err(|error| Broken::Test { text: error.to_string() })?;
+        cluster.world().sleep(options.lasting().saturating_sub(cluster.world().now())).await;
+        cluster.heal();
+    }
     let settled = cluster.until(within, || unsettled(cluster, run)).await;
     settled.map_err(|missing| Broken::Unsettled { within, missing })?;
     eventually(cluster).await?;

@@ -79,6 +79,8 @@
 //! The first few seeds run twice to check for nondeterminism. If your node iterates over a `HashMap`, reads
 //! `SystemTime` or uses its own source of randomness, the two runs diverge and the test fails.
 //!
+//! To test the upgrade from one release of your program to the next, use [`Sim::releases`].
+//!
 //! # What is simulated
 //!
 //! * **Machines.** Each machine has a resolvable host name such as `n1`, a monotonic clock, a wall clock, a
@@ -184,6 +186,7 @@ mod observe;
 pub(crate) mod panics;
 mod place;
 mod recorder;
+mod releases;
 mod replay;
 mod run;
 mod scenario;
@@ -201,6 +204,7 @@ pub use invariants::Verdict;
 pub use observe::Observed;
 pub use place::Place;
 pub use recorder::Counts;
+pub use releases::{Deployments, Release};
 pub use run::Run;
 pub use scenario::{Gaps, Sim};
 pub use seeds::Seeds;

@@ -5,6 +5,7 @@ use super::invariants::{Check, Verdict};
 use super::observe::Observed;
 use super::place::Place;
 use super::recorder::Recorder;
+use super::releases::Releases;
 use super::run::{Run, RunData};
 use crate::api::node::Node;
 use crate::error::Result;
@@ -63,7 +64,7 @@ pub enum Gaps {
 /// ```
 pub struct Sim<N> {
     seed: u64,
-    world: World,
+    pub(super) world: World,
     rng: Rng,
     pub(crate) cluster: Option<SimCluster<N>>,
     pub(crate) run: Option<Run<N>>,
@@ -82,6 +83,7 @@ pub(crate) struct Options {
     pub(crate) settling: Option<Duration>,
     pub(crate) cold: bool,
     pub(crate) only_delivery: bool,
+    pub(crate) releases: Option<Releases>,
 }
 
 impl<N> fmt::Debug for Sim<N> {
@@ -99,6 +101,7 @@ impl<N: Node> Sim<N> {
             settling: None,
             cold: false,
             only_delivery: false,
+            releases: None,
         };
         Sim {
             seed,
@@ -204,12 +207,12 @@ impl<N: Node> Sim<N> {
         self.set_cluster(SimCluster::of_processes(&self.world, count, start))
     }
 
-    fn set_cluster(&mut self, cluster: SimCluster<N>) -> Run<N> {
+    pub(super) fn set_cluster(&mut self, cluster: SimCluster<N>) -> Run<N> {
         assert!(
             self.cluster.is_none(),
             "call `nodes`, `joining` or `processes` once: all nodes of a run have one type"
         );
-        assert!(!cluster.is_empty(), "a cluster needs at least one node");
+        assert!(!cluster.is_empty() || self.options.releases.is_some(), "a cluster needs at least one node");
         let run = Run { cluster: cluster.clone(), shared: RunData::new(self.rng.fork()) };
         (self.cluster, self.run) = (Some(cluster), Some(run.clone()));
         run

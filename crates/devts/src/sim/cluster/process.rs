@@ -1,6 +1,6 @@
 //! Supervises the processes of a simulated cluster: runs each node until it exits, and restarts it if needed.
 
-use super::{Inner, Program, SimCluster, State};
+use super::{Inner, Program, RESTART_DELAY, SimCluster, State};
 use crate::api::handle::{NodeHandle, StopError};
 use crate::api::node::Node;
 use crate::error::{Error, Result};
@@ -18,10 +18,6 @@ use futures_util::FutureExt;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, TryLockError, Weak};
-use std::time::Duration;
-
-/// The delay before a failed node is restarted.
-const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 impl<N: Node> Inner<N> {
     /// Marks the node as down, unless a newer process has already started on its machine.

@@ -12,6 +12,7 @@ mod joining;
 mod last_events;
 mod mistakes;
 mod observers;
+mod releases;
 mod slow;
 mod smoke;
 mod transfer;
