@@ -122,7 +122,7 @@ TESTED = [
      "if why == StateRefusal::NoState\n", "if false && why == StateRefusal::NoState\n",
      "the first program with a state cannot join programs without one",
      "-p devts --test it stateless_members_of_the_same_kind_do_not_prevent_a_join"),
-    ("restore-panics-in-silence", f"{DEVTS}/dispatch/transfer/receiver.rs",
+    ("restore-panics-in-silence", f"{DEVTS}/dispatch/transfer/received.rs",
      "_ if self.ended.is_some() && had_state => return,", "None => return, #[allow(unreachable_patterns)]",
      "after a panic in `restore` a joiner waits for ever for another snapshot",
      "-p devts --test it a_restore_that_panics_fails_the_join"),

@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, TokenTree};
 use syn::ext::IdentExt;
 use syn::parse::ParseStream;
-use syn::{LitStr, Path, Token};
+use syn::{LitInt, LitStr, Path, Token};
 
 use crate::errors::Errors;
 
@@ -61,4 +61,13 @@ pub(crate) fn crate_path(input: ParseStream) -> syn::Result<Path> {
 /// Returns the path of the `devts` crate to use when the `crate` option is absent.
 pub(crate) fn default_crate() -> Path {
     syn::parse_quote!(::devts)
+}
+
+/// Parses the number of a version.
+pub(crate) fn version(input: ParseStream) -> syn::Result<u16> {
+    let number: LitInt = input.parse()?;
+    match number.base10_parse::<u16>() {
+        Ok(version) if version >= 1 => Ok(version),
+        _ => Err(syn::Error::new(number.span(), "a version must be a number from 1 to 65535")),
+    }
 }

@@ -7,8 +7,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::parse::{ParseStream, Parser};
 use syn::{
-    Attribute, Data, DeriveInput, GenericParam, LitInt, LitStr, Meta, Path, Token, Type, parenthesized,
-    parse_quote,
+    Attribute, Data, DeriveInput, GenericParam, LitStr, Meta, Path, Token, Type, parenthesized, parse_quote,
 };
 
 use crate::args;
@@ -131,7 +130,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
     match key.to_string().as_str() {
         "version" => {
             input.parse::<Token![=]>()?;
-            options.version = number(input)?;
+            options.version = args::version(input)?;
         }
         "from" => {
             let versions;
@@ -159,7 +158,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
 
 /// Parses one entry of `from(..)`, such as `1 = Old`.
 fn older(input: ParseStream) -> syn::Result<(u16, Type)> {
-    let version = number(input)?;
+    let version = args::version(input)?;
     input.parse::<Token![=]>()?;
     Ok((version, input.parse()?))
 }
@@ -170,14 +169,6 @@ fn is_cbor(codec: &LitStr) -> syn::Result<bool> {
         "cbor" if cfg!(feature = "cbor") => Ok(true),
         "cbor" => Err(syn::Error::new(codec.span(), CBOR_FEATURE)),
         other => Err(syn::Error::new(codec.span(), format!("unknown codec `{other}`: use {CODECS}"))),
-    }
-}
-
-fn number(input: ParseStream) -> syn::Result<u16> {
-    let number: LitInt = input.parse()?;
-    match number.base10_parse::<u16>() {
-        Ok(version) if version >= 1 => Ok(version),
-        _ => Err(syn::Error::new(number.span(), "a version must be a number from 1 to 65535")),
     }
 }
 

@@ -171,6 +171,7 @@ pub mod testing;
 mod text;
 pub mod toolkit;
 pub mod traces;
+mod unread;
 
 pub use api::channel::Channel;
 pub use api::cluster::Cluster;

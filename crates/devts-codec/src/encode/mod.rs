@@ -4,6 +4,7 @@
 mod cbor;
 mod depth;
 mod lossless;
+mod unknown_fields;
 mod verify;
 mod writer;
 
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use std::cell::Cell;
 use std::fmt;
+pub use unknown_fields::decode_noting_loss;
 pub(crate) use verify::with_notes;
 pub use verify::{CborNotes, decode_nested, encode_nested, encode_verified};
 

@@ -168,15 +168,24 @@ fn state_schema(ty: TracedType<'_>) -> StateSchema {
     }
 }
 
-/// Checks whether a state type survives a round trip. Returns a description of the problem if it does not,
-/// and whether the check was conclusive.
-///
-/// The check is conclusive if a sample could be constructed for every part of the type, or if the type
-/// contains a `Cbor`, whose values are checked individually.
-pub fn check_state<T: Serialize + DeserializeOwned>() -> (Option<String>, bool) {
+/// The result of [`check_state`].
+#[derive(Debug)]
+pub struct CheckedState {
+    /// Why the type does not survive a round trip.
+    pub fault: Option<String>,
+    /// Whether a sample could be constructed for every part of the type, or its values are checked
+    /// individually.
+    pub is_conclusive: bool,
+    /// Whether the type contains a `Cbor`.
+    pub has_cbor: bool,
+}
+
+/// Checks whether a state type survives a round trip.
+pub fn check_state<T: Serialize + DeserializeOwned>() -> CheckedState {
     let Checked { fault, is_whole, check, .. } =
         checked(TracedType::encoded::<T, Postcard>(), Codec::Postcard);
-    (fault, is_whole || check == Check::EachValue)
+    let has_cbor = check == Check::EachValue;
+    CheckedState { fault, is_conclusive: is_whole || has_cbor, has_cbor }
 }
 
 /// Checks whether a node could restore its own snapshot `state`, given that its `restore` hook expects the
@@ -193,18 +202,13 @@ pub fn state_misread(written: &str, expected: &str) -> Option<String> {
     written.misread_as(&expected).map(|misread| misread.what)
 }
 
-/// The advice that error messages give when a state type has changed. Wrapping the type in `Cbor` at that
-/// point does not help, because `Cbor` cannot read a state that was written without it.
-pub const KEEP_TYPE_ADVICE: &str = "keep the earlier type in `#[snapshot]` and `#[restore]`, and convert it \
-    there: a state type can change only if every version wraps it in `devts::codecs::Cbor`";
-
 /// Describes a field or variant that has different names in the schemas `written` and `expected`.
 pub fn state_renamed(written: &str, expected: &str) -> Option<String> {
     let (written, expected) = comparable(written, expected);
     written.renamed(&expected).map(|(name, as_name)| {
         format!(
             "`{name}` in the state is restored as `{as_name}`, which is correct if it was only renamed. \
-             Otherwise restore a backup, and {KEEP_TYPE_ADVICE}"
+             Otherwise restore a backup, and give the state a new version"
         )
     })
 }

@@ -11,6 +11,7 @@ use syn::{Attribute, Path, ReturnType, Type, parse_quote};
 use super::NodeImpl;
 use super::fields::PartField;
 use super::method::{Handler, Role, State, cfgs};
+use super::state_options::{Conversion, StateOptions};
 
 pub(super) fn expand(parsed: &NodeImpl) -> TokenStream {
     let methods = methods(parsed);
@@ -80,7 +81,8 @@ fn part_call(krate: &Path, table: &Ident, PartField { field, name }: &PartField)
 
 fn state_call(parsed: &NodeImpl, table: &Ident, state: &State) -> TokenStream {
     let krate = &parsed.krate;
-    let State { role, name, cfgs, registration: verb, state: state_type, fallible, output } = state;
+    let State { role, name, cfgs, options, state: state_type, fallible, output } = state;
+    let verb = &options.registration;
     let node = Ident::new("node", Span::mixed_site());
     let value = Ident::new("state", Span::mixed_site());
     let argument = (*role != Role::Snapshot).then_some(&value);
@@ -102,12 +104,23 @@ fn state_call(parsed: &NodeImpl, table: &Ident, state: &State) -> TokenStream {
             let named = located_at(quote!(#table.state_type::<#state_type>();), state_type.span());
             let done = finish(call);
             let rest = (verb != role.name()).then(|| quote!(<::core::option::Option<#state_type>>));
+            let versions = version_calls(table, state);
             quote! {
                 #(#cfgs)* #named
+                #versions
                 #(#cfgs)* #table.#verb(|#node: &mut Self, #value: #state_type| -> #krate::Result #rest { #done });
             }
         }
     }
+}
+
+/// Registers the state's version and its conversions, unless it is the first version.
+fn version_calls(table: &Ident, State { options, state, cfgs, .. }: &State) -> Option<TokenStream> {
+    let StateOptions { version, from, into, .. } = options;
+    let call = |method: TokenStream, Conversion { version, ty, function }: &Conversion| quote!(#table.#method::<#ty, #state>(#version, #function););
+    let from = from.iter().map(|conversion| call(quote!(state_from), conversion));
+    let into = into.iter().map(|conversion| call(quote!(state_into), conversion));
+    (*version > 1).then(|| quote!(#(#cfgs)* { #table.state_version(#version); #(#from)* #(#into)* }))
 }
 
 /// Makes rustc check that `snapshot` returns the type that `restore` and `merge` take.

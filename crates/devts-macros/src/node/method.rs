@@ -7,6 +7,7 @@ use syn::{
     Attribute, FnArg, ImplItemFn, PatType, Path, Receiver, ReceiverKind, ReturnType, Safety, Signature, Type,
 };
 
+use super::state_options::StateOptions;
 use super::{HOOKS, readable};
 use crate::errors::Errors;
 
@@ -106,8 +107,7 @@ pub(super) struct State {
     pub(super) role: Role,
     pub(super) name: Ident,
     pub(super) cfgs: Vec<Attribute>,
-    /// The method of `Events` that registers this one.
-    pub(super) registration: Ident,
+    pub(super) options: StateOptions,
     /// The type of the state.
     pub(super) state: Type,
     /// Whether the method returns a `Result`.
@@ -150,24 +150,11 @@ impl State {
             role,
             name: signature.ident.clone(),
             cfgs: cfgs(&method.attrs),
-            registration: registration(role, mark)?,
+            options: StateOptions::read(role, mark)?,
             state,
             fallible: returned.is_some_and(is_result),
             output: returned.map_or_else(|| signature.ident.span(), Spanned::span),
         })
-    }
-}
-
-/// Returns the method of `Events` that an attribute such as `#[merge]` or `#[merge(in_steps)]` stands for.
-fn registration(role: Role, mark: &Attribute) -> syn::Result<Ident> {
-    let name = role.name();
-    if matches!(mark.meta, syn::Meta::Path(_)) {
-        return Ok(Ident::new(name, Span::call_site()));
-    }
-    let option = if role == Role::Snapshot { "in_background" } else { "in_steps" };
-    match mark.parse_args::<Ident>() {
-        Ok(argument) if argument == option => Ok(Ident::new(&format!("{name}_{option}"), Span::call_site())),
-        _ => Err(syn::Error::new_spanned(mark, format!("expected `#[{name}]` or `#[{name}({option})]`"))),
     }
 }
 

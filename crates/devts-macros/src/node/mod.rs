@@ -4,6 +4,7 @@
 mod expand;
 mod fields;
 mod method;
+mod state_options;
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{ToTokens, quote};

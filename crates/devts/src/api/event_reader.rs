@@ -4,7 +4,7 @@
 use crate::message::bytes::with_shared_source;
 use crate::message::event::{self, Event};
 use bytes::Bytes;
-use devts_codec::encode::DecodeError;
+use devts_codec::encode::{Cbor, DecodeError, decode_noting_loss, has_field_names};
 use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::config::MAX_RUN;
 
@@ -20,6 +20,8 @@ pub(crate) struct EventReader {
     ty: Option<u16>,
     /// The number of events read from `bytes`, including by earlier readers of the same buffer.
     passed: u32,
+    /// Whether an event had a field that its type lacks.
+    has_dropped_fields: bool,
 }
 
 /// The maximum number of events between two clock checks. Reading the clock costs about as much as handling a
@@ -30,12 +32,12 @@ impl EventReader {
     /// Creates a reader that starts at offset `at` and stops at the first event whose type is not `ty`.
     /// `passed` is the number of events that precede `at`.
     pub(crate) fn run(bytes: Bytes, at: usize, ty: u16, passed: u32) -> EventReader {
-        EventReader { bytes, start: at, at, ty: Some(ty), passed }
+        EventReader { bytes, start: at, at, ty: Some(ty), passed, has_dropped_fields: false }
     }
 
     /// Creates a reader for a single body that has no event header.
     pub(crate) fn single(body: Bytes) -> EventReader {
-        EventReader { bytes: body, start: 0, at: 0, ty: None, passed: 0 }
+        EventReader { bytes: body, start: 0, at: 0, ty: None, passed: 0, has_dropped_fields: false }
     }
 
     /// Returns `true` for broadcast events, and `false` for an event that was sent only to this node.
@@ -72,9 +74,24 @@ impl EventReader {
             // Only a single large event, or a message from this node to itself, can exceed `MAX_RUN`. Let
             // `Bytes` fields share the buffer instead of copying it.
             let source = self.bytes.clone();
-            return self.body().map(|body| with_shared_source(&source, || event::decode::<E, E>(body)));
+            return with_shared_source(&source, || self.decode_next());
         }
-        self.body().map(|body| event::decode::<E, E>(body))
+        self.decode_next()
+    }
+
+    #[inline(always)] // a call would add to the cost of every event
+    fn decode_next<E: Event>(&mut self) -> Option<Result<E, DecodeError>> {
+        if const { has_field_names(E::CODEC) } {
+            let (event, has_lost) = decode_noting_loss::<E, Cbor>(self.body()?);
+            self.has_dropped_fields |= has_lost;
+            Some(event)
+        } else {
+            self.body().map(|body| event::decode::<E, E>(body))
+        }
+    }
+
+    pub(crate) fn has_dropped_fields(&self) -> bool {
+        self.has_dropped_fields
     }
 
     /// Returns the next body without copying it.
@@ -102,6 +119,12 @@ impl EventReader {
             let body = if replay.at < end { replay.shared() } else { None }?;
             Some(if body.len() < replay.bytes.len() / 2 { Bytes::copy_from_slice(&body) } else { body })
         })
+    }
+
+    /// Like [`Self::handled`] for a run, with the position of each event in its batch, starting at 1.
+    pub(crate) fn positioned(&self) -> impl Iterator<Item = (u32, Bytes)> + use<> {
+        let bodies: Vec<Bytes> = self.handled().collect();
+        (self.passed + 1 - bodies.len() as u32..).zip(bodies)
     }
 
     /// Returns the offset of the next event, and the number of events before it.

@@ -132,13 +132,20 @@ pub use devts_macros::Event;
 /// | attribute | signature | use |
 /// |---|---|---|
 /// | `#[on]` | `fn` or `async fn (&mut self, E [, cx: &mut Context<Self>])` | Handles events of type `E`. Returns `()`, the event's reply, `Deferred`, or a `Result` of one of these. |
-/// | `#[snapshot]` | `fn (&self) -> S`, or `Result<S>` | Returns the node's state, for transfer to another node of the same kind. Wrap it in `devts::codecs::Cbor` if different versions of your application must read it. |
+/// | `#[snapshot]` | `fn (&self) -> S`, or `Result<S>` | Returns the node's state, for transfer to another node of the same kind. |
 /// | `#[restore]` | `fn (&mut self, S)`, or `-> Result` | Replaces the node's state with a snapshot. |
 /// | `#[merge]` | `fn (&mut self, S)`, or `-> Result` | Merges a snapshot into the state after a partition. |
 ///
 /// Methods without an attribute stay in the trait impl, so a misspelt hook is a compile error. The impl can
 /// be generic. If the `devts` crate is not available as `::devts`, specify its path with
 /// `#[devts::node("kind", crate = "path")]`.
+///
+/// # Versions of the state
+///
+/// When the type of the state changes, write `#[restore(version = 2, from(1 = Old), into(1 = Old))]`. With
+/// `from`, the node accepts the stored and transferred states of the earlier release. With `into`, that
+/// release can read this one's, as a rollback requires. Both use [`From`], unless you name a function:
+/// `1 = Old => convert`.
 ///
 /// # Large states
 ///

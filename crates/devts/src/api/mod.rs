@@ -22,6 +22,8 @@ pub(crate) mod run;
 pub(crate) mod send;
 pub(crate) mod shutdown;
 pub(crate) mod state_hooks;
+pub(crate) mod state_type;
+pub(crate) mod state_versions;
 mod stats;
 mod status;
 pub(crate) mod task;

@@ -1,10 +1,12 @@
 //! The type-erased forms of the `snapshot`, `restore` and `merge` hooks. Each has a variant for large states,
 //! which does most of its work outside of the node's turns.
 
+use crate::api::state_versions::StateVersions;
 use crate::error::Result;
 use devts_codec::encode::{self, with_state_depth};
 use serde::de::DeserializeOwned;
 use std::any::Any;
+use std::sync::Arc;
 
 /// An encoded state and its schema.
 pub(crate) type Encoded = (Vec<u8>, String);
@@ -81,6 +83,5 @@ pub(crate) struct StateHooks {
     /// Whether `restore` or `merge` works in steps. Such a state is valid between any two steps, so it stays
     /// readable during a state transfer.
     pub(crate) applies_in_steps: bool,
-    /// The schema of the state that `restore` and `merge` accept.
-    pub(crate) schema: Option<String>,
+    pub(crate) versions: Arc<StateVersions>,
 }

@@ -8,7 +8,7 @@ use crate::node_core::outcomes::EventId;
 use crate::queues::command::Command;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::PeerCall;
-use devts_codec::encode::Codec;
+use devts_codec::encode::{Codec, CodecError, DecodeError};
 use devts_codec::schema::{Check, RoundTripFn};
 use devts_proto::engine::Outcome;
 use devts_proto::{Instant, Life, RequestId};
@@ -41,11 +41,19 @@ pub(crate) struct Turn {
     /// The request whose reply the handler has deferred.
     pub(crate) deferred: Option<(Life, RequestId)>,
     pub(crate) opened: Option<Arc<Endpoint>>,
-    /// The error of the first event in this turn that could not be decoded.
-    pub(crate) undecodable: Option<String>,
+    pub(crate) undecodable: Option<Box<Undecodable>>,
     /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
     /// warning.
     pub(crate) is_expected_rejection: bool,
+}
+
+/// The events of a turn that could not be decoded.
+pub(crate) struct Undecodable {
+    /// The error of the first one.
+    pub(crate) why: String,
+    /// The positions of those that another release may understand, because they have failed in CBOR. In
+    /// postcard, the sender is known to have the same schema.
+    pub(crate) in_cbor: Vec<u32>,
 }
 
 impl Turn {
@@ -119,6 +127,14 @@ impl Turn {
     /// Records that the current event was not applied, so that it is never confirmed to its emitter.
     pub(crate) fn note_failure(&self, core: &Core) {
         self.event(core).into_iter().for_each(|event| core.outcomes.failed(event));
+    }
+
+    pub(crate) fn note_undecodable(&mut self, error: &DecodeError) {
+        let first = || Box::new(Undecodable { why: error.to_string(), in_cbor: Vec::new() });
+        let undecodable = self.undecodable.get_or_insert_with(first);
+        if matches!(error, DecodeError::Serde(CodecError::Cbor(_))) {
+            undecodable.in_cbor.push(self.reader.place().1);
+        }
     }
 
     /// Finishes the current call.

@@ -6,6 +6,7 @@
 
 use super::Dispatch;
 use crate::api::state_hooks::DecodeFn;
+use crate::api::state_versions::Readable;
 use crate::data::log::TurnKind;
 use crate::error::{Error, Result};
 use crate::node_core::turn::{TurnMarker, guard, text, timed};
@@ -13,15 +14,26 @@ use crate::queues::mailbox::Item;
 use crate::sync::on_disk;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 
 /// The result of a hook, or the message of its panic.
-type Outcome<T = ()> = std::result::Result<Result<T>, String>;
+pub(super) type Outcome<T = ()> = std::result::Result<Result<T>, String>;
 
 const NAME: &str = "restore or merge";
 
 impl Dispatch {
+    /// Converts a state to the version that the hooks accept.
+    pub(super) async fn convert_state(&mut self, state: Bytes) -> Result<Readable> {
+        let versions = self.hooks.versions.clone();
+        let is_slow = versions.may_decode();
+        let read = move || {
+            let read = catch_unwind(AssertUnwindSafe(|| versions.read(state)));
+            read.unwrap_or_else(|panic| Err(Error::msg(format!("it panicked: {}", text(&*panic)))))
+        };
+        if is_slow { on_disk(self.core.runtime.clone(), read).await } else { read() }
+    }
+
     pub(super) async fn apply_state(&mut self, merging: bool, state: Bytes) -> Outcome {
         if let Some(decode) = self.node.decoder(merging) {
             // Boxed, so that this rare path does not enlarge the future of every item.

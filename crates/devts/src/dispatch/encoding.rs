@@ -17,11 +17,32 @@ const LARGE_BUFFER: usize = 16 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Dispatch {
-    /// Runs the `snapshot` hook, and passes its result to `finish` in the same turn. The error is the reason
-    /// for a log line.
+    /// Takes a snapshot as it is stored and sent, and passes it to `finish` in the same turn. The error is the
+    /// reason for a log line.
     pub(super) fn take_snapshot<T>(
         &mut self,
         finish: fn(Snapshot) -> Result<T>,
+    ) -> std::result::Result<T, String> {
+        let versions = self.hooks.versions.clone();
+        let unread = self.unread.clone();
+        let add_trailers = move |encoded| {
+            let (mut state, schema) = versions.write(encoded)?;
+            unread.append_to(&mut state).map(|()| (state, schema))
+        };
+        self.run_snapshot_hook(|snapshot| match snapshot {
+            Snapshot::Encoded(encoded) => finish(Snapshot::Encoded(add_trailers(encoded)?)),
+            Snapshot::Frozen(encode) => finish(Snapshot::Frozen(Box::new(move || add_trailers(encode()?)))),
+        })
+    }
+
+    /// Encodes the state as the `restore` and `merge` hooks take it.
+    pub(super) fn encode_current_version(&mut self) -> std::result::Result<Bytes, String> {
+        self.run_snapshot_hook(Snapshot::encode).map(|(state, _)| state.into())
+    }
+
+    fn run_snapshot_hook<T>(
+        &mut self,
+        finish: impl FnOnce(Snapshot) -> Result<T>,
     ) -> std::result::Result<T, String> {
         let mark = TurnMarker::new(&self.core);
         let hook = || finish(self.node.snapshot()?);

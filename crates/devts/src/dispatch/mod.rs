@@ -19,6 +19,7 @@ mod store;
 mod table;
 mod traces;
 mod transfer;
+mod unread;
 mod unreadable;
 
 use crate::api::events::Entry;
@@ -35,6 +36,7 @@ use crate::queues::command::{Command, Consumed};
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
+use crate::unread::Unread;
 use any_node::AnyNode;
 use backlog::Backlog;
 use confirmations::HeldQueries;
@@ -49,6 +51,7 @@ use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
 use transfer::{StateRequest, StateTransfer};
+use unread::UnreadCheck;
 use unreadable::Unreadable;
 
 /// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
@@ -76,6 +79,9 @@ pub(crate) struct Dispatch {
     /// The events that have been applied to the node's state. Events that this node emitted itself are
     /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
     event_set: EventSet,
+    /// What the state lacks of those events, because another release has written it.
+    unread: Unread,
+    unread_check: UnreadCheck,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
     unrecorded: BTreeSet<Life>,
     backlog: Backlog,
@@ -134,6 +140,8 @@ impl Dispatch {
             life: None,
             joined: false,
             event_set: EventSet::default(),
+            unread: Unread::default(),
+            unread_check: UnreadCheck::default(),
             unrecorded: BTreeSet::new(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
@@ -219,6 +227,8 @@ impl Dispatch {
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
             Item::StateSchema { of, schema } => self.learn_state_schema(of, &schema).await,
             Item::Rank { of, rank } => self.learn_rank(of, rank),
+            Item::UnreadRank { of, rank } => self.learn_unread_rank(of, rank),
+            Item::CheckUnread => self.check_unread(),
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
                 self.peer_events((origin, first, count), events, via).await;
@@ -458,11 +468,13 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Awaited(_)
         | Item::CaughtUp { .. } // must not overtake the events before it
         | Item::Store
+        | Item::CheckUnread
         | Item::Job(_) => true,
         Item::Joined { .. }
         | Item::OwnTypes(_)
         | Item::StateSchema { .. }
         | Item::Rank { .. }
+        | Item::UnreadRank { .. }
         | Item::SnapshotRequested { .. }
         | Item::SnapshotEncoded(_)
         | Item::SnapshotReceived { .. }

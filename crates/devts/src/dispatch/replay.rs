@@ -5,9 +5,10 @@ use super::{Dispatch, YIELD_EVERY};
 use crate::data::Recovered;
 use crate::data::record::{Run, StoredState, TypeTables};
 use crate::error::Error;
+use crate::event_set::{Gap, Gaps};
 use crate::node_core::Cause;
 use crate::node_core::join_error::JoinError;
-use devts_codec::schema::{self, KEEP_TYPE_ADVICE};
+use crate::unread::Unread;
 
 impl Dispatch {
     /// Replays the recovered data, and fails the join on an error. Returns whether dispatch can continue.
@@ -22,7 +23,10 @@ impl Dispatch {
     async fn replay(&mut self, stored: Recovered) -> Result<(), Error> {
         self.learn_stored(stored.types);
         if let Some(state) = stored.state {
-            self.restore_state(state).await?;
+            let range = |run: &Run| Gap { origin: run.origin, first: run.first, last: run.last() };
+            let replayed = stored.turns.iter().map(range).collect();
+            let events = self.without_ignored(stored.event_set.clone()).ranges().without(&replayed);
+            self.restore_state(state, events).await?;
         }
         for (number, run) in stored.turns.into_iter().enumerate() {
             if number % YIELD_EVERY == YIELD_EVERY - 1 {
@@ -31,14 +35,21 @@ impl Dispatch {
             self.replay_run(run).await?;
         }
         self.event_set = stored.event_set;
+        if !self.unread.is_empty() {
+            // The next replay would no longer know which events the process before this one has handled.
+            self.core.log.iter().for_each(|log| log.request_checkpoint());
+        }
         Ok(())
     }
 
     /// Replays one batch of events, yielding periodically.
-    async fn replay_run(&mut self, Run { origin, events, .. }: Run) -> Result<(), Error> {
+    async fn replay_run(&mut self, Run { origin, mut first, events, .. }: Run) -> Result<(), Error> {
         let mut at = 0;
         loop {
-            (at, _) = self.run_turns(Some(origin), events.clone(), at).await;
+            self.core.outcomes.begin_batch(first);
+            let (end, handled) = self.run_turns(Some(origin), events.clone(), at).await;
+            at = end;
+            first += u64::from(handled);
             if let Some(error) = self.unreadable.error(&self.targets.handlers) {
                 return Err(error);
             }
@@ -57,23 +68,27 @@ impl Dispatch {
     }
 
     /// Yields to other tasks, and reports progress so that the join does not time out.
-    async fn yield_during_replay(&mut self) {
+    pub(super) async fn yield_during_replay(&mut self) {
         self.core.awaited.note_replay(self.core.runtime.now());
         self.yield_now().await;
     }
 
-    async fn restore_state(&mut self, stored: StoredState) -> Result<(), Error> {
-        let schema = &stored.schema;
-        let expected = self.hooks.schema.as_deref().unwrap_or_default();
-        if let Some(what) = schema::state_misread(schema, expected) {
-            return Err(Error::msg(format!(
-                "the stored state is `{schema}`, but this binary restores `{expected}` ({what}): run the \
-                 previous version, or {KEEP_TYPE_ADVICE}"
-            )));
+    async fn restore_state(&mut self, mut stored: StoredState, events: Gaps) -> Result<(), Error> {
+        if let Some(why) = self.hooks.versions.mismatch(&stored.schema) {
+            return Err(Error::msg(format!("the stored state {why}")));
         }
-        self.note_renamed(schema);
-        let result = self.apply_state(false, stored.bytes).await;
-        result.unwrap_or_else(|text| Err(Error::msg(format!("it panicked: {text}"))))
+        self.note_renamed(&stored.schema);
+        let unread = Unread::take_from(&mut stored.bytes)?;
+        let incoming = self.read_incoming(stored.bytes, events, unread).await?;
+        let result = self.apply_incoming(false, incoming).await;
+        result.unwrap_or_else(|text| Err(Error::msg(format!("it panicked: {text}"))))?;
+        self.read_kept().await;
+        match &self.ended {
+            Some(Cause::Panicked(text)) => {
+                Err(Error::msg(format!("it panicked on data that the previous release left unread: {text}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Registers the types of the stored events.

@@ -4,7 +4,7 @@
 use super::{Dispatch, YIELD_AFTER};
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
-use crate::api::turn::Turn;
+use crate::api::turn::{Turn, Undecodable};
 use crate::config::OnPanic;
 use crate::data::record::skip;
 use crate::event_set::EventSet;
@@ -220,16 +220,9 @@ impl Dispatch {
         let future = self.turn_scope(origin, &name, is_background).instrument(self.node.handle(index));
         let result = Guarded::new(&self.core, &mut self.now, (&name, mark), future).await;
         self.core.turn_counter.set(None);
-        if let Some(why) = self.node.turn().undecodable.take()
-            && let Some(target) = self.targets.get(origin, ty)
-        {
-            self.core.could_not_decode(&target.ty.name, target.ty.version);
-            // An event that this node sent by name is just bytes that were never checked against a schema, so
-            // failing to decode it must not fail the replay.
-            let is_own = self.node.turn().from.node == self.core.node && target.ty.shape == 0;
-            if self.core.is_replay() && !is_own {
-                self.unreadable.undecodable(&target.ty, why);
-            }
+        let turn = self.node.turn();
+        if turn.undecodable.is_some() || turn.reader.has_dropped_fields() {
+            self.note_misread(origin, ty, &name);
         }
         if let Err(text) = result {
             self.turn_panicked(name.into_owned(), text).await;
@@ -237,6 +230,28 @@ impl Dispatch {
         self.node.turn().end_call(&self.core);
         if unfollowed != self.core.subscribers.types() {
             self.forward_to_subscribers(origin, ty);
+        }
+    }
+
+    /// Records the events of the current turn that could not be decoded, or only in part.
+    #[cold]
+    fn note_misread(&mut self, origin: Option<Life>, ty: u16, name: &str) {
+        if let Some(origin) = origin.filter(|_| self.node.turn().reader.has_dropped_fields()) {
+            self.note_dropped_fields(origin, ty, name);
+        }
+        let Some(undecodable) = self.node.turn().undecodable.take() else { return };
+        let Undecodable { why, in_cbor } = *undecodable;
+        let Some(target) = self.targets.get(origin, ty) else { return };
+        self.core.could_not_decode(&target.ty.name, target.ty.version);
+        // An event that was sent by name is just bytes that were never checked against a schema. If this node
+        // has sent it, failing to decode it must not fail the replay.
+        let is_by_name = target.ty.shape == 0;
+        let is_kept = !is_by_name && !in_cbor.is_empty();
+        if self.core.is_replay() && !(is_by_name && self.node.turn().from.node == self.core.node) {
+            self.unreadable.undecodable(&target.ty, why, is_kept);
+        }
+        if let Some(origin) = origin.filter(|_| is_kept) {
+            self.keep_events(origin, ty, |position| in_cbor.binary_search(&position).is_ok());
         }
     }
 
@@ -303,6 +318,9 @@ impl Dispatch {
         while self.node.turn().reader.body().is_some() {
             count += 1;
         }
+        if let Some(origin) = origin {
+            self.keep_unhandled(origin, ty);
+        }
         let delivery = if is_event { self.forward_to_subscribers(origin, ty) } else { Delivery::default() };
         if delivery.is_readable {
             return;
@@ -317,9 +335,6 @@ impl Dispatch {
             let text = format!("node {} sent an event with an unknown type index", from.node);
             return self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         };
-        if self.core.is_replay() && self.unreadable.no_handler(target) {
-            return;
-        }
         // If a subscriber expects a different schema than the peer sent, the conflict has already been
         // reported as `PeerEvent::Incompatible`, just as it is for handlers.
         let is_incompatible = delivery.has_other_schema && origin.is_some() && target.ty.shape != 0;

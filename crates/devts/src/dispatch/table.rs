@@ -48,6 +48,8 @@ struct TypeTable {
     /// Indexed by type. `None` for an auxiliary entry, such as one that carries a fingerprint.
     targets: Vec<Option<Target>>,
     reader: TableReader,
+    /// The origin has handlers for the types before this index.
+    handled: usize,
 }
 
 impl Targets {
@@ -95,6 +97,31 @@ impl Targets {
         self.origins.remove(&origin);
     }
 
+    /// Returns whether `origin` has a handler for its type with index `ty`.
+    pub(super) fn is_handled_by(&self, origin: Life, ty: u16) -> bool {
+        self.origins.get(&origin).is_some_and(|table| usize::from(ty) < table.handled)
+    }
+
+    /// Returns whether this node handles the event, but in no later version than the one that it cannot read.
+    pub(super) fn has_outdated_handler(&self, origin: Life, ty: u16) -> bool {
+        let Some((_, Target { ty, .. })) = self.of_peer(origin, ty) else { return false };
+        let namesakes = self.handlers.iter().filter(|handler| handler.name == ty.name);
+        let newest = namesakes.filter_map(|handler| Some(handler.typed?.version)).max();
+        ty.shape != 0 && newest.is_some_and(|newest| newest <= ty.version)
+    }
+
+    /// Returns whether `origin` also emits the event in a version that is only meant for nodes like this one.
+    pub(super) fn is_emitted_twice(&self, origin: Life, ty: u16) -> bool {
+        let Some((table, Target { ty, .. })) = self.of_peer(origin, ty) else { return false };
+        let mut only_emitted = table.targets[table.handled..].iter().flatten();
+        only_emitted.any(|other| other.ty.name == ty.name && other.handler.is_some())
+    }
+
+    fn of_peer(&self, origin: Life, ty: u16) -> Option<(&TypeTable, &Target)> {
+        let table = self.origins.get(&origin)?;
+        Some((table, table.targets.get(usize::from(ty))?.as_ref()?))
+    }
+
     /// Looks up the type with index `ty` of `origin`, or of this node if `origin` is `None`.
     pub(crate) fn get(&mut self, origin: Option<Life>, ty: u16) -> Option<&mut Target> {
         let targets = match origin {
@@ -110,6 +137,9 @@ impl TypeTable {
     /// schema fingerprint if the two schemas conflict. Returns `None` for an auxiliary entry, which describes
     /// no type.
     fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<Fingerprint>)> {
+        if definitions::handled(std::slice::from_ref(&ty)).is_some() {
+            self.handled = self.targets.len();
+        }
         let theirs = definitions::next_type(&mut self.reader, &ty);
         let (target, conflict) = theirs.map(|theirs| resolve(handlers, ty, theirs)).unzip();
         self.targets.push(target);

@@ -1,7 +1,8 @@
 //! Detects stored events that the previous process could handle but this binary cannot.
 //!
-//! The changes made by such events may exist nowhere else, so the node refuses to start instead of skipping
-//! them. Events that the previous process could not handle either never changed the state, and are skipped.
+//! The changes made by such events may exist nowhere else. After a rollback, the node keeps them for the later
+//! release (see [`super::unread`]). It refuses to start if it cannot keep them, or if it is an upgrade that has
+//! forgotten an earlier schema, because no later release would read them either.
 
 use super::table::{Handler, Target};
 use crate::data::record::TypeTables;
@@ -10,14 +11,17 @@ use crate::message::definitions;
 use devts_codec::schema::Fingerprint;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
+use std::collections::BTreeMap;
 
 /// Tracks unreadable events during replay.
 #[derive(Debug, Default)]
 pub(super) struct Unreadable {
     /// The event types that the previous process could handle.
     handled: Vec<Handled>,
-    /// The name and version of the first unreadable event, and the decoding error if there was one.
-    found: Option<(String, u16, Option<String>)>,
+    /// The name and version of each unreadable type in the current batch, and its decoding error, if any.
+    found: BTreeMap<(String, u16), Option<String>>,
+    /// Whether an event of the current batch could not be kept.
+    pub(super) has_dropped: bool,
     /// The name of the last event whose handler panicked.
     pub(super) panicked: Option<String>,
 }
@@ -60,16 +64,17 @@ impl Unreadable {
         let is_known =
             self.known_as(&target.ty).any(|known| known.fingerprint.can_decode(&target.fingerprint));
         if is_known {
-            self.found.get_or_insert((target.ty.name.clone(), target.ty.version, None));
+            self.found.insert((target.ty.name.clone(), target.ty.version), None);
         }
         is_known
     }
 
     /// Notes a replayed event that cannot be decoded, unless the previous process could not decode such
     /// events either.
-    pub(super) fn undecodable(&mut self, ty: &TypeEntry, why: String) {
+    pub(super) fn undecodable(&mut self, ty: &TypeEntry, why: String, is_kept: bool) {
         if self.known_as(ty).any(|known| known.decodes) {
-            self.found.get_or_insert((ty.name.clone(), ty.version, Some(why)));
+            self.found.insert((ty.name.clone(), ty.version), Some(why));
+            self.has_dropped |= !is_kept;
         }
     }
 
@@ -78,9 +83,23 @@ impl Unreadable {
         self.handled.iter().filter(move |known| (&known.ty.name, known.ty.version) == (&ty.name, ty.version))
     }
 
-    /// Returns the error that fails the start, if an unreadable event was found.
+    /// Returns whether this binary has a later version of the event, or has changed this version's schema.
+    fn is_superseded(&self, name: &str, version: u16, handlers: &[Handler]) -> bool {
+        let stored = self.handled.iter().find(|known| known.ty.name == name && known.ty.version == version);
+        let mut ours =
+            handlers.iter().filter(|handler| handler.name == name).filter_map(|handler| handler.typed);
+        match ours.clone().find(|ours| ours.version == version) {
+            Some(same) => stored.is_none_or(|stored| !same.fingerprint.is_same(&stored.fingerprint)),
+            None => ours.any(|ours| ours.version > version),
+        }
+    }
+
+    /// Ends a batch. Returns the error that fails the start, if there is one.
     pub(super) fn error(&mut self, handlers: &[Handler]) -> Option<Error> {
-        let (name, version, why) = self.found.take()?;
+        let has_dropped = std::mem::take(&mut self.has_dropped);
+        let mut found = std::mem::take(&mut self.found).into_iter();
+        let ((name, version), why) =
+            found.find(|((name, version), _)| has_dropped || self.is_superseded(name, *version, handlers))?;
         let same = handlers.iter().filter(|handler| handler.name == name);
         let versions: Vec<u16> = same.filter_map(|handler| Some(handler.typed?.version)).collect();
         let (how, what) = if let Some(why) = why {

@@ -20,7 +20,7 @@ pub struct Gap {
 impl Gap {
     /// Returns the range `known + 1..=last`, or `None` if it is empty.
     pub(crate) fn between(origin: Life, known: u64, last: u64) -> Option<Gap> {
-        (known < last).then_some(Gap { origin, first: known + 1, last })
+        (known < last).then(|| Gap { origin, first: known + 1, last })
     }
 }
 
@@ -60,6 +60,25 @@ impl Gaps {
         self.extend(Gap::between(origin, found.first - 1, taken.0 - 1));
         self.extend(Gap::between(origin, taken.1, found.last));
         Some(taken)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn overlaps(&self, events: Gap) -> bool {
+        self.starting_up_to(events.origin, events.last)
+            .next_back()
+            .is_some_and(|gap| gap.last >= events.first)
+    }
+
+    /// Returns the events that are not in `other`.
+    pub(crate) fn without(&self, other: &Gaps) -> Gaps {
+        let mut rest = self.clone();
+        for Gap { origin, first, last } in other.iter() {
+            while rest.take(origin, first, last).is_some() {}
+        }
+        rest
     }
 
     /// Returns the ranges of `origin` that start at or before `last`.
@@ -127,6 +146,14 @@ impl Extend<Gap> for Gaps {
             }
             self.0.insert((origin, first), last);
         }
+    }
+}
+
+impl FromIterator<Gap> for Gaps {
+    fn from_iter<T: IntoIterator<Item = Gap>>(ranges: T) -> Gaps {
+        let mut gaps = Gaps::default();
+        gaps.extend(ranges);
+        gaps
     }
 }
 

@@ -77,9 +77,12 @@ impl EventSet {
         self.listed.contains_key(&gap.origin)
     }
 
-    /// Returns whether any of `events` falls into a gap.
-    pub(crate) fn has_gap_in(&self, events: Gap) -> bool {
-        self.gaps.starting_up_to(events.origin, events.last).any(|gap| gap.last >= events.first)
+    /// Returns the ranges of events that the set contains.
+    pub(crate) fn ranges(&self) -> Gaps {
+        let positions =
+            self.listed.iter().map(|(origin, last)| (*origin, *last)).chain(self.forgotten.in_order());
+        let ranges: Gaps = positions.filter_map(|(origin, last)| Gap::between(origin, 0, last)).collect();
+        ranges.without(&self.gaps)
     }
 
     /// If the last recorded events of an origin are a gap that overlaps `events`, moves the origin's position

@@ -6,11 +6,13 @@
 //! The key `info` is not an announcement. The engine sends no `Shape` frame for it.
 
 use crate::members::status::STATUS;
+use crate::unread::UnreadRank;
 use devts_proto::engine::Engine;
 use std::time::Duration;
 
 const STATE_SCHEMA: &str = "state";
 const GAP_RANK: &str = "state gaps";
+const UNREAD_RANK: &str = "state unread";
 const ENCODING_SNAPSHOT: &str = "encoding state";
 const SNAPSHOT_FAILURE: &str = "no state";
 const UNAVAILABLE: &str = "unavailable";
@@ -25,6 +27,7 @@ pub(crate) enum Announcement {
     StateSchema(String),
     /// A number that grows with the events missing from the sender's state.
     GapRank(u64),
+    UnreadRank(UnreadRank),
     /// For how long the sender has been encoding a snapshot, or `None` once it has finished.
     EncodingSnapshot(Option<Duration>),
     /// Why the sender last failed to take a snapshot, or `None` after a success.
@@ -66,6 +69,7 @@ impl Announcement {
         let (key, text) = match self {
             Self::StateSchema(schema) => (STATE_SCHEMA, schema),
             Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
+            Self::UnreadRank(rank) => (UNREAD_RANK, rank.map(|part| part.to_string()).join(" ")),
             Self::EncodingSnapshot(Some(elapsed)) => (ENCODING_SNAPSHOT, elapsed.as_millis().to_string()),
             Self::EncodingSnapshot(None) => (ENCODING_SNAPSHOT, String::new()),
             Self::SnapshotFailure(why) => (SNAPSHOT_FAILURE, why.unwrap_or_default()),
@@ -78,12 +82,16 @@ impl Announcement {
         (key.into(), text)
     }
 
-    /// Returns `None` for a malformed gap rank. Any text counts as progress or as unavailability, so that a
+    /// Returns `None` for a malformed rank. Any text counts as progress or as unavailability, so that a
     /// newer peer can add details to those.
     pub(crate) fn decode(key: String, text: String) -> Option<Announcement> {
         Some(match (key.as_str(), text.as_str()) {
             (STATE_SCHEMA, _) => Self::StateSchema(text),
             (GAP_RANK, rank) => Self::GapRank(rank.parse().ok()?),
+            (UNREAD_RANK, rank) => {
+                let mut parts = rank.split(' ').map_while(|part| part.parse().ok());
+                Self::UnreadRank([parts.next()?, parts.next()?, parts.next()?])
+            }
             (ENCODING_SNAPSHOT, "") => Self::EncodingSnapshot(None),
             (ENCODING_SNAPSHOT, millis) => {
                 Self::EncodingSnapshot(Some(Duration::from_millis(millis.parse().unwrap_or(0))))

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 /// 2. Once all nodes run that version, `#[serde(alias = "old")] new: u32` writes the new name. Keep the alias
 ///    for as long as stored data may contain the old name.
 ///
-/// Use the wrapper from the start: a state that was written without `Cbor` cannot be read with it.
+/// Adding the wrapper to an existing state needs [a new version](macro@crate::node#versions-of-the-state).
 ///
 /// ```
 /// use devts::{Node, codecs::Cbor};

@@ -95,7 +95,7 @@ pub trait Event: Serialize + DeserializeOwned + Send + 'static {
     /// ```
     ///
     /// Nodes that only know version 1 reject version 2: their `rejected` hook is called, and requests fail
-    /// with `NoHandler`. Start emitting a new version only after all nodes accept it.
+    /// with `NoHandler`. A node with a state keeps the emitted events, and handles them after its upgrade.
     ///
     /// All versions must have the same reply type. If the reply changes, write a separate `#[on]` handler for
     /// each version instead.

@@ -11,3 +11,4 @@ pub(crate) mod event;
 pub(crate) mod fixtures;
 pub(crate) mod named;
 pub(crate) mod rejected;
+pub(crate) mod trailer;

@@ -9,6 +9,7 @@ use crate::queues::endpoint::Endpoint;
 use crate::queues::skipped::QueuedSkip;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
+use crate::unread::UnreadRank;
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, Vector};
 use devts_proto::engine::StateRefusal;
@@ -67,6 +68,10 @@ pub(crate) enum Item {
     /// A peer's gap rank, which grows with the number of events missing from its state: see
     /// `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
+    /// How much of its state a peer has left unread.
+    UnreadRank { of: Life, rank: UnreadRank },
+    /// The periodic check of what this node has left unread.
+    CheckUnread,
     /// The next events of an origin. `via` is the peer to return the credit to, or `None` if
     /// [`Mailbox::prepay`] has already returned it.
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },

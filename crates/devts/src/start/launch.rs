@@ -146,8 +146,8 @@ fn announce_schemas(engine: &mut Engine, info_schema: &str, hooks: &StateHooks) 
     if !info_schema.is_empty() {
         engine.set_shape("info", info_schema);
     }
-    if let Some(schema) = hooks.schema.as_ref().filter(|_| hooks.snapshot) {
-        Announcement::StateSchema(schema.clone()).send(engine);
+    if let Some(schema) = hooks.versions.announced_schema().filter(|_| hooks.snapshot) {
+        Announcement::StateSchema(schema).send(engine);
     }
     if hooks.restore {
         engine.take_states();

@@ -6,6 +6,7 @@ mod tests;
 
 use crate::api::events::Events;
 use crate::api::node::Node;
+use crate::api::state_versions::StateVersions;
 use devts_codec::schema::{self, Fingerprint, Schema};
 use lock_file::Lines;
 use std::fmt::Write;
@@ -24,9 +25,9 @@ const STATE: &str = "(state)";
 ///
 /// For CBOR events, only fields without a default are recorded. Other fields can be added or removed freely.
 ///
-/// The state is recorded under the node's kind, for example `(state:register)`. It is not versioned, so after
-/// a change, snapshots and data directories with the old type become unreadable. A state wrapped in
-/// `devts::codecs::Cbor` is allowed to change.
+/// Each version of the state is recorded under the node's kind, for example `(state:register)`. The assertion
+/// also fails if the node no longer accepts a recorded version. A state wrapped in `devts::codecs::Cbor` is
+/// allowed to change.
 ///
 /// # Examples
 ///
@@ -100,9 +101,7 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
             *known = ours;
         }
     }
-    if let Some(state) = events.state.get() {
-        changed += &compare_state(N::kind(), &state.locked, &mut locked, updates);
-    }
+    changed += &compare_state(N::kind(), &events.state_versions(), &mut locked, updates);
     if !changed.is_empty() {
         return Err(changed);
     }
@@ -122,33 +121,43 @@ fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Finger
     (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
-/// Compares the state schema of this node kind with its entry in the lock file, or adds the entry. Returns an
-/// error message, which is empty on success.
+/// Compares each version of this node kind's state with its entry in the lock file, or adds the entry. Returns
+/// an error message, which is empty on success.
 ///
 /// Files from builds before 0.1.0 may omit the kind or the whole entry, which is not an error.
-fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
+fn compare_state(kind: &str, versions: &StateVersions, locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
-    let named = (format!("(state:{word})"), 1);
-    let unnamed = (STATE.to_owned(), 1);
-    let key = if locked.contains_key(&named) { &named } else { &unnamed };
-    match locked.get(key).and_then(|known| difference(ours, known)) {
-        Some(how) if *key == named => format!(
-            "the state type of `#[restore]` has changed{how}. Snapshots and data directories \
-             (`Builder::data`) with the old type would be unreadable: revert the type or, if none exist, \
-             delete the state's line and wrap the state in `devts::codecs::Cbor`, which allows changes. "
-        ),
-        Some(_) => "the line `(state)` does not match the state type of `#[restore]`. If it belongs to \
-                    another kind of node, run that node's test first. Otherwise snapshots and data \
-                    directories (`Builder::data`) with the old type would be unreadable: revert the type or, \
-                    if none exist, delete the line and wrap the state in `devts::codecs::Cbor`, which \
-                    allows changes. "
-            .into(),
-        None => {
-            if updates {
-                locked.remove(key);
-                locked.insert(named, ours.clone());
-            }
-            String::new()
+    let name = format!("(state:{word})");
+    for (version, ty) in versions.types() {
+        let named = (name.clone(), version);
+        let unnamed = (STATE.to_owned(), version);
+        let key = if locked.contains_key(&named) { &named } else { &unnamed };
+        if let Some(how) = locked.get(key).and_then(|known| difference(&ty.locked, known)) {
+            let problem = match *key == named {
+                true => format!("the state type of `#[restore]` has changed{how}. Snapshots"),
+                false => {
+                    "the line `(state)` does not match the state type of `#[restore]`. If it belongs to \
+                          another kind of node, run that node's test first. Otherwise snapshots"
+                        .into()
+                }
+            };
+            return format!(
+                "{problem} and data directories (`Builder::data`) with the old type would be unreadable: {}. \
+                 If none exist, delete the state's line. ",
+                versions.advice_for_changed(version)
+            );
         }
+        if updates || (version > 1 && !locked.contains_key(key)) {
+            locked.remove(key);
+            locked.insert(named, ty.locked.clone());
+        }
+    }
+    let is_dropped = |version: &u16| *version < versions.version && !versions.from.contains_key(version);
+    match locked.keys().find(|(other, version)| *other == name && is_dropped(version)) {
+        Some((_, version)) => format!(
+            "version {version} of the state is no longer accepted: add `from({version} = Old)` to `#[restore]`. \
+             If no disk or backup has that version, delete its line. "
+        ),
+        None => String::new(),
     }
 }

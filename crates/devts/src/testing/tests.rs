@@ -115,7 +115,7 @@ fn changed_state_type_fails() {
         .expect("an entry is added");
     assert_eq!(compare::<Counter<u32>>(&locked, false), Ok(None));
     let changed = compare::<Counter<(u32, u8)>>(&locked, false).expect_err("the state has a new field");
-    assert!(changed.contains("`devts::codecs::Cbor`"), "{changed}");
+    assert!(changed.contains("version = 2"), "{changed}");
     assert_eq!(
         compare::<Counter<u32>>("", false),
         Ok(None),
@@ -295,4 +295,33 @@ mod named {
         assert_eq!(compare::<OrderByText>(&locked, false), Ok(None));
         assert!(compare::<OrderByCount>(&locked, false).is_err());
     }
+}
+
+/// A counter whose state has version 2, and is a `u64`. It accepts `Old` as version 1 if `FROM` is set.
+struct Widened<Old, const FROM: bool>(Old);
+
+impl<Old: serde::de::DeserializeOwned + Into<u64> + Send + 'static, const FROM: bool> Node
+    for Widened<Old, FROM>
+{
+    fn kind() -> &'static str {
+        "counter"
+    }
+    fn events(on: &mut Events<Self>) {
+        on.restore(|_, _: u64| Ok(()));
+        on.state_version(2);
+        if FROM {
+            on.state_from::<Old, u64>(1, Into::into);
+        }
+    }
+}
+
+#[test]
+fn every_version_of_a_state_is_locked() {
+    let first = compare::<Counter<u8>>("", true).unwrap().unwrap();
+    assert!(compare::<Counter<u64>>(&first, true).unwrap_err().contains("version = 2, from(1 = Old)"));
+    assert!(compare::<Widened<u8, false>>(&first, true).unwrap_err().contains("no longer accepted"));
+    assert!(compare::<Widened<u16, true>>(&first, true).unwrap_err().contains("unchanged type of version 1"));
+    let second = compare::<Widened<u8, true>>(&first, false).unwrap().unwrap();
+    assert!(second.contains("(state:counter) 1 ") && second.contains("(state:counter) 2 "), "{second}");
+    assert_eq!(compare::<Widened<u8, true>>(&second, true), Ok(None));
 }

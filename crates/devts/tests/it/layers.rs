@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 24] = [
+const LAYERS: [&str; 25] = [
     "text",
     "sync",
     "event_set",
@@ -16,6 +16,7 @@ const LAYERS: [&str; 24] = [
     "config",
     "traces",
     "message",
+    "unread",
     "members",
     "diagnostics",
     "queues",

@@ -61,6 +61,7 @@ mod restarts;
 mod runtime_shutdown;
 mod scenarios;
 mod schemas;
+mod second_release;
 mod secure;
 mod seeds;
 mod shared_state;

@@ -270,7 +270,8 @@ fn the_manual_lists_exactly_the_published_metrics() {
         let row = format!("| `{name}` | {text} |");
         assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");
     }
-    assert_eq!(listed.len(), texts.len(), "docs/reference/metrics.md lists metrics that are not published");
+    let always = listed.iter().filter(|line| !line.contains("`devts_events_unread`"));
+    assert_eq!(always.count(), texts.len(), "docs/reference/metrics.md lists metrics that are not published");
     let monitoring = include_str!("../../../../docs/monitoring.md");
     let (_, alerts) = monitoring.split_once("\n## Alerts\n").unwrap();
     let named = alerts.split('`').filter(|text| text.starts_with("devts_"));

@@ -39,6 +39,7 @@ mod reactions;
 mod restarts;
 mod scenarios;
 mod schemas;
+mod second_release;
 mod secure;
 mod seeds;
 mod shutdown;

@@ -94,10 +94,7 @@ async fn refusal<A: Node, B: Node>(runtime: &ArcRuntime, donor: A, joiner: B) ->
 
 async fn a_state_of_another_type_is_refused(runtime: ArcRuntime) {
     let text = refusal(&runtime, Unsigned(stock()), Signed::default()).await;
-    assert!(
-        ["[str=u32]", "[str=i64]", "devts::codecs::Cbor"].iter().all(|word| text.contains(word)),
-        "{text}"
-    );
+    assert!(["[str=u32]", "[str=i64]", "version = 2"].iter().all(|word| text.contains(word)), "{text}");
     let text = refusal(&runtime, Donor(stock()), Unsigned::default()).await;
     assert!(["[(str,i64)]", "[str=u32]"].iter().all(|word| text.contains(word)), "{text}");
     let text = refusal(&runtime, Bank(Account { balance: 5, limit: 100 }), SwappedBank::default()).await;

@@ -14,11 +14,11 @@ use std::time::Duration;
 in_virtual_time!(
     replay_fails_if_the_event_schema_changed_without_a_version_bump,
     replay_fails_if_the_new_binary_does_not_accept_the_logged_version,
-    replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event,
+    logged_event_without_a_handler_is_kept_for_the_binary_that_has_one,
     replay_skips_events_that_the_node_could_never_read,
     replay_fails_if_the_new_binary_cannot_decode_a_logged_event,
     replay_skips_events_that_the_same_binary_already_failed_to_decode,
-    replay_after_a_rollback_fails_on_an_unknown_enum_variant,
+    rollback_keeps_a_logged_event_with_an_unknown_enum_variant,
     replay_skips_events_that_the_node_emitted_but_does_not_handle,
     replay_error_names_the_handler_that_panicked,
 );
@@ -148,7 +148,7 @@ async fn replay_fails_if_the_new_binary_does_not_accept_the_logged_version(runti
 }
 
 /// This happens after a rollback, or after an upgrade that renames an event.
-async fn replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event(runtime: ArcRuntime) {
+async fn logged_event_without_a_handler_is_kept_for_the_binary_that_has_one(runtime: ArcRuntime) {
     let path = path();
     let node = ledger(&runtime, &[], &path).await.unwrap();
     book(&node, 0..5).await;
@@ -156,15 +156,7 @@ async fn replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event(runtim
     node.stop().await.unwrap();
     for _ in 0..2 {
         let other = devts::join((), later::TakesNoted::default()).runtime(runtime.clone()).data(&killed);
-        let Err(error) = other.await else { panic!("the node started without the logged lines") };
-        let text = error_chain(error);
-        let words = [
-            "`ledger.booked` of version 1",
-            "no handler",
-            "Start and stop the previous binary",
-            "add a handler",
-        ];
-        assert!(words.iter().all(|word| text.contains(word)), "{text}");
+        other.await.unwrap().stop().await.unwrap();
     }
     let node = ledger(&runtime, &[], &killed).await.unwrap();
     assert_eq!(lines(&node).await, (0..5).collect());
@@ -244,7 +236,7 @@ async fn replay_skips_events_that_the_same_binary_already_failed_to_decode(runti
 
 /// A rollback after a crash. Both binaries have the same required fields, but the new one has an extra enum
 /// variant.
-async fn replay_after_a_rollback_fails_on_an_unknown_enum_variant(runtime: ArcRuntime) {
+async fn rollback_keeps_a_logged_event_with_an_unknown_enum_variant(runtime: ArcRuntime) {
     let event = |line| {
         let mark = if line == 1 { later::Later::Returned } else { later::Later::Paid };
         later::Marked { line, mark: Some(mark) }
@@ -253,9 +245,11 @@ async fn replay_after_a_rollback_fails_on_an_unknown_enum_variant(runtime: ArcRu
     let earlier = |path: &Path| {
         devts::join((), later::TakesEarlier::default()).runtime(runtime.clone()).data(path).into_future()
     };
-    let Err(error) = earlier(&killed).await else { panic!("the node started without a logged line") };
-    let text = error_chain(error);
-    assert!(text.contains("`ledger.noted` of version 1") && text.contains("Returned"), "{text}");
+    earlier(&killed).await.unwrap().stop().await.unwrap();
+    let later = devts::join((), later::TakesLater::default()).runtime(runtime.clone()).data(&killed);
+    let later = later.await.unwrap();
+    assert_eq!(later.with(|ledger, _| ledger.0.clone()).await.unwrap(), [0, 1, 2].into());
+    later.stop().await.unwrap();
 
     // If the old binary receives such an event live, it rejects the event and continues. Its restarts must
     // skip the event too, however often it crashes.

@@ -11,6 +11,7 @@
 use super::error::Error;
 use super::scalar::Scalar;
 use super::stream::Source;
+use crate::encode::unknown_fields::note_skipped_value;
 use cbor4ii::core::dec::{Decode, Error as ReadError, IgnoredAny, Read, Reference, if_major, is_break};
 use cbor4ii::core::{major, marker, types};
 use serde::de::value::{SeqDeserializer, StrDeserializer};
@@ -262,6 +263,9 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         if !matches!(self.next()?, (marker::NULL | marker::UNDEFINED | EMPTY, _) | (_, major::MAP)) {
             return self.deserialize_any(visitor);
         }
+        if self.next()?.1 == major::MAP {
+            note_skipped_value();
+        }
         self.skip()?;
         visitor.visit_unit()
     }
@@ -319,6 +323,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        note_skipped_value();
         self.skip()?;
         visitor.visit_unit()
     }

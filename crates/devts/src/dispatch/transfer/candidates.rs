@@ -73,8 +73,12 @@ impl Candidates {
     pub(super) fn with_fewer_gaps(&self, view: &View, event_set: &EventSet) -> Vec<Life> {
         let local_rank = event_set.gaps.rank();
         let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < local_rank);
-        let donors = self.ready_donors(view).filter(has_fewer);
-        donors.filter(|life| !self.mismatches.contains_key(life)).collect()
+        self.readable_donors(view).filter(has_fewer).collect()
+    }
+
+    /// Returns the ready donors whose state is not known to be unreadable.
+    pub(super) fn readable_donors(&self, view: &View) -> impl Iterator<Item = Life> {
+        self.ready_donors(view).filter(|life| !self.mismatches.contains_key(life))
     }
 
     /// Removes from `donors` the members whose state has an incompatible schema. If one of those members is

@@ -15,13 +15,14 @@
 
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
+use crate::unread::Unread;
 use devts_proto::Life;
 use devts_proto::claim::Vector;
 
 impl Dispatch {
     /// Returns the events that this node's state contains, plus every event that this process has emitted.
     /// Ignored origins are left out.
-    pub(super) fn local_events(&self) -> EventSet {
+    pub(in crate::dispatch) fn local_events(&self) -> EventSet {
         let mut local = self.without_ignored(self.event_set.clone());
         local.listed.extend(self.life.map(|life| (life, self.core.outbox().count())));
         local
@@ -72,6 +73,9 @@ impl Dispatch {
     /// 2. **Useful**: it contains an event that this node cannot get through normal replication. Being ahead
     ///    is not enough, because the events in flight will arrive anyway and should run their handlers.
     ///
+    /// In both conditions, an event that a state has left `unread` counts for less than a complete one.
+    /// Equally incomplete states can still differ, so the donor's is preferred.
+    ///
     /// For example, this node has events 1 to 5 of origin A and has missed 6 to 8:
     ///
     /// | snapshot | result |
@@ -82,13 +86,18 @@ impl Dispatch {
     ///
     /// If a snapshot has already been restored during the current join or gap repair,
     /// [`Self::improves_on_restored`] decides instead.
-    pub(super) fn is_better(&self, snapshot: &EventSet) -> bool {
+    pub(super) fn is_better(&self, snapshot: &EventSet, unread: &Unread) -> bool {
+        let local = self.local_events();
+        let can_merge = self.hooks.merge;
+        if !unread.is_empty() && self.unread.would_lose(&local.ranges(), unread, can_merge) {
+            return false;
+        }
         if let Some(original) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
             return self.improves_on_restored(snapshot, original);
         }
-        let local = self.local_events();
         let is_safe = !snapshot.is_missing_any_of(&local);
-        let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local));
+        let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local))
+            || (!self.unread.is_empty() && unread.rank(can_merge) <= self.unread.rank(can_merge));
         is_safe && is_useful
     }
 

@@ -8,10 +8,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`receiver`] | requests snapshots, and restores or merges them |
+//! | [`receiver`], [`received`] | request snapshots, and restore or merge them |
 //! | [`catch_up`] | replaces the snapshot of a restart with the events that the node has missed |
 //! | [`donor`] | answers the requests of other members |
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
+//! | [`repair`] | starts a search for what this or an earlier binary could not read |
 //! | [`search`], [`progress`] | the pending requests of one search, and their timeouts |
 //! | [`candidates`], [`state_types`] | which members can be donors |
 //! | [`joiners`] | which of several joiners without a state waits for which |
@@ -25,15 +26,19 @@ mod gaps;
 mod joiners;
 mod progress;
 mod queued;
+mod received;
 mod receiver;
+mod repair;
 mod search;
 mod state_types;
 
 use crate::node_core::Core;
 use crate::queues::mailbox::JoinPoint;
+use crate::unread::UnreadRank;
 use candidates::Candidates;
 use catch_up::CatchUp;
 use devts_proto::Life;
+use repair::Repairs;
 use search::Search;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +50,7 @@ pub(super) struct StateTransfer {
     /// The current search for a snapshot, while the state is missing or incomplete.
     search: Option<Search>,
     candidates: Candidates,
+    repairs: Repairs,
     join: JoinPoint,
     /// Whether the node has joined without a donor and is exchanging stored events with the other members.
     ///
@@ -73,6 +79,7 @@ impl StateTransfer {
         StateTransfer {
             search: None,
             candidates: Candidates::new(core),
+            repairs: Repairs::new(),
             join: JoinPoint::default(),
             is_exchanging: false,
             catch_up: None,
@@ -93,6 +100,10 @@ impl StateTransfer {
     /// Returns whether the node is collecting states to merge into its own.
     pub(super) fn is_merging(&self) -> bool {
         self.search.as_ref().is_some_and(|search| search.merging)
+    }
+
+    pub(super) fn set_own_unread_rank(&mut self, rank: UnreadRank) {
+        self.repairs.own_rank = rank;
     }
 
     /// Discards what is known about a departed process as a donor.

@@ -39,7 +39,7 @@ impl Dispatch {
         snapshot.gaps.iter().next()?;
         let queued = self.queued_events();
         queued.iter().for_each(|events| snapshot.trim_trailing_gap(events));
-        queued.iter().find(|events| snapshot.has_gap_in(*events))
+        queued.iter().find(|events| snapshot.gaps.overlaps(*events))
     }
 
     /// Declines the snapshot of `donor` for now. It is requested again and merged once the `queued` events

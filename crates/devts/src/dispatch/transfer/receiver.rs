@@ -9,11 +9,9 @@
 //! and pauses nothing: see [`super::gaps`].
 
 use super::search::Search;
-use crate::diagnostics::names::Names;
-use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
 use crate::error::Error;
-use crate::event_set::{EventSet, Gap};
+use crate::event_set::Gap;
 use crate::members::member::Member;
 use crate::members::views::View;
 use crate::node_core::join_error::JoinError;
@@ -21,8 +19,6 @@ use crate::queues::command::Command;
 use crate::queues::mailbox::{Item, JoinPoint};
 use crate::queues::outbox::Gate;
 use crate::sync::lock;
-use bytes::Bytes;
-use devts_proto::claim::Vector;
 use devts_proto::engine::StateRefusal;
 use devts_proto::{Life, NodeId};
 use log::Level;
@@ -132,10 +128,12 @@ impl Dispatch {
     /// Searches for a snapshot that contains the events emitted before the join, unless the state recovered
     /// from disk is known to be complete. A recovered state can be incomplete because the previous process
     /// may have stopped before it received all events.
-    async fn complete(&mut self, donors: Vec<Life>) {
-        if donors.is_empty() || !self.hooks.restore || (self.is_complete() && !self.transfer.join.was_away) {
+    async fn complete(&mut self, mut donors: Vec<Life>) {
+        let is_complete = self.is_complete() && self.unread.is_empty() && !self.transfer.join.was_away;
+        if donors.is_empty() || !self.hooks.restore || is_complete {
             return self.finish(None, false).await;
         }
+        donors.sort_by_key(|donor| self.transfer.repairs.rank(donor));
         self.transfer.search = Some(Search { donors, ..Search::default() });
         self.advance().await;
     }
@@ -216,7 +214,11 @@ impl Dispatch {
         // The donor responds only once its state covers this version vector, which consists of the events
         // that we have applied and the events that we have missed.
         let mut vector = self.local_events().listed;
-        vector.extend(self.missed_events().chain(search.gap).map(|gap| (gap.origin, gap.last)));
+        vector.extend(
+            self.missed_events()
+                .chain(search.gap.filter(|_| !search.is_repair))
+                .map(|gap| (gap.origin, gap.last)),
+        );
         let merge = search.merging;
         self.core.command(Command::RequestSnapshot {
             donor,
@@ -289,113 +291,7 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// Handles a donor's snapshot: restores it, merges it, or moves on to the next donor.
-    pub(in crate::dispatch) async fn on_snapshot_received(
-        &mut self,
-        from: NodeId,
-        request_id: u64,
-        vector: Vector,
-        forgotten: &[Life],
-        encoded: Bytes,
-    ) {
-        let Some(search) = self.transfer.search.as_mut().filter(|search| search.is_pending(request_id, from))
-        else {
-            return;
-        };
-        search.end(request_id);
-        let in_background = search.is_in_background();
-        let gap = search.gap;
-        let merging = search.merging;
-        let had_state = self.has_state();
-        let Some((mut snapshot, state)) = EventSet::split(vector, encoded) else {
-            let text = format!("node {from} sent an invalid snapshot");
-            self.core.log_problem(Level::Warn, "devts::node", &text, &text);
-            self.transfer.candidates.clear_rank(from);
-            return self.advance().await;
-        };
-        self.core.origins.ignored().into_iter().for_each(|origin| snapshot.gaps.forget(origin));
-        self.note_answer(from, &snapshot);
-        // This may lower the snapshot's version vector, so it has to precede the comparison.
-        let endangered = self.spare_queued_events(&mut snapshot);
-        if !merging && had_state && !self.is_better(&snapshot) {
-            return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
-                true => self.finish(gap, false).await, // our state is already as good as the donor's
-                false => self.advance().await,
-            };
-        }
-        if in_background && !self.event_set.is_filled_by(&snapshot) {
-            return self.advance().await;
-        }
-        // Defer only if we can merge. Once the queued events are handled, this snapshot would be missing them
-        // and could never be restored.
-        if let Some(queued) = endangered.filter(|_| self.joined && self.hooks.merge) {
-            return self.defer_state(from, queued).await;
-        }
-        let len = state.len();
-        let result = self.apply_state(merging, state).await;
-        if let (Ok(Ok(())), Some(log)) = (&result, &self.core.log) {
-            log.applied_snapshot(len);
-        }
-        match self.finish_turn(result) {
-            _ if self.ended.is_some() && had_state => return,
-            Some(Ok(())) if merging => {
-                self.merged(snapshot, forgotten).await;
-                match in_background {
-                    // Handlers keep running, and their journal records cannot be replayed correctly without
-                    // the merged state, so persist it now.
-                    true => self.checkpoint(),
-                    false => self.transfer.has_unstored_merge = true,
-                }
-            }
-            Some(Ok(())) => self.restored(from, snapshot, forgotten, len),
-            result if had_state => self.refuse(from, result),
-            result => return self.fail_join(failure(result)),
-        }
-        self.advance().await;
-    }
-
-    /// Updates the event set after the `restore` hook has succeeded.
-    fn restored(&mut self, from: NodeId, snapshot: EventSet, forgotten: &[Life], len: usize) {
-        let before = self.local_events();
-        self.skip_contained(&snapshot);
-        self.event_set.replace(snapshot);
-        self.note_restored(forgotten);
-        let Some(search) = &mut self.transfer.search else { return };
-        // Keep the value from the first restore: `is_better` checks later snapshots against it.
-        search.replaced.get_or_insert(before);
-        if search.gap.is_none() {
-            let from = Names::among([]).of(from);
-            let size = bytes(len as u64);
-            let text = format!("got the state from {from} ({size})");
-            self.core.log_line(Level::Info, "devts::node", text);
-        }
-    }
-
-    /// Updates the event set after the `merge` hook has succeeded.
-    async fn merged(&mut self, mut snapshot: EventSet, forgotten: &[Life]) {
-        self.life.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
-        self.skip_contained(&snapshot);
-        let gaps = self.event_set.merge(snapshot);
-        self.note_restored(forgotten);
-        self.report_state_gaps(gaps).await;
-    }
-
-    /// Passes the new version vector to the engine, so that the engine drops late events that the snapshot
-    /// already contained. The origins in `forgotten` are removed from the vector only afterwards, so that the
-    /// engine learns their sequence numbers too.
-    fn note_restored(&mut self, forgotten: &[Life]) {
-        self.core.monitor.restored(&self.event_set.listed);
-        self.core.command(Command::Restored(self.event_set.listed.clone()));
-        forgotten.iter().for_each(|origin| self.event_set.forget(*origin, 0));
-    }
-
-    /// Logs that the `restore` or `merge` hook has rejected a snapshot.
-    pub(in crate::dispatch) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
-        let text = format!("cannot apply the state of node {from}: {}", failure(result).line());
-        self.core.log_problem(Level::Warn, "devts::node", "state", text);
-    }
-
-    fn fail_join(&mut self, error: Error) {
+    pub(super) fn fail_join(&mut self, error: Error) {
         self.core.joined(Err(JoinError::Restore(error)));
         self.ended.get_or_insert(crate::node_core::Cause::Requested);
     }
@@ -424,11 +320,14 @@ impl Dispatch {
 
     /// Completes the search and resumes the paused handlers. `gap` is `None` if the search was started by a
     /// join.
-    async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
-        self.transfer.search = None;
+    pub(super) async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
+        let is_repair = self.transfer.search.take().is_some_and(|search| search.is_repair);
         self.core.awaited.end();
         let skipped = gap.is_none() && self.skip_events_before_join(restored);
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
+        if restored {
+            self.read_kept().await; // only now, because another restore would undo its changes
+        }
         // The journal does not contain the snapshot's events, so take a checkpoint before any further events
         // are recorded on top of them.
         if restored || merged {
@@ -446,7 +345,7 @@ impl Dispatch {
             }
             Some(gap) => {
                 self.core.set_gate(Gate::Restoring, false);
-                if restored {
+                if restored && !is_repair {
                     self.log_restored(gap);
                     self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
@@ -477,9 +376,4 @@ impl Dispatch {
         }
         !gaps.is_empty()
     }
-}
-
-/// Returns the error of a failed or panicked `restore` or `merge` hook.
-fn failure(result: Option<Result<(), Error>>) -> Error {
-    result.and_then(Result::err).unwrap_or_else(|| Error::msg("it panicked"))
 }

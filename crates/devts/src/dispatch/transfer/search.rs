@@ -26,6 +26,8 @@ pub(super) struct Search {
     pub(super) merging: bool,
     /// Whether the gap has already been reported: see [`super::gaps`].
     pub(super) is_reported: bool,
+    /// Whether this is a [repair](super::repair), which asks its donor once.
+    pub(super) is_repair: bool,
     /// How many received snapshots ended before one of our gaps, because their donors were still catching up.
     /// Each one doubles the retry delay.
     pub(super) early_answers: u32,
@@ -78,6 +80,9 @@ impl Dispatch {
     pub(super) fn update_donors(&self, view: &View, search: &mut Search) {
         let candidates = &self.transfer.candidates;
         match search.gap {
+            _ if search.is_repair => search
+                .donors
+                .retain(|life| candidates.may_be_donor(view, *life) && !search.tried.contains(&life.node)),
             _ if search.is_in_background() => {
                 search.donors = candidates.with_fewer_gaps(view, &self.event_set)
             }

@@ -1,0 +1,99 @@
+//! Repairs a state that has [unread](crate::unread) parts, with the state of a more complete replica.
+//!
+//! While two releases run, each new event can make the state incomplete again. Unlike the search for a gap,
+//! a repair therefore asks a single donor, and the next one waits for a growing delay.
+
+use super::search::Search;
+use crate::dispatch::Dispatch;
+use crate::event_set::Gap;
+use crate::members::info::evict_for;
+use crate::queues::outbox::Gate;
+use crate::sync::backoff::Backoff;
+use crate::unread::UnreadRank;
+use devts_proto::Life;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+pub(super) struct Repairs {
+    pub(super) own_rank: UnreadRank,
+    /// The ranks that members have announced. A member that has always been complete announces none.
+    ranks: BTreeMap<Life, UnreadRank>,
+    /// The members whose state this binary can neither read in full nor merge.
+    pub(super) too_new: BTreeSet<Life>,
+    /// When each replica was last asked.
+    asked: BTreeMap<Life, Duration>,
+    /// The replicas at the last check. A change is a step of a deployment, and restarts the delays.
+    replicas: Vec<Life>,
+    delays: Backoff,
+    next: Duration,
+}
+
+impl Repairs {
+    pub(super) fn new() -> Repairs {
+        Repairs {
+            own_rank: UnreadRank::default(),
+            ranks: BTreeMap::new(),
+            too_new: BTreeSet::new(),
+            asked: BTreeMap::new(),
+            replicas: Vec::new(),
+            delays: DELAYS,
+            next: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn rank(&self, member: &Life) -> UnreadRank {
+        self.ranks.get(member).copied().unwrap_or_default()
+    }
+
+    /// Returns the donor to ask, if a repair is due. The more complete replicas take turns.
+    fn next_donor(&mut self, replicas: Vec<Life>, now: Duration) -> Option<Life> {
+        if replicas != self.replicas {
+            self.asked.retain(|member, _| replicas.contains(member));
+            self.too_new.retain(|member| replicas.contains(member));
+            (self.replicas, self.delays, self.next) = (replicas, DELAYS, now);
+        }
+        if now < self.next {
+            return None;
+        }
+        let may_help = |member: &&Life| self.rank(member) < self.own_rank && !self.too_new.contains(member);
+        let donors = self.replicas.iter().filter(may_help);
+        let donor = *donors.min_by_key(|member| (self.asked.get(member), self.rank(member)))?;
+        self.asked.insert(donor, now);
+        self.next = now + self.delays.next_delay();
+        Some(donor)
+    }
+}
+
+impl Dispatch {
+    pub(in crate::dispatch) fn learn_unread_rank(&mut self, of: Life, rank: UnreadRank) {
+        let ranks = &mut self.transfer.repairs.ranks;
+        let view = self.core.views.view();
+        evict_for(ranks, &of, |life| view.member(life.node).is_some_and(|member| member.life() == *life));
+        ranks.insert(of, rank);
+        if rank == UnreadRank::default() && !self.event_set.gaps.is_empty() {
+            // This node may have refused the member's state only because it was incomplete.
+            self.transfer.candidates.request_again(of.node);
+            self.try_fill_gaps();
+        }
+    }
+
+    pub(in crate::dispatch) fn try_repair(&mut self) {
+        let Some(me) = self.life.filter(|_| !self.stopping && self.transfer.search.is_none()) else { return };
+        let replicas = self.transfer.candidates.readable_donors(&self.core.views.view()).collect();
+        let Some(donor) = self.transfer.repairs.next_donor(replicas, self.now) else { return };
+        let merging = self.hooks.merge;
+        self.core.set_gate(Gate::Restoring, !merging);
+        let mut search = Search {
+            gap: Some(Gap { origin: me, first: 1, last: 0 }), // no event is missing from the event set
+            donors: vec![donor],
+            merging,
+            is_reported: true,
+            is_repair: true,
+            ..Search::default()
+        };
+        self.request_state(donor.node, &mut search);
+        self.transfer.search = Some(search);
+    }
+}

@@ -1,0 +1,130 @@
+//! Keeps the events that this binary cannot read, and handles those that another binary has kept.
+
+use crate::api::event_reader::EventReader;
+use crate::dispatch::Dispatch;
+use crate::dispatch::table::Handler;
+use crate::event_set::Gap;
+use crate::unread::{KeptEvent, MAX_KEPT_BYTES};
+use bytes::Bytes;
+use devts_codec::encode::{Codec, codec_id, has_field_names};
+use devts_proto::Life;
+use log::Level;
+
+impl Dispatch {
+    /// Returns whether the current turn has events that a replicated state could depend on.
+    fn is_replicating(&mut self) -> bool {
+        self.hooks.snapshot && self.hooks.restore && self.node.turn().reader.is_run()
+    }
+
+    /// Returns whether the origin is a replica of this node's state, and has a handler for the type.
+    fn is_handled_by_replica(&self, origin: Life, ty: u16) -> bool {
+        let own = self.core.origins.own();
+        self.core.origins.kind(origin).is_some_and(|kind| kind.is_same_kind(own))
+            && self.targets.is_handled_by(origin, ty)
+    }
+
+    /// Keeps the events of the current turn, which have no handler, if another release has one. Most nodes
+    /// handle only some of a cluster's events on purpose.
+    pub(in crate::dispatch) fn keep_unhandled(&mut self, origin: Life, ty: u16) {
+        let Some(target) = self.targets.get(Some(origin), ty) else { return };
+        let was_handled = self.core.is_replay() && self.unreadable.no_handler(target);
+        if was_handled
+            || (self.is_replicating()
+                && (self.is_handled_by_replica(origin, ty) || self.targets.has_outdated_handler(origin, ty))
+                && !self.targets.is_emitted_twice(origin, ty))
+        {
+            self.keep_events(origin, ty, |_| true);
+        }
+    }
+
+    /// Keeps events of the current turn. `is_wanted` gets their positions in the batch, starting at 1.
+    pub(in crate::dispatch) fn keep_events(
+        &mut self,
+        origin: Life,
+        ty: u16,
+        is_wanted: impl Fn(u32) -> bool,
+    ) {
+        let is_replicating = self.is_replicating();
+        let Some(target) = self.targets.get(Some(origin), ty).filter(|_| is_replicating) else { return };
+        let mut has_room = true;
+        for (position, body) in
+            self.node.turn().reader.positioned().filter(|(position, _)| is_wanted(*position))
+        {
+            has_room &= self.unread.keep(KeptEvent {
+                origin,
+                number: self.core.outcomes.number_after(position),
+                name: target.ty.name.clone(),
+                version: target.ty.version,
+                codec: target.ty.codec,
+                fingerprint: target.fingerprint.hash,
+                body: Bytes::copy_from_slice(&body), // a slice would keep the whole batch alive
+                is_tried: true,
+            });
+        }
+        let what = format!("event `{}` version {}", target.ty.name.escape_debug(), target.ty.version);
+        if !has_room {
+            self.unreadable.has_dropped = true;
+            let text = format!(
+                "the unread events exceed {} MiB, so only a complete replica can supply further ones: finish \
+                 the upgrade",
+                MAX_KEPT_BYTES >> 20
+            );
+            self.core.log_problem(Level::Error, "devts::node", "too many unread", text);
+        }
+        self.note_unread(&what);
+        self.unread_changed();
+    }
+
+    /// Records that the events of the current turn were handled without some of their fields. Nodes of other
+    /// kinds often read only the fields that they need.
+    #[cold]
+    pub(in crate::dispatch) fn note_dropped_fields(&mut self, origin: Life, ty: u16, name: &str) {
+        if self.is_replicating() && self.is_handled_by_replica(origin, ty) {
+            for (position, _) in self.node.turn().reader.positioned() {
+                let number = self.core.outcomes.number_after(position);
+                self.unread.add_partial(Gap { origin, first: number, last: number });
+            }
+            self.note_unread(&format!("a field of event `{name}`"));
+            self.unread_changed();
+        }
+    }
+
+    pub(super) async fn handle_kept_events(&mut self) {
+        for event in self.unread.take_events() {
+            if event.is_tried || self.ended.is_some() || !self.handle_kept(&event).await {
+                self.unread.keep(KeptEvent { is_tried: true, ..event });
+            }
+        }
+    }
+
+    /// Returns whether a handler has run.
+    async fn handle_kept(&mut self, event: &KeptEvent) -> bool {
+        let Some((handler, codec)) = find_handler(&self.targets.handlers, event) else { return false };
+        self.turn(Some(event.origin), "an unread event", |node| {
+            node.turn().codec = codec;
+            node.turn().reader = EventReader::single(event.body.clone());
+            node.handle(handler)
+        })
+        .await;
+        let turn = self.node.turn();
+        let has_run = turn.undecodable.take().is_none();
+        // The event comes late. If order matters, a replica that has handled it in time has the better state.
+        let order_matters = !self.hooks.merge && !self.hooks.events_commute;
+        if has_run && (turn.reader.has_dropped_fields() || order_matters) {
+            self.unread.add_partial(event.range());
+        }
+        if self.now >= self.last_yield + crate::dispatch::YIELD_AFTER {
+            self.yield_during_replay().await;
+        }
+        has_run
+    }
+}
+
+fn find_handler(handlers: &[Handler], event: &KeptEvent) -> Option<(usize, Codec)> {
+    handlers.iter().enumerate().find_map(|(index, handler)| {
+        let ours =
+            handler.typed.filter(|ours| handler.name == event.name && ours.version == event.version)?;
+        let fits = has_field_names(ours.codec) || ours.fingerprint.hash == event.fingerprint;
+        (fits && codec_id(ours.codec) == event.codec).then_some((index, ours.codec))
+    })
+}

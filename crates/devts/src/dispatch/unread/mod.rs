@@ -1,0 +1,104 @@
+//! Records what this binary cannot read, and reads what other releases have left [unread](crate::unread).
+//!
+//! [`events`] and [`states`] do both for their kind of data. What they cannot complete is fetched from other
+//! replicas by `transfer::repair`, which the periodic check in this file starts.
+
+mod events;
+mod states;
+
+use super::Dispatch;
+use crate::diagnostics::stats::Gauge;
+use crate::members::announcement::Announcement;
+use crate::queues::command::Command;
+use crate::queues::mailbox::Item;
+use crate::sync::lock;
+use crate::unread::Unread;
+use log::Level;
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+/// After this time, a rollback or the removal of a field counts as permanent.
+const KEEP_DAYS: u32 = 30;
+
+/// The periodic check, which runs while anything is unread.
+#[derive(Debug, Default)]
+pub(super) struct UnreadCheck {
+    /// The start of the hour that is being counted, or `None` if no check is scheduled.
+    hour_began: Option<Duration>,
+    /// Whether the announced rank and the gauge are out of date.
+    is_stale: bool,
+}
+
+impl Dispatch {
+    /// Logs that the state lacks something that another release has written.
+    fn note_unread(&mut self, what: &str) {
+        let text = format!("this replica is incomplete until it is repaired, because it cannot read {what}");
+        self.core.log_problem(Level::Warn, "devts::node", &format!("unread {what}"), text);
+        self.unread.idle_hours = 0;
+    }
+
+    /// Starts the periodic check if it is needed.
+    fn unread_changed(&mut self) {
+        self.unread_check.is_stale = true;
+        if self.unread_check.hour_began.is_none() && !self.unread.is_empty() {
+            self.unread_check.hour_began = Some(self.now);
+            self.publish_unread();
+            self.push_after(CHECK_INTERVAL, Item::CheckUnread);
+        }
+    }
+
+    pub(super) fn check_unread(&mut self) {
+        if self.unread_check.hour_began.is_some_and(|began| self.now >= began + HOUR) {
+            self.unread_check.hour_began = Some(self.now);
+            self.count_idle_hour();
+        }
+        if self.unread_check.is_stale {
+            self.publish_unread();
+        }
+        if self.unread.is_empty() {
+            self.unread_check = UnreadCheck::default();
+            self.core.log_problem(Level::Info, "devts::node", "read", "this replica has nothing unread left");
+        } else {
+            self.try_repair();
+            self.push_after(CHECK_INTERVAL, Item::CheckUnread);
+        }
+    }
+
+    fn count_idle_hour(&mut self) {
+        self.unread.idle_hours = self.unread.idle_hours.saturating_add(1);
+        if self.unread.idle_hours >= KEEP_DAYS * 24 {
+            let count = self.unread.count();
+            let text = format!(
+                "dropping the unread data of {count} events: no release has read it in {KEEP_DAYS} days"
+            );
+            self.core.log_line(Level::Warn, "devts::node", text);
+            self.unread = Unread::default();
+            self.unread_changed();
+            self.checkpoint();
+        }
+    }
+
+    fn publish_unread(&mut self) {
+        self.unread_check.is_stale = false;
+        let rank = self.unread.rank(self.hooks.merge);
+        self.transfer.set_own_unread_rank(rank);
+        self.core.command(Command::Announce(Announcement::UnreadRank(rank)));
+        let name = "devts_events_unread";
+        let text = "events of another release whose effect this replica may lack";
+        lock(&self.core.metrics.gauges).insert(name, Gauge { name, text, value: self.unread.count() });
+    }
+
+    /// Applies the kept states and events that this binary can read.
+    pub(super) async fn read_kept(&mut self) {
+        if !self.unread.is_empty() {
+            // Boxed, so that this rare path does not enlarge the future of every item.
+            Box::pin(async {
+                self.merge_kept_states().await;
+                self.handle_kept_events().await;
+            })
+            .await;
+            self.unread_changed();
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! What a replica has received from another release of its program, but could not read.
+//!
+//! This data is a part of the state: it is stored in checkpoints and sent in snapshots, so it survives until
+//! some release can read it. Each event of a state's event set is in one of three conditions:
+//!
+//! - *kept*: no handler has run, and the event is here in its encoded form;
+//! - *partial*: the state may lack some of its effect, and only another state can supply that;
+//! - *complete*: all others.
+//!
+//! A kept event is handled later, so it must be dropped as soon as the state may contain any of its effect.
+//! These events are not gaps of the event set, because a state with a gap has nothing of them to lose.
+
+mod encoding;
+#[cfg(test)]
+mod tests;
+
+use crate::event_set::{Gap, Gaps};
+use bytes::Bytes;
+use devts_proto::Life;
+use serde::{Deserialize, Serialize};
+
+/// The bound on the kept events, in bytes. Further events are recorded as partial.
+pub(crate) const MAX_KEPT_BYTES: usize = 32 << 20;
+/// The bound on the kept states. The oldest is dropped.
+const MAX_KEPT_STATES: usize = 4;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Unread {
+    /// In the order of their arrival.
+    events: Vec<KeptEvent>,
+    /// The sum of [`KeptEvent::size`].
+    bytes: usize,
+    #[serde(with = "encoding::ranges")]
+    partial: Gaps,
+    states: Vec<KeptState>,
+    /// For how many hours replicas have run since anything was added. A wrong wall clock cannot affect it.
+    pub(crate) idle_hours: u32,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct KeptEvent {
+    #[serde(with = "encoding::life")]
+    pub(crate) origin: Life,
+    pub(crate) number: u64,
+    pub(crate) name: String,
+    pub(crate) version: u16,
+    pub(crate) codec: u8,
+    pub(crate) fingerprint: u64,
+    pub(crate) body: Bytes,
+    /// Whether this process has found that it cannot read the event.
+    #[serde(skip)]
+    pub(crate) is_tried: bool,
+}
+
+impl KeptEvent {
+    pub(crate) fn range(&self) -> Gap {
+        Gap { origin: self.origin, first: self.number, last: self.number }
+    }
+
+    /// Estimates the memory that the event needs.
+    fn size(&self) -> usize {
+        128 + self.name.len() + self.body.len()
+    }
+}
+
+/// The original of a state that was read only in part. It is merged by the first release that can read it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct KeptState {
+    /// The events that are complete in it.
+    #[serde(with = "encoding::ranges")]
+    pub(crate) complete: Gaps,
+    pub(crate) bytes: Bytes,
+    /// Whether this process has found that it cannot read all of the state.
+    #[serde(skip)]
+    pub(crate) is_tried: bool,
+}
+
+/// Orders replicas by how much they have left unread. A complete replica has the default, which is the lowest.
+pub(crate) type UnreadRank = [u64; 3];
+
+impl Unread {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.events.is_empty() && self.partial.is_empty() && self.states.is_empty()
+    }
+
+    pub(crate) fn partial(&self) -> &Gaps {
+        &self.partial
+    }
+
+    pub(crate) fn kept(&self) -> Gaps {
+        self.events.iter().map(KeptEvent::range).collect()
+    }
+
+    /// Returns the number of events that are not complete, and at least 1 if anything is unread.
+    pub(crate) fn count(&self) -> u64 {
+        self.partial.count().saturating_add(self.events.len() as u64).max(self.states.len() as u64)
+    }
+
+    /// Keeps an event. Returns `false` if there is no room for it.
+    pub(crate) fn keep(&mut self, event: KeptEvent) -> bool {
+        let has_room = self.bytes.saturating_add(event.size()) <= MAX_KEPT_BYTES;
+        if has_room {
+            self.bytes += event.size();
+            self.events.push(event);
+        } else {
+            self.partial.add(event.range());
+        }
+        has_room
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<KeptEvent> {
+        self.bytes = 0;
+        std::mem::take(&mut self.events)
+    }
+
+    pub(crate) fn add_partial(&mut self, events: Gap) {
+        self.partial.add(events);
+    }
+
+    /// Records that the state to which this belongs, and which contains `events`, was read only in part.
+    pub(crate) fn read_in_part(&mut self, events: &Gaps, original: Option<Bytes>) {
+        let handled = events.without(&self.kept());
+        let complete = handled.without(&self.partial);
+        self.states.extend(original.map(|bytes| KeptState { complete, bytes, is_tried: true }));
+        self.partial = handled;
+        self.idle_hours = 0;
+    }
+
+    /// Returns the index and the bytes of a kept state that this process has not tried to read yet.
+    pub(crate) fn next_untried_state(&mut self) -> Option<(usize, Bytes)> {
+        let (index, state) = self.states.iter_mut().enumerate().find(|(_, state)| !state.is_tried)?;
+        state.is_tried = true;
+        Some((index, state.bytes.clone()))
+    }
+
+    /// Records that the kept state with this index has been merged in full.
+    pub(crate) fn state_merged(&mut self, index: usize) {
+        let KeptState { complete, .. } = self.states.remove(index);
+        self.partial = self.partial.without(&complete);
+        self.drop_events_in(&complete);
+    }
+
+    /// Adopts the record of a restored state. Our kept states stay, because they can be the only copies.
+    pub(crate) fn restored(&mut self, theirs: Unread) {
+        let ours = std::mem::replace(self, theirs);
+        self.states.splice(0..0, ours.states);
+    }
+
+    /// Adds the record of a merged state. The two sets are the events that each state contained before.
+    pub(crate) fn merged(&mut self, our_events: &Gaps, mut theirs: Unread, their_events: &Gaps) {
+        let ages = [&*self, &theirs].into_iter().filter(|side| !side.is_empty()).map(|side| side.idle_hours);
+        self.idle_hours = ages.min().unwrap_or(0);
+        let we_handled = our_events.without(&self.kept());
+        let they_handled = their_events.without(&theirs.kept());
+        let mut partial = self.partial.without(&they_handled.without(&theirs.partial));
+        partial.extend(theirs.partial.without(&we_handled.without(&self.partial)).iter());
+        self.partial = partial;
+        self.drop_events_in(&they_handled);
+        theirs.drop_events_in(our_events);
+        theirs.events.into_iter().for_each(|event| _ = self.keep(event));
+        self.states.append(&mut theirs.states);
+    }
+
+    fn drop_events_in(&mut self, handled: &Gaps) {
+        self.events.retain(|event| !handled.overlaps(event.range()));
+        self.bytes = self.events.iter().map(KeptEvent::size).sum();
+    }
+
+    /// Drops the kept states that newer ones make redundant. Returns `false` if the bound has cost another.
+    pub(crate) fn prune_states(&mut self) -> bool {
+        let mut uncovered = self.partial.clone();
+        let mut needed: Vec<KeptState> = Vec::new();
+        while let Some(state) = self.states.pop() {
+            let rest = uncovered.without(&state.complete);
+            // A state without any event has changed in other ways, which cannot be compared.
+            if rest != uncovered || (state.complete.is_empty() && needed.is_empty()) {
+                needed.push(state);
+            }
+            uncovered = rest;
+        }
+        let fits = needed.len() <= MAX_KEPT_STATES;
+        self.states = needed.into_iter().take(MAX_KEPT_STATES).rev().collect();
+        fits
+    }
+
+    /// Returns whether restoring a state with the record `theirs` would lose a part of `our_events`.
+    pub(crate) fn would_lose(&self, our_events: &Gaps, theirs: &Unread, can_merge: bool) -> bool {
+        let mut worse = theirs.partial.without(&self.partial);
+        if can_merge {
+            worse.extend(theirs.kept().without(&self.kept()).iter());
+        } else if !self.partial.is_empty() {
+            return false; // two partial states that refused each other would never become equal
+        }
+        worse.iter().any(|events| our_events.overlaps(events))
+    }
+
+    /// Merging a state never raises the rank above that state's, so repairs end with equal records. Without
+    /// a merge, kept events are the lesser evil, because they still have all their data.
+    pub(crate) fn rank(&self, can_merge: bool) -> UnreadRank {
+        let rank = |events: &Gaps| if events.is_empty() { 0 } else { events.rank() };
+        let uncovered =
+            self.states.iter().fold(self.partial.clone(), |rest, kept| rest.without(&kept.complete));
+        let kept = rank(&self.kept());
+        let partial = rank(&self.partial);
+        if can_merge { [kept, rank(&uncovered), partial] } else { [partial, kept, 0] }
+    }
+}
