@@ -56,9 +56,10 @@ pub enum StoreError {
     /// example with [`devts::Context::then`].
     InTurn,
     /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be
-    /// paused or overloaded. The command was not applied and can be retried.
+    /// down, paused or overloaded. The command was not applied and can be retried.
     Unresponsive {
-        /// The node that did not respond.
+        /// The node that did not respond. For a node that has been down since this one started, it is the id
+        /// of its disk, as in the log.
         node: NodeId,
     },
     /// The closure of a read panicked. The store is unaffected.
@@ -124,7 +125,7 @@ impl fmt::Display for StoreError {
                 return write!(
                     f,
                     "node {node} did not respond, so {NOT_APPLIED_PHRASE}: retry, and check whether it is \
-                     paused or overloaded"
+                     down, paused or overloaded"
                 );
             }
             StoreError::Panicked { message } => return write!(f, "the read closure panicked: {message}"),

@@ -318,7 +318,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn machine_info(&mut self, request: MachineInfoRequest, cx: &mut Context<Self>) -> MachineInfo {
-        request.respond(self.server(), cx.wall())
+        request.respond(self.server(), cx)
     }
 
     #[on]

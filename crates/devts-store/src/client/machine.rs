@@ -12,8 +12,9 @@ use crate::support::limits::VALUE_MAX;
 use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
 use bytes::Bytes;
-use devts::Feed;
+use devts::membership::Life;
 use devts::toolkit::FeedSender;
+use devts::{Feed, NodeId};
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ impl Client {
         let deadline = self.node().now() + self.call_timeout;
         let command = self.check_command(name, encoded);
         Box::pin(async move {
-            self.submit(Call { command: command?, makes_room, is_known: false, deadline }).await
+            self.submit(Call { command: command?, makes_room, confirmed: Vec::new(), deadline }).await
         })
     }
 
@@ -87,57 +88,45 @@ impl Client {
                 Admission::Accepted { id, receiver, check } => {
                     let reply = receiver.await.unwrap_or(Err(StoreError::Stopped));
                     check.iter().for_each(|check| check.call_ended(id, reply.as_ref().err()));
-                    return reply;
+                    let is_revoked = matches!(reply, Err(StoreError::Unresponsive { .. }));
+                    if !is_revoked {
+                        return reply;
+                    }
                 }
                 Admission::Retry(error) if self.node().now() >= last => return Err(error),
                 Admission::Retry(_) => self.node().sleep(RETRY).await,
-                Admission::Unconfirmed => {
-                    self.wait_until_peers_know(&call.command, last).await?;
-                    call.is_known = true;
+                Admission::Unconfirmed { peers, permit: _permit } => {
+                    let unresponsive = self.confirm(&mut call, peers).await?;
+                    if unresponsive.is_empty() {
+                        continue;
+                    }
+                    if self.node().now() >= last {
+                        let error =
+                            self.node().with(move |server, _| server.unresponsive_error(&unresponsive));
+                        return Err(error.await?);
+                    }
+                    self.node().sleep(RETRY).await;
                 }
             }
         }
     }
 
-    /// Waits until a quorum is present and every peer has confirmed that it can decode the command. A node
-    /// that finds an unknown command in the Raft log has to stop.
-    async fn wait_until_peers_know(&self, command: &Bytes, deadline: Duration) -> Result<(), StoreError> {
-        loop {
-            let inspect = |server: &mut Server, _: &mut _| {
-                (server.permit(), server.sees_quorum(), server.members().unverified())
-            };
-            let (permit, has_quorum, unverified) = self.node().with(inspect).await?;
-            let Some(_permit) = permit else {
-                if self.node().now() >= deadline {
-                    return Err(StoreError::Busy);
-                }
-                self.node().sleep(RETRY).await;
-                continue;
-            };
-            let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
-            let query = |node| {
-                self.node().request(node, CanDecodeQuery { command: command.clone() }).timeout(timeout)
-            };
-            let responses = join_all(unverified.iter().copied().map(query)).await;
-            let mut unresponsive = Vec::new();
-            for (node, knows) in unverified.into_iter().zip(responses) {
-                match knows {
-                    Ok(true) => {}
-                    Ok(false) => return Err(StoreError::NotYet { node }),
-                    Err(_) => unresponsive.push(node),
-                }
+    /// Asks peers whether they can decode the command of a call. Returns those that did not respond.
+    async fn confirm(&self, call: &mut Call, peers: Vec<Life>) -> Result<Vec<NodeId>, StoreError> {
+        let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
+        let query = |peer: &Life| {
+            self.node().request(peer.node, CanDecodeQuery { command: call.command.clone() }).timeout(timeout)
+        };
+        let responses = join_all(peers.iter().map(query)).await;
+        let mut unresponsive = Vec::new();
+        for (peer, can_decode) in peers.into_iter().zip(responses) {
+            match can_decode {
+                Ok(true) => call.confirmed.push(peer),
+                Ok(false) => return Err(StoreError::NotYet { node: peer.node }),
+                Err(_) => unresponsive.push(peer.node),
             }
-            if has_quorum && unresponsive.is_empty() {
-                return Ok(());
-            }
-            if self.node().now() >= deadline {
-                return Err(self
-                    .node()
-                    .with(move |server, _| server.unresponsive_error(&unresponsive))
-                    .await?);
-            }
-            self.node().sleep(RETRY).await;
         }
+        Ok(unresponsive)
     }
 
     pub(crate) fn time(&self) -> BoxFuture<'_, Result<Duration, StoreError>> {

@@ -11,6 +11,7 @@
 use crate::error::StoreError;
 use crate::storage::record::Position;
 use bytes::Bytes;
+use devts::NodeId;
 use futures_channel::oneshot::{Receiver, Sender, channel};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -32,6 +33,8 @@ struct Caller<R> {
     last_possible: Option<Position>,
     /// A snapshot was installed after the command was sent, and may contain it.
     may_be_skipped: bool,
+    /// A node that has appeared since the command was admitted, and may not know it.
+    newcomer: Option<NodeId>,
 }
 
 /// Returns a position that sorts after all entries of `term`, and before all entries of later terms.
@@ -88,8 +91,10 @@ impl<R> Callers<R> {
     pub(crate) fn add(&mut self, id: u64, value: Bytes, deadline: Duration) -> ReplyReceiver<R> {
         let (reply, receiver) = channel();
         self.bytes += value.len();
-        self.callers
-            .insert(id, Caller { value, reply, deadline, last_possible: None, may_be_skipped: false });
+        self.callers.insert(
+            id,
+            Caller { value, reply, deadline, last_possible: None, may_be_skipped: false, newcomer: None },
+        );
         self.queue.push_back(id);
         receiver
     }
@@ -100,6 +105,12 @@ impl<R> Callers<R> {
             self.bytes -= caller.value.len();
             _ = caller.reply.send(reply);
         }
+    }
+
+    /// Revokes the admission of all commands. Instead of being sent or resent, they fail with `Unresponsive`,
+    /// and their callers submit them again.
+    pub(crate) fn on_newcomer(&mut self, node: NodeId) {
+        self.callers.values_mut().for_each(|caller| caller.newcomer = Some(node));
     }
 
     /// Returns the next batch for the leader of this term, and its payloads. An empty batch only queries the
@@ -114,7 +125,10 @@ impl<R> Callers<R> {
         while bytes < BATCH
             && let Some(id) = self.queue.pop_front()
         {
-            if let Some(caller) = self.callers.get_mut(&id) {
+            let Some(caller) = self.callers.get_mut(&id) else { continue };
+            if let Some(node) = caller.newcomer {
+                self.end(id, Err(StoreError::Unresponsive { node }));
+            } else {
                 caller.last_possible = Some(end_of(term));
                 bytes += caller.value.len();
                 ids.push(id);

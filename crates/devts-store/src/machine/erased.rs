@@ -1,7 +1,7 @@
 //! Type erasure for the state machine. All other code reaches the user's `Machine` through this file.
 
 use super::filter::Field;
-use super::format::{decode, decode_state, encode, guard};
+use super::format::{decode, decode_state, encode, guard, visit_names};
 use super::{At, Machine};
 use crate::storage::blob::Blob;
 use crate::support::sync::lock;
@@ -68,6 +68,9 @@ pub(crate) fn downcast_state<M: Machine>(state: &dyn AnyMachine) -> &M {
 /// Decodes a state, ignoring the fields for which the closure returns true.
 type DecodeState = fn(&Blob, &dyn Fn(Field<'_>) -> bool) -> Result<Box<dyn AnyMachine>, String>;
 
+/// Shows the fields and variants of a command to the closure.
+type VisitCommand = fn(&[u8], &dyn Fn(Field<'_>));
+
 /// The constants and constructors of a [`Machine`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MachineType {
@@ -82,6 +85,7 @@ pub(crate) struct MachineType {
     pub(crate) decode: DecodeState,
     /// Whether a command only removes data, or `None` if this binary cannot decode it.
     pub(crate) makes_room: fn(&[u8]) -> Option<bool>,
+    pub(super) visit_command: VisitCommand,
     pub(crate) encode_reply: fn(Box<dyn Any>) -> Vec<u8>,
     /// The schemas of the commands and of the state.
     pub(crate) schemas: fn() -> [String; 2],
@@ -97,6 +101,7 @@ impl MachineType {
             default: || Box::new(M::default()),
             decode: |bytes, hides| Ok(Box::new(decode_state::<M>(bytes, hides)?)),
             makes_room: |command| decode(command).ok().map(|command| M::makes_room(&command)),
+            visit_command: visit_names::<M::Command>,
             encode_reply: |reply| {
                 M::encode_reply(*reply.downcast().expect("the node runs a machine of this type"))
             },

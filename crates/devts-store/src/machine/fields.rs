@@ -36,6 +36,16 @@ impl FieldSet {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn filtered(&self, keeps: impl Fn(Field<'_>) -> bool) -> FieldSet {
+        let mut kept = FieldSet::default();
+        self.iter().filter(|field| keeps(*field)).for_each(|field| kept.insert(field));
+        kept
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
         self.0
             .iter()

@@ -32,6 +32,8 @@ pub(crate) struct Filtered<'a, T> {
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     hides: &'a dyn Fn(Field<'_>) -> bool,
+    /// Whether the callback also sees the variants of enums, which it cannot hide.
+    shows_variants: bool,
     parent: &'static str,
     /// The fields of the struct, or the variants of the enum, that the wrapped visitor expects.
     names: Option<Names>,
@@ -39,7 +41,12 @@ struct Scope<'a> {
 
 impl<'a, T> Filtered<'a, T> {
     pub(crate) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
-        Filtered { inner: seed, scope: Scope { hides, parent: "", names: None } }
+        Filtered { inner: seed, scope: Scope { hides, shows_variants: false, parent: "", names: None } }
+    }
+
+    pub(crate) fn showing_variants(mut self) -> Filtered<'a, T> {
+        self.scope.shows_variants = true;
+        self
     }
 }
 
@@ -174,7 +181,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        let Scope { hides, parent, names: Some(fields) } = self.scope else {
+        let Scope { hides, parent, names: Some(fields), .. } = self.scope else {
             return self.map.next_key_seed(self.scope.wrap(seed));
         };
         while let Some(name) = self.map.next_key_seed(Lookup(fields))? {
@@ -209,6 +216,9 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Filtered<'a, A> {
         let mut scope = self.scope;
         let (name, variant) = self.inner.variant_seed(Lookup(scope.names.unwrap_or_default()))?;
         if let Cow::Borrowed(name) = name {
+            if scope.shows_variants {
+                (scope.hides)(Field { parent: scope.parent, name, is_known: true });
+            }
             scope.parent = name;
         }
         Ok((seed.deserialize(StrDeserializer::new(&name))?, scope.wrap(variant)))

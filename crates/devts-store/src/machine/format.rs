@@ -53,6 +53,15 @@ fn decode_hiding<T: DeserializeOwned>(bytes: &[u8], hides: &dyn Fn(Field<'_>) ->
     guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
 }
 
+/// Shows each field and variant of a user's value to `visit`, as far as the value can be decoded.
+pub(super) fn visit_names<T: DeserializeOwned>(bytes: &[u8], visit: &dyn Fn(Field<'_>)) {
+    let hides = |field: Field<'_>| {
+        visit(field);
+        false
+    };
+    _ = catch(|| from_cbor_seed(bytes, Filtered::new(PhantomData::<T>, &hides).showing_variants()));
+}
+
 /// Like [`decode_hiding`], but reads a file in pieces.
 pub(super) fn decode_state<T: DeserializeOwned>(
     state: &Blob,

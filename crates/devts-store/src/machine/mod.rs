@@ -20,6 +20,7 @@ pub(crate) mod served;
 pub(crate) mod state_thread;
 mod state_writer;
 pub(crate) mod timers;
+pub(crate) mod vocabulary;
 
 use crate::support::hash::{hash_bytes, hash_words};
 use devts::Cluster;
@@ -83,8 +84,8 @@ use timers::{PendingTimers, Refusals};
 /// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a
 /// node replays its last commands with the binary that it runs then. So once a store has data:
 ///
-/// - Never change what a command does. Add a variant instead. Until all running nodes know it,
-///   [`StoreHandle::apply`] returns [`StoreError::NotYet`].
+/// - Never change what a command does. Add a variant instead. Until all nodes know it,
+///   [`StoreHandle::apply`] returns [`StoreError::NotYet`]. Its first use also waits for nodes that are down.
 /// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new
 ///   binaries can run side by side and replace each other until the first new command is applied.
 /// - Only a field that no command reads can be removed, in two releases. In the first, give it

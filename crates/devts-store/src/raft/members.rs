@@ -3,6 +3,7 @@
 use super::message::Hello;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
+use devts::membership::Life;
 use devts::remote::{Name, Names};
 use devts::{Cluster, Member, NodeId};
 use log::Level;
@@ -24,7 +25,7 @@ pub(crate) struct Members {
     /// The last node that was seen with each disk.
     last_member: BTreeMap<DiskId, Member>,
     /// The peers that have the same command schema as this node.
-    verified: BTreeSet<NodeId>,
+    verified: BTreeMap<NodeId, Life>,
     /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
     left: BTreeSet<DiskId>,
     /// The nodes that have announced their stop, with their disks and the time of the first announcement.
@@ -154,14 +155,27 @@ impl Members {
     }
 
     /// Records that a peer has the same command schema as this node.
-    pub(crate) fn mark_verified(&mut self, node: NodeId) {
-        self.verified.insert(node);
+    pub(crate) fn mark_verified(&mut self, life: Life) {
+        self.verified.insert(life.node, life);
     }
 
-    /// Returns the peers that may not know every command of this binary. A node that has not sent a `Hello`
-    /// yet is treated as absent.
-    pub(crate) fn unverified(&self) -> Vec<NodeId> {
-        self.nodes().filter(|node| !self.verified.contains(node)).collect()
+    pub(crate) fn is_verified(&self, life: Life) -> bool {
+        self.verified.get(&life.node) == Some(&life)
+    }
+
+    /// Returns whether all members that have sent a `Hello` have the same command schema as this node.
+    pub(crate) fn are_all_verified(&self) -> bool {
+        self.nodes().all(|node| self.verified.contains_key(&node))
+    }
+
+    /// Returns the disk of a node, even if the node has just gone.
+    pub(crate) fn last_disk(&self, node: NodeId) -> Option<DiskId> {
+        self.last_member.iter().rfind(|(_, last)| last.id == node).map(|(disk, _)| *disk)
+    }
+
+    /// Returns the last node that was seen with this disk.
+    pub(crate) fn last_node(&self, disk: DiskId) -> Option<NodeId> {
+        self.last_member.get(&disk).map(|member| member.id)
     }
 
     pub(crate) fn is_behind(&self) -> bool {

@@ -3,6 +3,7 @@
 
 use super::Server;
 use super::context::{Cx, TooLarge};
+use super::machine::upgrades::establish;
 use crate::raft::message::Packet;
 use crate::raft::replica::Output;
 use crate::storage::record::DiskId;
@@ -52,6 +53,7 @@ impl Server {
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
+            establish(&mut self.vocabulary, &applied.effect, &self.machine);
             if self.machine_type.is_on_disk() {
                 self.worker.enqueue(&applied, cx.now());
             } else if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {

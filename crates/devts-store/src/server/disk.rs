@@ -92,10 +92,11 @@ impl Server {
     /// Resumes from the contents of a journal that has just been opened.
     fn on_opened(&mut self, opened: Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&opened, cx);
-        let Opened { journal, contents, peers, backup_index, has_received, lost, retained } = opened;
+        let Opened { journal, contents, peers, notes, backup_index, has_received, lost, retained } = opened;
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.reconfiguration = Reconfiguration::default();
+            self.adopt_notes(notes);
             self.watchers.reset();
             self.worker.forget_history();
             self.machine.reset_observed_index();

@@ -26,6 +26,7 @@ impl Server {
         self.publish_readiness(cx);
         self.review_progress(cx);
         self.review_replacement(cx);
+        self.save_notes(cx);
     }
 
     /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken

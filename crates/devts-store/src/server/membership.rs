@@ -23,12 +23,22 @@ const STABLE: Duration = Duration::from_secs(2);
 impl Server {
     pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &Cx) {
         match event {
-            PeerEvent::Joined(member) => self.members.forget(member.id),
+            PeerEvent::Joined(member) => {
+                self.members.forget(member.id);
+                if member.kind == self.machine_type.kind {
+                    self.machine.callers().on_newcomer(member.id);
+                }
+            }
             PeerEvent::Left(member) => {
                 self.members.mark_left(member.id);
                 self.on_member_gone(member.id, cx);
             }
-            PeerEvent::Failed(member) => self.on_member_gone(member.id, cx),
+            PeerEvent::Failed(member) => {
+                if let Some(disk) = self.members.last_disk(member.id) {
+                    self.upgrade.on_failure(disk, cx.now());
+                }
+                self.on_member_gone(member.id, cx);
+            }
             _ => {}
         }
     }
@@ -89,6 +99,9 @@ impl Server {
                             nodes with empty directories, and put the file into this node's directory";
                 log_line(cx, Level::Warn, LOG_TARGET, text);
             }
+        }
+        if self.members.disk(cx.from()).is_none() {
+            self.machine.callers().on_newcomer(cx.from());
         }
         let wants_response = hello.wants_response;
         self.members.record(cx.from(), cx.view().member(cx.from()), hello);

@@ -14,6 +14,7 @@ mod input;
 mod loading;
 pub(crate) mod machine;
 mod membership;
+mod notes;
 mod open;
 mod pieces;
 mod readiness;
@@ -33,6 +34,7 @@ use crate::machine::clock::Clocks;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::machine::running::RunningMachine;
+use crate::machine::vocabulary::Vocabulary;
 use crate::raft::latency::DiskLatency;
 use crate::raft::members::Members;
 use crate::raft::replica::Replica;
@@ -51,6 +53,8 @@ use devts::rt::Disk;
 use devts::{Feed, NodeId};
 use disk_machine::Worker;
 use machine::timers::Ticker;
+use machine::upgrades::Upgrade;
+use notes::NoteWriter;
 use readiness::Readiness;
 use restore::downloads::Downloads;
 use restore::replace::Replacement;
@@ -100,6 +104,9 @@ pub(crate) struct Server {
     reconfiguration: Reconfiguration,
     clocks: Clocks,
     ticker: Ticker,
+    vocabulary: Vocabulary,
+    upgrade: Upgrade,
+    note_writer: NoteWriter,
     timer: ElectionTimer,
     transfers: Transfers,
     writers: Writers,
@@ -142,6 +149,9 @@ impl Server {
             reconfiguration: Reconfiguration::default(),
             clocks: Clocks::default(),
             ticker: Ticker::default(),
+            vocabulary: Vocabulary::new(machine_type, None),
+            upgrade: Upgrade::default(),
+            note_writer: NoteWriter::default(),
             timer: ElectionTimer::default(),
             transfers: Transfers::default(),
             writers: Writers::default(),

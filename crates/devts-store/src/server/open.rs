@@ -1,5 +1,6 @@
 //! Opens a store's directory, and decodes what it holds. All of this blocks the thread.
 
+use super::notes::Notes;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
@@ -25,6 +26,7 @@ pub(super) struct Opened {
     /// The contents of the disk, or the reason why this binary cannot use them.
     pub(super) contents: Result<Contents, String>,
     pub(super) peers: PeerProgress,
+    pub(super) notes: Option<Notes>,
     /// The index of the backup that the disk is waiting to restore, or that was uploaded to it.
     pub(super) backup_index: Option<u64>,
     pub(super) has_received: bool,
@@ -104,6 +106,7 @@ pub(super) fn open(
         (None, None) => Ok(Contents::Nothing),
     };
     Ok(Opened {
+        notes: Notes::load(&*disk, journal.identity().disk)?,
         journal,
         contents,
         peers: progress::load(&*disk),

@@ -25,6 +25,7 @@ mod machine;
 mod mistakes;
 mod mixed_versions;
 mod names;
+mod new_commands;
 mod observers;
 mod raft_core;
 mod runs;

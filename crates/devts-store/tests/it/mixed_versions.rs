@@ -40,14 +40,14 @@ impl Machine for Stock {
 
 /// The next version of `Stock`, which adds rice.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Later {
+pub(crate) struct Later {
     tea: u64,
     #[serde(default)]
-    rice: u64,
+    pub(crate) rice: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum LaterOrder {
+pub(crate) enum LaterOrder {
     Tea(u64),
     Rice(u64),
 }

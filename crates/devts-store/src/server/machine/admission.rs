@@ -1,5 +1,6 @@
 //! Admission control: decides whether this node accepts a command, and gives it an id and a timestamp.
 
+use super::upgrades::Obstacle;
 use crate::error::StoreError;
 use crate::machine::callers::ReplyReceiver;
 use crate::machine::check::Verifier;
@@ -8,18 +9,22 @@ use crate::machine::format::{CommandEnvelope, encode};
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::map::Map;
+use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::NodeId;
+use devts::membership::Life;
 use std::sync::Arc;
 use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::machine::admission";
 
 /// A command that a local caller wants to submit.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
-    /// Whether every peer has confirmed that it can decode this command.
-    pub(crate) is_known: bool,
+    /// The processes that have confirmed that they can decode this command.
+    pub(crate) confirmed: Vec<Life>,
     /// The deadline of the call.
     pub(crate) deadline: Duration,
 }
@@ -33,8 +38,11 @@ pub(crate) enum Admission {
     },
     /// Retry shortly, or return this error if the deadline has passed.
     Retry(StoreError),
-    /// No quorum is present, or some peers may not be able to decode the command.
-    Unconfirmed,
+    /// These processes may not be able to decode the command. The permit is for the queries to them.
+    Unconfirmed {
+        peers: Vec<Life>,
+        permit: Arc<()>,
+    },
 }
 
 impl Server {
@@ -59,11 +67,12 @@ impl Server {
         if !self.machine.callers().has_capacity() {
             return Ok(Admission::Retry(StoreError::Busy));
         }
-        if !(call.is_known || self.sees_quorum() && self.members.unverified().is_empty()) {
-            return Ok(Admission::Unconfirmed);
-        }
-        if !self.has_quorum_of_clocks() {
+        // The clock readings arrive together with what the peers know about new commands.
+        if !self.sees_quorum() || !self.has_quorum_of_clocks() {
             return Ok(Admission::Retry(StoreError::NoMajority));
+        }
+        if let Some(obstacle) = self.obstacle(std::slice::from_ref(&call.command), &call.confirmed, cx) {
+            return Ok(self.hold_call(obstacle, cx));
         }
         let time = self.clocks.median(cx.wall(), cx.now(), self.machine.time());
         let id = cx.random();
@@ -77,6 +86,23 @@ impl Server {
         );
         self.advance(cx);
         Ok(Admission::Accepted { id, receiver, check })
+    }
+
+    fn hold_call(&self, obstacle: Obstacle, cx: &Cx) -> Admission {
+        match obstacle {
+            Obstacle::Unconfirmed(peers) => match self.permit() {
+                Some(permit) => Admission::Unconfirmed { peers, permit },
+                None => Admission::Retry(StoreError::Busy),
+            },
+            Obstacle::Absent(disk) => {
+                let text = format!("a command is held back: {}", self.describe_absence(disk));
+                warn_throttled(cx, LOG_TARGET, "held command", text);
+                let node = self.members.last_node(disk).or(NodeId::new(disk));
+                Admission::Retry(
+                    node.map_or(StoreError::NoMajority, |node| StoreError::Unresponsive { node }),
+                )
+            }
+        }
     }
 
     /// Returns whether this node has read enough clocks that one wrong clock cannot move their median.

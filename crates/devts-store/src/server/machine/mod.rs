@@ -8,3 +8,4 @@ mod divergence;
 pub(crate) mod polling;
 mod scratch;
 pub(super) mod timers;
+pub(crate) mod upgrades;

@@ -1,7 +1,8 @@
-//! Each node polls the others for their command schema, their clock and a sample of their state.
+//! Each node polls the others for their commands, their clock and a sample of their state.
 
 use crate::machine::clock::{self, Reading};
 use crate::machine::digest::{Digest, Sample};
+use crate::machine::vocabulary::Established;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::record::DiskId;
@@ -28,6 +29,9 @@ pub(crate) struct MachineInfoRequest {
     /// The commands of the timers that the sender is about to fire.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     due_commands: Vec<Bytes>,
+    /// The checksum of the sender's established names, if it wants to know those of the receiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    established: Option<u32>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +51,14 @@ pub(crate) struct MachineInfo {
     wall: Duration,
     /// Whether the node supports timers, and can decode all due commands of the request.
     pub(super) can_fire: bool,
+    /// False for a node of 0.1.1.
+    has_vocabulary: bool,
+    /// The node's established names, if they differ from those of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    established: Option<Established>,
+    /// The failed disks that the node expects back, and for how much longer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    expected_back: Vec<(DiskId, Duration)>,
 }
 
 impl MachineInfo {
@@ -79,22 +91,26 @@ impl CanDecodeQuery {
 
 impl MachineInfoRequest {
     fn for_sample(index: u64) -> MachineInfoRequest {
-        MachineInfoRequest { index, due_commands: Vec::new() }
+        MachineInfoRequest { index, due_commands: Vec::new(), established: None }
     }
 
     pub(super) fn for_timers(due_commands: Vec<Bytes>) -> MachineInfoRequest {
-        MachineInfoRequest { index: 0, due_commands }
+        MachineInfoRequest { index: 0, due_commands, established: None }
     }
 
-    pub(crate) fn respond(&self, server: &Server, wall: Duration) -> MachineInfo {
+    pub(crate) fn respond(&self, server: &Server, cx: &Cx) -> MachineInfo {
         let [command_schema, state_schema] = server.machine.fingerprints();
         let sample = server.machine.compaction().sample(self.index);
+        let differs = self.established.is_some_and(|checksum| checksum != server.vocabulary.checksum());
         MachineInfo {
             command_schema,
             state_schema,
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
-            wall,
+            wall: cx.wall(),
+            has_vocabulary: true,
+            established: differs.then(|| server.vocabulary.established().clone()),
+            expected_back: server.upgrade.expected_back(cx.now()).collect(),
             can_fire: self.due_commands.iter().all(|command| server.machine_type.can_decode(command)),
         }
     }
@@ -103,22 +119,20 @@ impl MachineInfoRequest {
 impl Server {
     /// Polls the other nodes of the store.
     pub(crate) fn poll_peers(&mut self, cx: &mut Cx) {
+        self.review_upgrade(cx);
         let Some(replica) = self.replica.as_ref().filter(|_| !self.machine_type.is_none()) else { return };
         let node = cx.handle();
         let index = self.machine.compaction().last_sampled().unwrap_or_default();
         let disks = self.members.of_store(replica.founders());
         let voters = replica.voters();
         self.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
-        self.ticker.retain(|disk| disks.contains(&disk));
+        let established = Some(self.vocabulary.checksum());
         let others = self.peers(cx);
         let responses = async move {
             let query = async |(disk, life): (DiskId, Life)| {
                 let requested = node.now();
-                let info = node
-                    .request(life.node, MachineInfoRequest::for_sample(index))
-                    .timeout(TIMEOUT)
-                    .await
-                    .ok()?;
+                let request = MachineInfoRequest { established, ..MachineInfoRequest::for_sample(index) };
+                let info = node.request(life.node, request).timeout(TIMEOUT).await.ok()?;
                 Some(Response { disk, life, info, requested, received: node.now() })
             };
             join_all(others.into_iter().map(query)).await
@@ -136,16 +150,23 @@ impl Server {
     }
 
     fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
-        let local = MachineInfoRequest::for_sample(index).respond(self, cx.wall());
+        let local = MachineInfoRequest::for_sample(index).respond(self, cx);
         let mut samples = Vec::new();
-        for Response { disk, life, info, requested, received } in responses {
+        for Response { disk, life, mut info, requested, received } in responses {
             // The node may have restarted with another binary since it responded.
             let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
-            if is_running && info.command_schema == local.command_schema {
-                self.members.mark_verified(life.node);
-                if info.can_fire {
-                    self.ticker.mark_verified(disk, life);
-                }
+            let has_other_commands = info.command_schema != local.command_schema;
+            if is_running && !has_other_commands {
+                self.members.mark_verified(life);
+            }
+            // A node of 0.1.1 does not say which commands it has, so it may be missing any of them.
+            let assumed = (has_other_commands && !info.has_vocabulary).then(Established::default);
+            if let Some(established) = info.established.take().or(assumed) {
+                self.vocabulary.merge(established, has_other_commands);
+            }
+            // Counting from the request keeps the nodes from extending each other's deadlines.
+            for (failed, remaining) in &info.expected_back {
+                self.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
             }
             self.clocks.record(disk, Reading { wall: info.wall, requested, received });
             if info.state_schema == local.state_schema {

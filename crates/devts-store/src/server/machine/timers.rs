@@ -5,6 +5,7 @@
 //! a cancellation does no harm, and nothing in this file has to survive a restart.
 
 use super::polling::MachineInfoRequest;
+use super::upgrades::Obstacle;
 use crate::machine::clock::Stall;
 use crate::machine::format::{CommandEnvelope, encode};
 use crate::raft::members::short;
@@ -12,13 +13,12 @@ use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::proposal::{Command, Proposal};
-use crate::storage::record::{DiskId, Position};
+use crate::storage::record::Position;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::membership::Life;
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
@@ -36,23 +36,11 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a node needs to fire timers while it is the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Ticker {
-    /// The process of each peer that supports timers and has the same command schema as this node.
-    verified: BTreeMap<DiskId, Life>,
     /// The position of the last tick that this node has appended.
     last_tick: Position,
     is_querying: bool,
     retry_at: Duration,
     stall: Stall,
-}
-
-impl Ticker {
-    pub(super) fn mark_verified(&mut self, disk: DiskId, life: Life) {
-        self.verified.insert(disk, life);
-    }
-
-    pub(super) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
-        self.verified.retain(|disk, _| is_member(*disk));
-    }
 }
 
 impl Server {
@@ -67,8 +55,7 @@ impl Server {
         }
         let commands = self.due_commands(time);
         let must_record_time = self.ticker.stall.is_active() && time >= self.machine.time() + STALL_STEP;
-        let count = commands.len().max(must_record_time.into());
-        if count == 0 {
+        if commands.is_empty() && !must_record_time {
             return;
         }
         if let Some(why) =
@@ -76,17 +63,29 @@ impl Server {
         {
             return self.hold_timers(why, cx);
         }
-        let is_unverified = |(disk, life): &(DiskId, Life)| self.ticker.verified.get(disk) != Some(life);
-        let unverified: Vec<NodeId> =
-            self.peers(cx).into_iter().filter(is_unverified).map(|(_, life)| life.node).collect();
-        if unverified.is_empty() {
-            return self.append_ticks(count, time, cx);
-        }
+        self.fire_once_confirmed(commands, Vec::new(), time, cx);
+    }
+
+    /// Appends a tick for each command, and at least one, unless a node may be unable to apply them.
+    fn fire_once_confirmed(
+        &mut self,
+        commands: Vec<Bytes>,
+        confirmed: Vec<Life>,
+        time: Duration,
+        cx: &mut Cx,
+    ) {
+        let peers = match self.obstacle(&commands, &confirmed, cx) {
+            None => return self.append_ticks(commands.len().max(1), time, cx),
+            Some(Obstacle::Absent(disk)) => return self.hold_timers(&self.describe_absence(disk), cx),
+            Some(Obstacle::Unconfirmed(peers)) => peers,
+        };
         self.ticker.is_querying = true;
-        cx.then(check_peers(Cluster::clone(cx), unverified, commands), move |server, cx, checked| {
+        let nodes = peers.iter().map(|peer| peer.node).collect();
+        cx.then(check_peers(Cluster::clone(cx), nodes, commands.clone()), move |server, cx, checked| {
             server.ticker.is_querying = false;
             match checked {
-                Ok(()) => server.append_ticks(count, time, cx),
+                // A node may have restarted with another binary in the meantime.
+                Ok(()) => server.fire_once_confirmed(commands, [confirmed, peers].concat(), time, cx),
                 Err(why) => server.hold_timers(&why, cx),
             }
         });

@@ -153,9 +153,14 @@ fn new_command_waits_until_all_nodes_are_upgraded() {
     with_hosts(8, async |world, hosts| {
         let nodes = Instance::start_all(&hosts[..3]).await?;
         nodes[0].read().await?;
-        let mut upgraded = Vec::new();
+        let mut upgraded: Vec<StoreHandle<devts_store::OnDisk<NextRelease>>> = Vec::new();
         for (node, host) in nodes.iter().zip(hosts) {
             node.store.node().stop().await?;
+            if let [first, _] = &upgraded[..] {
+                world.sleep(SECOND).await;
+                let reply = first.apply(NewCommand::Blank { len: 1 }).await;
+                assert_eq!(reply, Err(StoreError::Unresponsive { node: node.store.node().id() }));
+            }
             let machine = NextRelease(Ledger::open(directory(host, "engine"))?);
             let store = Store::on(directory(host, "store")).disk_machine(machine);
             let node = devts::join("n1:4000,n2:4000", store).expect(3).bind(4000).runtime(host.clone());

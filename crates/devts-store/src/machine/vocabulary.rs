@@ -1,0 +1,190 @@
+//! Distinguishes new commands from those that every node can apply, including a node that cannot be asked.
+//!
+//! The *vocabulary* of a binary is the set of variant and field names in its commands. A name is
+//! *established* if every binary that has recently run the store has it, or if an applied command contains
+//! it. In the second case, a binary without the name cannot run the store anyway. Any other name is *new*.
+
+use super::erased::MachineType;
+use super::fields::FieldSet;
+use super::filter::Field;
+use crate::storage::record::encode;
+use devts_codec::schema::Layout;
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+
+/// The established names. Nodes persist this value, and merge it with those of their peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Established {
+    /// The number of upgrades that have settled.
+    generation: u64,
+    /// The names that all binaries of this generation have. Within a generation, the set only shrinks.
+    common: FieldSet,
+    /// The names that were new when a command with them was applied. The set only grows.
+    used: FieldSet,
+}
+
+impl Established {
+    fn contains(&self, name: Field<'_>) -> bool {
+        self.common.contains(name) || self.used.contains(name)
+    }
+}
+
+/// The vocabulary of this binary, and the part of it that is established.
+#[derive(Debug)]
+pub(crate) struct Vocabulary {
+    machine_type: MachineType,
+    local: FieldSet,
+    established: Established,
+    /// The local names that are not established. Empty except during an upgrade.
+    new: FieldSet,
+    checksum: u32,
+}
+
+impl Vocabulary {
+    /// Without a `stored` value, this binary is the only one that the store is known to have had.
+    pub(crate) fn new(machine_type: MachineType, stored: Option<Established>) -> Vocabulary {
+        let [schema, _] = (machine_type.schemas)();
+        let mut local = FieldSet::default();
+        collect_names(&Layout::parse(&schema), "", &mut local);
+        let established =
+            stored.unwrap_or_else(|| Established { common: local.clone(), ..Established::default() });
+        let mut vocabulary =
+            Vocabulary { machine_type, local, established, new: FieldSet::default(), checksum: 0 };
+        vocabulary.refresh();
+        vocabulary
+    }
+
+    fn refresh(&mut self) {
+        self.established.common = self.established.common.filtered(|name| self.local.contains(name));
+        self.new = self.local.filtered(|name| !self.established.contains(name));
+        self.checksum = crc32c::crc32c(&encode(&self.established));
+    }
+
+    pub(crate) fn established(&self) -> &Established {
+        &self.established
+    }
+
+    /// Returns a checksum of the established names, so that they are sent and saved only when they differ.
+    pub(crate) fn checksum(&self) -> u32 {
+        self.checksum
+    }
+
+    pub(crate) fn has_new_names(&self) -> bool {
+        !self.new.is_empty()
+    }
+
+    pub(crate) fn is_new(&self, command: &[u8]) -> bool {
+        self.has_new_names() && !self.new_names_in(command).is_empty()
+    }
+
+    fn new_names_in(&self, command: &[u8]) -> FieldSet {
+        let found = RefCell::new(FieldSet::default());
+        (self.machine_type.visit_command)(command, &|field| {
+            // The parent is not compared with the new names, because a schema lists the names of a recursive
+            // type only under the outermost parent.
+            if !self.established.contains(field) && self.new.iter().any(|new| new.name == field.name) {
+                found.borrow_mut().insert(field);
+            }
+        });
+        found.into_inner()
+    }
+
+    /// Establishes the names in a committed command.
+    pub(crate) fn mark_used(&mut self, command: &[u8]) {
+        let names = self.new_names_in(command);
+        if !names.is_empty() {
+            names.iter().for_each(|name| self.established.used.insert(name));
+            self.refresh();
+        }
+    }
+
+    /// Merges the value of a running peer. If the peer has other commands than this node, its binary belongs
+    /// to the current generation, even if the peer has not learned of that generation yet.
+    pub(crate) fn merge(&mut self, peer: Established, has_other_commands: bool) {
+        let established = &mut self.established;
+        peer.used.iter().for_each(|name| established.used.insert(name));
+        if peer.generation > established.generation {
+            established.generation = peer.generation;
+            established.common = peer.common;
+        } else if peer.generation == established.generation || has_other_commands {
+            established.common = established.common.filtered(|name| peer.common.contains(name));
+        }
+        self.refresh();
+    }
+
+    /// Forgets the earlier binaries, which establishes all names of this one.
+    pub(crate) fn settle(&mut self) {
+        self.established.generation += 1;
+        self.established.common = self.local.clone();
+        self.refresh();
+    }
+}
+
+fn collect_names(layout: &Layout, parent: &str, names: &mut FieldSet) {
+    let children: Vec<(&str, &Layout)> = match layout {
+        Layout::Unknown | Layout::Leaf(_) => Vec::new(),
+        Layout::Option(items) | Layout::List(items) => items.iter().map(|item| ("", item)).collect(),
+        Layout::Members(members) => members.iter().map(|(name, content)| (&**name, content)).collect(),
+        Layout::Variants(variants) => variants.iter().map(|(_, name, content)| (&**name, content)).collect(),
+    };
+    for (aliases, content) in children {
+        if aliases.is_empty() {
+            collect_names(content, parent, names);
+            continue;
+        }
+        for name in aliases.split('=') {
+            names.insert(Field { parent, name, is_known: true });
+            collect_names(content, name, names);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::format::encode;
+    use crate::{At, Machine};
+
+    #[derive(Serialize, Deserialize)]
+    enum Order {
+        Tea { sizes: Vec<Size> },
+        Rice,
+        Later(Box<Order>),
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Size {
+        Small,
+        Large,
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Shop;
+
+    impl Machine for Shop {
+        const NAME: &'static str = "shop";
+        type Command = Order;
+        type Reply = ();
+
+        fn apply(&mut self, _: Order, _: &mut At) {}
+    }
+
+    #[test]
+    fn nested_and_recursive_variants_are_new_until_they_are_used() {
+        let mut previous = Established::default();
+        collect_names(&Layout::parse("<Tea:{sizes:[<Small>]}|Later:^1>"), "", &mut previous.common);
+        let mut vocabulary = Vocabulary::new(MachineType::of::<Shop>(), None);
+        vocabulary.merge(previous, true);
+        let tea = |size| Order::Tea { sizes: vec![size] };
+        let orders = [
+            tea(Size::Small),
+            Order::Later(tea(Size::Small).into()),
+            tea(Size::Large),
+            Order::Later(Order::Rice.into()),
+        ];
+        let commands = orders.map(|order| encode(&order).unwrap());
+        assert_eq!(commands.each_ref().map(|command| vocabulary.is_new(command)), [false, false, true, true]);
+        vocabulary.mark_used(&commands[3]);
+        assert_eq!(commands.map(|command| vocabulary.is_new(&command)), [false, false, true, false]);
+    }
+}

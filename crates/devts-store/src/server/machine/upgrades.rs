@@ -1,0 +1,137 @@
+//! Keeps a command out of the Raft log while a node may be unable to decode it, because that node would have
+//! to stop. The commands of callers and those of timers follow the same rules:
+//!
+//! * A peer with another command schema confirms each command.
+//! * A [new](crate::machine::vocabulary) command also needs the members that have not sent a `Hello` yet, and
+//!   waits for every absent node that may return. What such a node ran before proves nothing, because it may
+//!   return with the previous binary.
+
+use crate::machine::format::CommandEnvelope;
+use crate::machine::running::RunningMachine;
+use crate::machine::vocabulary::Vocabulary;
+use crate::raft::replica::Effect;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::storage::record::{Configuration, DiskId};
+use bytes::Bytes;
+use devts::Member;
+use devts::codecs::Codec;
+use devts::membership::Life;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a failed node is expected back, even if a spare has taken its place in the Raft configuration.
+const RETURNS_WITHIN: Duration = Duration::from_secs(60);
+/// How long all nodes must have had the same commands before these count as established. Otherwise a rarely
+/// used command would depend on every voter for good.
+const SETTLES_AFTER: Duration = Duration::from_secs(300);
+
+/// Why commands cannot be appended yet.
+pub(crate) enum Obstacle {
+    /// These processes have to confirm that they can decode the commands.
+    Unconfirmed(Vec<Life>),
+    /// A command is new, and the node with this disk cannot be asked.
+    Absent(DiskId),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Upgrade {
+    /// The disks of failed nodes, and until when each is expected back.
+    failed: BTreeMap<DiskId, Duration>,
+    /// Since when all nodes have been present with the same new commands.
+    complete_since: Option<Duration>,
+}
+
+impl Upgrade {
+    pub(in crate::server) fn on_failure(&mut self, disk: DiskId, now: Duration) {
+        self.expect_back(disk, now + RETURNS_WITHIN);
+    }
+
+    pub(super) fn expect_back(&mut self, disk: DiskId, until: Duration) {
+        let deadline = self.failed.entry(disk).or_default();
+        *deadline = until.max(*deadline);
+    }
+
+    /// Returns the failed disks that are still expected back, and for how much longer.
+    pub(super) fn expected_back(&self, now: Duration) -> impl Iterator<Item = (DiskId, Duration)> {
+        self.failed.iter().filter_map(move |(disk, until)| Some((*disk, until.checked_sub(now)?)))
+    }
+}
+
+impl Server {
+    /// Returns what keeps these commands out of the Raft log. The `confirmed` processes can decode them.
+    pub(super) fn obstacle(&self, commands: &[Bytes], confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
+        let is_new = commands.iter().any(|command| self.vocabulary.is_new(command));
+        if !is_new && self.members.are_all_verified() {
+            return None;
+        }
+        self.find_obstacle(is_new, confirmed, cx)
+    }
+
+    fn find_obstacle(&self, is_new: bool, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
+        let view = cx.view();
+        let unconfirmed: Vec<Life> = view
+            .iter()
+            .filter(|member| member.kind == self.machine_type.kind && member.id != cx.id())
+            .filter(|member| is_new || self.members.disk(member.id).is_some())
+            .map(Member::life)
+            .filter(|life| !self.members.is_verified(*life) && !confirmed.contains(life))
+            .collect();
+        if !unconfirmed.is_empty() {
+            return Some(Obstacle::Unconfirmed(unconfirmed));
+        }
+        let Configuration { voters, new_voters, learners } =
+            self.replica.as_ref().filter(|_| is_new)?.voters();
+        let failed = self.upgrade.expected_back(cx.now()).map(|(disk, _)| disk);
+        let is_absent = |disk: &DiskId| {
+            *disk != self.me && self.members.node(*disk).and_then(|node| view.member(node)).is_none()
+        };
+        [voters, new_voters, learners]
+            .into_iter()
+            .flatten()
+            .chain(failed)
+            .find(is_absent)
+            .map(Obstacle::Absent)
+    }
+
+    pub(super) fn describe_absence(&self, disk: DiskId) -> String {
+        format!(
+            "{} is down, and may return with a binary that does not know a new command. Start that node with \
+             the new binary, or replace it",
+            self.members.name(disk)
+        )
+    }
+
+    /// Forgets the failures that are over, and settles an upgrade that has been complete for long enough.
+    pub(super) fn review_upgrade(&mut self, cx: &Cx) {
+        self.upgrade.failed.retain(|disk, until| {
+            cx.now() < *until && *disk != self.me && self.members.node(*disk).is_none()
+        });
+        let is_complete = self.vocabulary.has_new_names()
+            && self.sees_quorum()
+            && self.find_obstacle(true, &[], cx).is_none();
+        if !is_complete {
+            self.upgrade.complete_since = None;
+        } else if cx.now() >= *self.upgrade.complete_since.get_or_insert(cx.now()) + SETTLES_AFTER {
+            self.vocabulary.settle();
+        }
+    }
+}
+
+/// Establishes the command of a committed entry, which `machine` has yet to apply.
+pub(in crate::server) fn establish(vocabulary: &mut Vocabulary, effect: &Effect, machine: &RunningMachine) {
+    let Effect::Command(payload) = effect else { return };
+    if !vocabulary.has_new_names() {
+        return;
+    }
+    match Codec::Cbor.decode(payload) {
+        Ok(CommandEnvelope::Command { command, .. }) => vocabulary.mark_used(&command),
+        Ok(CommandEnvelope::Tick { time, .. }) => {
+            let first = machine.timers().iter().next();
+            if let Some((_, timer)) = first.filter(|(_, timer)| timer.due <= time.max(machine.time())) {
+                vocabulary.mark_used(&timer.command);
+            }
+        }
+        Err(_) => {} // the machine stops the node
+    }
+}

@@ -1,0 +1,117 @@
+//! Persists what a node has learned about its store outside of the Raft log.
+//!
+//! The file `notes` is format 1: that number in one byte, the CRC-32C of the rest (4 bytes), and [`Notes`] in
+//! CBOR. It is replaced atomically, and 0.1.1 ignores it. Peers exchange its contents, so a node whose file is
+//! missing or damaged learns them again.
+
+use super::Server;
+use super::context::Cx;
+use super::machine::upgrades::Upgrade;
+use crate::machine::format::encode;
+use crate::machine::vocabulary::{Established, Vocabulary};
+use crate::storage::record::DiskId;
+use crate::support::logging::warn_throttled;
+use devts::codecs::Codec;
+use devts::data::DataError;
+use devts::rt::Disk;
+use devts::toolkit::unblock_disk;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::notes";
+
+const FILE: &str = "notes";
+const PARTIAL_FILE: &str = "notes.partial";
+const FORMAT: u8 = 1;
+/// The delay before a failed write is retried.
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Notes {
+    /// A restore gives the directory a new disk id, which makes the notes void.
+    disk: DiskId,
+    established: Established,
+}
+
+impl Notes {
+    /// Reads the notes of the disk with this id. This blocks.
+    pub(super) fn load(disk: &dyn Disk, id: DiskId) -> Result<Option<Notes>, DataError> {
+        match disk.read(FILE) {
+            Ok(file) => Ok(Notes::decode(&file).filter(|notes| notes.disk == id)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(DataError::Io { file: FILE.into(), source }),
+        }
+    }
+
+    fn decode(file: &[u8]) -> Option<Notes> {
+        let (checksum, body) = file.strip_prefix(&[FORMAT])?.split_first_chunk()?;
+        Codec::Cbor.decode(body).ok().filter(|_| crc32c::crc32c(body).to_le_bytes() == *checksum)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let body = encode(self).expect("numbers and names always encode");
+        [&[FORMAT][..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
+    }
+
+    fn save(&self, disk: &dyn Disk) -> io::Result<()> {
+        let file = disk.open(PARTIAL_FILE)?;
+        file.set_len(0)?;
+        file.write_at(0, &self.encode())?;
+        file.sync()?;
+        disk.rename(PARTIAL_FILE, FILE)?;
+        disk.sync()
+    }
+}
+
+/// Identifies the contents of the notes, and is cheap to compare on every tick.
+type Revision = (DiskId, u32);
+
+#[derive(Debug, Default)]
+pub(super) struct NoteWriter {
+    saved: Option<Revision>,
+    /// `Duration::MAX` during a write.
+    next_write: Duration,
+}
+
+impl Server {
+    /// Starts over with the notes of a disk that this process has not opened before.
+    pub(super) fn adopt_notes(&mut self, notes: Option<Notes>) {
+        let stored = notes.map(|notes| notes.established);
+        self.upgrade = Upgrade::default();
+        self.vocabulary = Vocabulary::new(self.machine_type, stored.clone());
+        let is_saved = *self.vocabulary.established() == stored.unwrap_or_default();
+        self.note_writer.saved = is_saved.then(|| self.revision_of_notes());
+    }
+
+    fn revision_of_notes(&self) -> Revision {
+        (self.me, self.vocabulary.checksum())
+    }
+
+    /// Writes the notes in the background if they have changed.
+    pub(super) fn save_notes(&mut self, cx: &Cx) {
+        let revision = self.revision_of_notes();
+        let is_due =
+            self.note_writer.saved.as_ref() != Some(&revision) && cx.now() >= self.note_writer.next_write;
+        if !is_due || self.applied() == 0 || self.journal.is_full() {
+            return;
+        }
+        self.note_writer.next_write = Duration::MAX;
+        let notes = Notes { disk: self.me, established: self.vocabulary.established().clone() };
+        let disk = self.disk.clone();
+        cx.then(unblock_disk(cx, move || notes.save(&*disk)), move |server, cx, saved| {
+            server.note_writer = match saved {
+                Ok(()) => NoteWriter { saved: Some(revision), next_write: cx.now() },
+                Err(error) => {
+                    warn_throttled(
+                        cx,
+                        LOG_TARGET,
+                        "notes",
+                        format!("cannot write `{FILE}`, retrying: {error}"),
+                    );
+                    NoteWriter { saved: None, next_write: cx.now() + RETRY }
+                }
+            };
+        });
+    }
+}

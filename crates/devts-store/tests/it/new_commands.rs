@@ -1,0 +1,171 @@
+//! Tests that a new command waits for every node that may return, and that no other command does.
+
+use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
+use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
+use devts::Result;
+use devts::sim::{self, Fault, World};
+use devts_store::{At, Machine, StoreError, StoreHandle};
+use futures_util::future::join;
+use serde::{Deserialize, Serialize};
+
+/// Starts a store on the previous version. It has applied no command yet.
+async fn deploy(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Stock>>> {
+    let mut stores = start_all::<Stock>(&hosts[..3]).await?;
+    stores[0].get("key").await?;
+    stores.extend(start_all(&hosts[3..]).await?);
+    world.sleep(2 * SECOND).await;
+    Ok(stores)
+}
+
+async fn upgrade<M: Machine>(
+    old: &[StoreHandle<Stock>],
+    hosts: &[sim::Machine],
+) -> Result<Vec<StoreHandle<M>>> {
+    let mut new = Vec::new();
+    for (old, host) in old.iter().zip(hosts) {
+        old.node().stop().await?;
+        let store = start::<M>(host).await?;
+        store.node().sleep(2 * SECOND).await;
+        new.push(store);
+    }
+    Ok(new)
+}
+
+#[track_caller]
+fn assert_held(reply: std::result::Result<u64, StoreError>) {
+    assert!(matches!(reply, Err(StoreError::NotYet { .. } | StoreError::Unresponsive { .. })), "{reply:?}");
+}
+
+/// With five nodes, the paused one is dropped from the Raft configuration, whether it has voted or not.
+#[test]
+#[ignore = "slow"]
+fn new_command_waits_for_a_paused_node() {
+    for (count, paused) in [(3, 2), (5, 2), (5, 4)] {
+        with_hosts(1, async |world, hosts| {
+            let mut hosts = hosts[..count].to_vec();
+            let mut old = deploy(world, &hosts).await?;
+            world.apply(&Fault::Pause { node: hosts.remove(paused).id(), time: 55 * SECOND })?;
+            let resumed = world.sleep(60 * SECOND);
+            let paused = old.remove(paused);
+            world.sleep(8 * SECOND).await;
+            let new = upgrade::<Later>(&old, &hosts).await?;
+            assert_eq!(new[0].apply(LaterOrder::Tea(1)).await, Ok(1));
+            assert_held(new[0].apply(LaterOrder::Rice(1)).await);
+            resumed.await;
+            assert_eq!(paused.apply(Order::Tea(1)).await, Ok(2));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn new_command_waits_for_a_member_that_has_not_introduced_itself() {
+    with_hosts(2, async |world, hosts| {
+        let old = deploy(world, &hosts[..3]).await?;
+        let hang = old[2].node().call(|_, cx| Box::pin(cx.sleep(40 * SECOND)));
+        let attempt = async {
+            Result::Ok(upgrade::<Later>(&old[..2], hosts).await?[1].apply(LaterOrder::Rice(1)).await)
+        };
+        assert_held(join(hang, attempt).await.1?);
+        assert_eq!(old[2].apply(Order::Tea(1)).await, Ok(1));
+        Ok(())
+    });
+}
+
+#[test]
+fn only_a_new_command_waits_for_a_voter_that_is_down_while_the_others_restart() {
+    with_hosts(3, async |world, hosts| {
+        stop_all(&deploy(world, &hosts[..3]).await?).await?;
+        let mut new = start_all::<Later>(&hosts[..2]).await?;
+        assert_eq!(new[0].apply(LaterOrder::Tea(1)).await, Ok(1));
+        assert_held(new[0].apply(LaterOrder::Rice(1)).await);
+        new.push(start(&hosts[2]).await?);
+        assert_eq!(new[2].apply(LaterOrder::Rice(1)).await, Ok(1));
+        world.sleep(SECOND).await;
+        stop_all(&new).await?;
+        assert_eq!(start_all::<Later>(&hosts[..2]).await?[0].apply(LaterOrder::Rice(1)).await, Ok(2));
+        Ok(())
+    });
+}
+
+#[test]
+fn new_command_waits_for_a_voter_that_is_being_rolled_back() {
+    with_hosts(4, async |world, hosts| {
+        let new = upgrade::<Later>(&deploy(world, &hosts[..3]).await?, hosts).await?;
+        new[2].node().stop().await?;
+        world.sleep(SECOND).await;
+        assert_held(new[0].apply(LaterOrder::Rice(1)).await);
+        assert_eq!(start::<Stock>(&hosts[2]).await?.apply(Order::Tea(1)).await, Ok(1));
+        Ok(())
+    });
+}
+
+/// The leader hangs, so the command is admitted and then has to be sent again.
+#[test]
+fn admitted_command_is_checked_again_after_a_rollback() {
+    with_hosts(5, async |world, hosts| {
+        let new = upgrade::<Later>(&deploy(world, &hosts[..3]).await?, hosts).await?;
+        let leader = crate::hosts::leader(&new).await?;
+        let rolled_back = &hosts[(leader + 1) % 3];
+        let hang = new[leader].node().call(|_, cx| Box::pin(cx.sleep(15 * SECOND)));
+        let roll_back = async {
+            world.sleep(SECOND / 10).await;
+            world.apply(&Fault::kill(rolled_back.id()))?;
+            start::<Stock>(&rolled_back.start()).await
+        };
+        let (_, (reply, old)) =
+            join(hang, join(new[(leader + 2) % 3].apply(LaterOrder::Rice(1)), roll_back)).await;
+        assert_held(reply);
+        assert_eq!(old?.apply(Order::Tea(1)).await, Ok(1));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unused_command_is_no_longer_new_once_the_upgrade_has_settled() {
+    with_hosts(6, async |world, hosts| {
+        let new = upgrade::<Later>(&deploy(world, &hosts[..3]).await?, hosts).await?;
+        world.sleep(310 * SECOND).await;
+        new[2].node().stop().await?;
+        world.sleep(SECOND).await;
+        assert_eq!(new[0].apply(LaterOrder::Rice(1)).await, Ok(1));
+        Ok(())
+    });
+}
+
+/// A version of `Stock` that orders rice a second after tea.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Restocking(Later);
+
+impl Machine for Restocking {
+    const NAME: &'static str = Later::NAME;
+    type Command = LaterOrder;
+    type Reply = u64;
+
+    fn apply(&mut self, order: LaterOrder, at: &mut At) -> u64 {
+        if matches!(order, LaterOrder::Tea(_)) {
+            at.timers::<Self>().set_after("rice", SECOND, &LaterOrder::Rice(1)).unwrap();
+        }
+        self.0.apply(order, at)
+    }
+}
+
+#[test]
+fn timer_with_a_new_command_waits_for_a_voter_that_is_down() {
+    with_hosts(7, async |world, hosts| {
+        stop_all(&deploy(world, &hosts[..3]).await?).await?;
+        let new = start_all::<Restocking>(&hosts[..2]).await?;
+        let rice_after_tea = async || {
+            new[0].apply(LaterOrder::Tea(1)).await?;
+            world.sleep(5 * SECOND).await;
+            new[0].read(|stock| stock.0.rice).await
+        };
+        assert_eq!(rice_after_tea().await, Ok(0));
+        let third = start::<Restocking>(&hosts[2]).await?;
+        world.sleep(5 * SECOND).await;
+        third.node().stop().await?;
+        assert_eq!(rice_after_tea().await, Ok(2));
+        Ok(())
+    });
+}
