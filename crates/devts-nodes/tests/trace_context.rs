@@ -74,7 +74,7 @@ fn store_write_is_traced_to_the_leader_but_not_through_replication() {
         }
         stores[0].node().sleep(SECOND).await;
         let spans = exported.take();
-        assert_eq!(turns(&spans, "raft-store.ask", 1) + turns(&spans, "raft-store.propose", 1), 3);
+        assert_eq!(turns(&spans, "raft-store.ask", 1) + turns(&spans, "raft-store.propose-in-term", 1), 3);
         assert_eq!(turns(&spans, "raft-store.raft", 1), 0);
         assert!(spans.iter().all(|span| is_in(span, 1)));
         Ok(())

@@ -8,7 +8,7 @@ use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::raft::message::{
     ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition, Propose,
-    WaitForApplied,
+    ProposeInTerm, Refusal, WaitForApplied,
 };
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
 use crate::remote::handlers::{self, ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
@@ -258,6 +258,20 @@ impl<M: Machine> devts::Node for Store<M> {
     fn propose(&mut self, propose: Propose, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
         let (reply, deferred) = cx.defer();
         handlers::propose(self.server(), propose, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn propose_in_term(
+        &mut self,
+        request: ProposeInTerm,
+        cx: &mut Context<Self>,
+    ) -> Deferred<ClientResponse> {
+        let (reply, deferred) = cx.defer();
+        match request.term == self.server().term() {
+            true => handlers::propose(self.server(), request.propose, reply, cx),
+            false => reply.send(ClientResponse::Refused(Refusal::NotLeader)),
+        }
         deferred
     }
 

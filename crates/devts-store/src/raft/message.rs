@@ -75,6 +75,15 @@ pub(crate) struct Propose {
     pub(crate) id: u64,
 }
 
+/// A [`Propose`] that the receiver refuses in any other term. Without that fence, a deposed leader could be
+/// elected again, and append a write that its sender has since retried elsewhere.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.propose-in-term", reply = ClientResponse, background)]
+pub(crate) struct ProposeInTerm {
+    pub(crate) propose: Propose,
+    pub(crate) term: u64,
+}
+
 /// The log position of a proposed write. If the leader fails before it responds, the sender learns the
 /// outcome by applying that position.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]

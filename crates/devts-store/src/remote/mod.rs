@@ -85,6 +85,9 @@ impl RemoteStore {
     /// retried only if it was definitely not applied, so a write that is in flight when its node crashes
     /// still fails, and [may have happened](RemoteStore::may_have_happened).
     ///
+    /// If the node takes more than a second while another one leads, pending reads and all later requests
+    /// move to that leader.
+    ///
     /// ```no_run
     /// use devts_store::{RemoteStore, Store};
     ///

@@ -9,13 +9,17 @@ use devts::errors::RequestError;
 use devts::{Cluster, Event, NodeId};
 use futures_channel::oneshot;
 use futures_util::StreamExt;
+use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// How long a node may take to report its status before it is passed over.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a client whose requests get no response looks for another leader.
+const LEADER_POLL: Duration = Duration::from_secs(1);
 /// The delay before the next attempt, once no untried node is left.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -38,39 +42,62 @@ pub(super) enum Effect {
 #[derive(Debug)]
 pub(super) struct Replicas {
     kind: String,
-    /// The node that is used until a request to it fails.
+    /// The node that is used until a request to it fails, or is slow while another node leads.
     current: Mutex<Option<NodeId>>,
+    /// When a waiting request may next look for another leader. One does so on behalf of all.
+    next_poll: Mutex<Duration>,
     /// Dropping this stops the guest that was joined for this client.
     _guest: Option<oneshot::Sender<()>>,
 }
 
 impl Replicas {
     pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
-        Replicas { kind, current: Mutex::default(), _guest: guest }
+        Replicas { kind, current: Mutex::default(), next_poll: Mutex::default(), _guest: guest }
     }
 
     fn current(&self) -> MutexGuard<'_, Option<NodeId>> {
         lock(&self.current)
     }
 
-    /// Returns the current node, or else finds one that is not among the `failed` ones.
-    async fn choose(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Option<NodeId> {
+    fn candidates(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let view = cluster.view();
         let ready = view.iter().filter(|member| member.kind == self.kind && member.ready);
-        let candidates: Vec<NodeId> =
-            ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect();
+        ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect()
+    }
+
+    /// Waits until the client has moved from `node` to another one, and moves it if another one leads.
+    async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &BTreeSet<NodeId>) {
+        loop {
+            cluster.sleep(LEADER_POLL).await;
+            if cluster.now() >= *lock(&self.next_poll) {
+                *lock(&self.next_poll) = cluster.now() + LEADER_POLL;
+                if let Some((leader, true)) = most_suitable(cluster, &self.candidates(cluster, failed)).await
+                {
+                    *self.current() = Some(leader);
+                }
+            }
+            if self.current().is_some_and(|current| current != node && !failed.contains(&current)) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the current node, or else finds one that is not among the `failed` ones.
+    async fn choose(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let candidates = self.candidates(cluster, failed);
         let current = *self.current();
         if let Some(node) = current.filter(|node| candidates.contains(node)) {
             return Some(node);
         }
-        let node = most_suitable(cluster, &candidates).await?;
+        let (node, _) = most_suitable(cluster, &candidates).await?;
         *self.current() = Some(node);
         Some(node)
     }
 }
 
-/// Prefers the leader, which is known to have a quorum, and then a node that has a replica.
-async fn most_suitable(cluster: &Cluster, candidates: &[NodeId]) -> Option<NodeId> {
+/// Prefers the leader, which is known to have a quorum, and then a node that has a replica. Also returns
+/// whether the node leads.
+async fn most_suitable(cluster: &Cluster, candidates: &[NodeId]) -> Option<(NodeId, bool)> {
     let mut probes = FuturesUnordered::new();
     for &node in candidates {
         probes.push(
@@ -80,12 +107,12 @@ async fn most_suitable(cluster: &Cluster, candidates: &[NodeId]) -> Option<NodeI
     let mut followers = Vec::new();
     while let Some((node, status)) = probes.next().await {
         match status {
-            Ok(status) if status.leads => return Some(node),
+            Ok(status) if status.leads => return Some((node, true)),
             Ok(status) => followers.push((status.voters > 0, status.applied, node)),
             Err(_) => {}
         }
     }
-    followers.into_iter().max().map(|(_, _, node)| node)
+    followers.into_iter().max().map(|(_, _, node)| (node, false))
 }
 
 /// Returns whether the error concerns the node rather than the request, so that another node may succeed.
@@ -124,7 +151,16 @@ impl RemoteStore {
         loop {
             if let Some(node) = replicas.choose(&self.cluster, &failed).await {
                 let timeout = self.time_for_attempt(effect, deadline);
-                let error = match self.attempt(node, timeout, &event).await {
+                let response = pin!(self.attempt(node, timeout, &event));
+                let result = match select(response, pin!(replicas.moved_from(node, &self.cluster, &failed)))
+                    .await
+                {
+                    Either::Left((result, _)) => result,
+                    Either::Right(_) if effect == Effect::Read && self.cluster.now() < deadline => continue,
+                    // A deposed leader forwards a write when it resumes, so a second one could apply it twice.
+                    Either::Right(((), response)) => response.await,
+                };
+                let error = match result {
                     Err(error) if is_fault_of_node(&error) || is_outdated(&error) => error,
                     result => return result,
                 };
@@ -178,6 +214,7 @@ impl RemoteStore {
             Route::Kind(replicas) => replicas,
         };
         let deadline = self.cluster.now().saturating_add(self.timeout);
+        *replicas.current() = None; // the exchange cannot move later, so it must not start on a deposed leader
         loop {
             match replicas.choose(&self.cluster, &BTreeSet::new()).await {
                 Some(node) => return Ok(node),

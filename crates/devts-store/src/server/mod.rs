@@ -184,6 +184,11 @@ impl Server {
         self.replica.as_ref().map_or(0, Replica::applied)
     }
 
+    /// Returns the current Raft term, or 0 if this node has no replica.
+    pub(crate) fn term(&self) -> u64 {
+        self.replica.as_ref().map_or(0, Replica::term)
+    }
+
     pub(crate) fn store_id(&self) -> Option<u64> {
         store_id(self.replica.as_ref()?.founders())
     }

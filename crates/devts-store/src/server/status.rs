@@ -71,7 +71,7 @@ impl Server {
             leads: is_ready && self.leads_quorum(now, ELECTION),
             votes: voters.voters.contains(&self.me) && !self.is_abstaining(),
             voters: voters.voters.len() as u64,
-            term: self.replica.as_ref().map_or(0, Replica::term),
+            term: self.term(),
             applied: self.applied(),
             waiting: self.writers.len() as u64,
             holds: self.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,

@@ -2,7 +2,7 @@
 
 use crate::raft::message::{ClientResponse, Refusal};
 use crate::raft::replica::{Applied, Effect};
-use crate::storage::map::{Map, Namespace};
+use crate::storage::map::{Map, Namespace, Write};
 use crate::storage::proposal::Proposal;
 use crate::storage::record::Position;
 use devts::Feed;
@@ -26,13 +26,21 @@ pub(crate) struct Writers {
     /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
-    sent: BTreeMap<u64, FeedSender<ClientResponse>>,
+    sent: BTreeMap<u64, Sent>,
     /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
     /// applies the entry.
     placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
     write_loads: [Load; Namespace::COUNT],
     command_load: Load,
+}
+
+/// A forwarded write whose log position is not known.
+#[derive(Debug)]
+struct Sent {
+    task: FeedSender<ClientResponse>,
+    /// The write and the only term in which it can be appended, while it is certain not to have been applied.
+    unapplied: Option<(Write, u64)>,
 }
 
 /// The number and total size of uncommitted writes.
@@ -122,21 +130,20 @@ impl Writers {
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
-    /// local log, even if the leader fails.
+    /// local log, even if the leader fails. `fenced` has the write and its term, if it is valid in only one.
     ///
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
-    pub(crate) fn sent(&mut self, id: u64) -> Feed<ClientResponse> {
-        self.sent.retain(|_, task| task.subscribers() > 0);
+    pub(crate) fn sent(&mut self, id: u64, fenced: Option<(Write, u64)>) -> Feed<ClientResponse> {
+        self.sent.retain(|_, sent| sent.task.subscribers() > 0);
         self.placed.retain(|_, task| task.subscribers() > 0);
         let task = FeedSender::new(1);
         let outcome = task.subscribe_unattached();
-        self.sent.insert(id, task);
+        self.sent.insert(id, Sent { task, unapplied: fenced });
         outcome
     }
 
-    /// Gives up on a forwarded write whose request failed before its position was known. Its outcome cannot
-    /// be determined.
+    /// Gives up on a forwarded write whose position is still unknown. Its outcome cannot be determined.
     pub(crate) fn lost(&mut self, id: u64) {
         self.sent.remove(&id);
     }
@@ -144,7 +151,7 @@ impl Writers {
     /// Records the position of a forwarded write. If that index has already been applied, its outcome is no
     /// longer available here.
     pub(crate) fn placed(&mut self, id: u64, at: Position, applied: u64) {
-        if let Some(task) = self.sent.remove(&id).filter(|_| at.index > applied) {
+        if let Some(Sent { task, .. }) = self.sent.remove(&id).filter(|_| at.index > applied) {
             self.placed.insert(at, task);
         }
     }
@@ -166,6 +173,7 @@ impl Writers {
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
     pub(crate) fn respond(&mut self, applied: &Applied) {
+        self.refuse_lost_writes(applied);
         while let Some((at, caller)) = self.take(applied.position) {
             caller.respond(match &applied.effect {
                 Effect::Write(_, outcome) if at == applied.position => ClientResponse::Write(outcome.clone()),
@@ -174,11 +182,29 @@ impl Writers {
         }
     }
 
+    /// Refuses the forwarded writes whose term has ended without them, so that their callers retry.
+    ///
+    /// Log entries have no ids, so an equal write may be that of another caller. It leaves the outcome open.
+    fn refuse_lost_writes(&mut self, applied: &Applied) {
+        self.sent.retain(|_, sent| {
+            let Some((write, term)) = &sent.unapplied else { return true };
+            if applied.position.term > *term {
+                sent.task.send(ClientResponse::Refused(Refusal::NotLeader));
+                return false;
+            }
+            if matches!(&applied.effect, Effect::Write(other, _) if other == write) {
+                sent.unapplied = None;
+            }
+            true
+        });
+    }
+
     /// Releases the callers up to `until`, after a snapshot was installed at that position.
     ///
     /// A write at an index that the snapshot covers has an unknown outcome, which its caller sees as a
     /// dropped reply. A write from an earlier term at a later index can never be committed, so it is refused.
     pub(crate) fn forget(&mut self, until: Position) {
+        self.sent.values_mut().for_each(|sent| sent.unapplied = None);
         while let Some((at, caller)) = self.take(until) {
             if at.index > until.index {
                 caller.respond(ClientResponse::Refused(Refusal::NotLeader));
@@ -202,10 +228,10 @@ mod tests {
     #[test]
     fn completed_forwarded_writes_are_pruned() {
         let mut writers = Writers::default();
-        let mut waits = writers.sent(0);
+        let mut waits = writers.sent(0, None);
         writers.placed(0, Position { term: 1, index: 1 }, 0);
         for id in 1..2000 {
-            let task = writers.sent(id);
+            let task = writers.sent(id, None);
             writers.placed(id, Position { term: 1, index: id + 1 }, 0);
             drop(task);
         }

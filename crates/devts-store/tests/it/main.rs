@@ -17,6 +17,7 @@ mod hosts;
 mod kit;
 mod large_states;
 mod layers;
+mod leader_changes;
 mod leases;
 mod loading;
 mod log_lines;
