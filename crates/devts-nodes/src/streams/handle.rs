@@ -1,7 +1,6 @@
 //! `Streams`: starts the store of the streams, appends to them and subscribes to them.
 
 use super::backfill;
-use super::bootstrap;
 use super::cursor::Cursor;
 use super::delivery;
 use super::error::StreamError;
@@ -44,7 +43,7 @@ impl Streams {
     /// data is kept in the subdirectory `streams` of the [data directory](Process::path). The call waits up
     /// to 3 s for a quorum and then returns without one, so a rolling upgrade can add streams to a service.
     ///
-    /// With `DEVTS_BOOTSTRAP=never`, the store is created once another store of the cluster has data.
+    /// `DEVTS_BOOTSTRAP=never` forbids an empty history, so deploy the release that adds streams without it.
     ///
     /// # Errors
     ///
@@ -80,7 +79,6 @@ impl Streams {
         }
         let store = store_in_process::<History>(process, DIRECTORY, Vec::new())?;
         let store = StoreHandle::from(process.join(store).await?);
-        bootstrap::allow_beside_other_stores(store.clone());
         let streams = Streams { store, mirror: Arc::default(), retention };
         delivery::start(streams.store.clone(), streams.mirror.clone());
         let catch_up = async {

@@ -36,7 +36,6 @@
 // state into a `Mirror`, from which subscribers read without a turn of the store's node.
 
 mod backfill;
-mod bootstrap;
 mod cursor;
 mod delivery;
 mod error;

@@ -40,9 +40,6 @@ pub(crate) struct Members {
     no_quorum_since: Option<Duration>,
     /// Whether the loss of quorum has been logged as a warning. Reminders are logged at info level.
     has_warned: bool,
-
-    /// Whether the cluster contains a second store that has applied more entries than ours.
-    is_behind: bool,
 }
 
 impl Members {
@@ -178,19 +175,13 @@ impl Members {
         self.last_member.get(&disk).map(|member| member.id)
     }
 
-    pub(crate) fn is_behind(&self) -> bool {
-        self.is_behind
-    }
-
-    /// Checks whether a peer belongs to another store with a longer log. Returns the peer when it is first
-    /// detected.
-    pub(crate) fn compare_stores(&mut self, applied: u64, founders: &BTreeSet<DiskId>) -> Option<NodeId> {
-        let is_ahead = |hello: &Hello| {
-            hello.founders != *founders && (Some(applied), founders) < (hello.serving_index, &hello.founders)
-        };
-        let other = self.known.iter().find(|(_, hello)| is_ahead(hello)).map(|(node, _)| *node);
-        let was_behind = std::mem::replace(&mut self.is_behind, other.is_some());
-        other.filter(|_| !was_behind)
+    /// Returns the applied index, the founders and the id of the furthest peer that serves another store.
+    pub(crate) fn furthest_of_other_stores(
+        &self,
+        founders: &BTreeSet<DiskId>,
+    ) -> Option<(u64, &BTreeSet<DiskId>, NodeId)> {
+        let others = self.known.iter().filter(|(_, hello)| hello.founders != *founders);
+        others.filter_map(|(node, hello)| Some((hello.serving_index?, &hello.founders, *node))).max()
     }
 
     /// Periodically logs why the store has no quorum. `None` means that it has one.

@@ -25,7 +25,7 @@ impl Server {
     /// Returns `None` if this node has not joined a store.
     pub(super) fn availability(&self, cx: &Cx) -> Option<Availability> {
         let voters = self.replica.as_ref()?.voters().voters;
-        if self.members.is_behind() {
+        if self.is_superseded() {
             let problem = format!(
                 "the instance at {} has a superseded store, and refuses all calls. See its log",
                 cx.address()

@@ -96,7 +96,7 @@ impl Server {
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.reconfiguration = Reconfiguration::default();
-            self.adopt_notes(notes);
+            self.adopt_notes(notes, cx);
             self.watchers.reset();
             self.worker.forget_history();
             self.machine.reset_observed_index();

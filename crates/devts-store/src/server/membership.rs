@@ -62,7 +62,7 @@ impl Server {
 
     /// Returns whether a quorum is present, and this store has not yielded to a second store in the cluster.
     pub(super) fn is_serving(&self) -> bool {
-        !self.members.is_behind() && self.sees_quorum()
+        !self.is_superseded() && self.sees_quorum()
     }
 
     /// Returns whether a quorum of the voters is present. Members of another store do not count.
@@ -149,21 +149,6 @@ impl Server {
         let joined = self.members.of_store(replica.founders());
         let has_joined = |disk| disk == self.me || joined.contains(&disk);
         replica.term() == 0 && replica.founders().first() == Some(&self.me) && replica.is_quorum(has_joined)
-    }
-
-    /// Checks for a second store in the cluster. With two stores a lease could have two holders, so the one
-    /// with the shorter log refuses all calls.
-    fn compare_stores(&mut self, cx: &Cx) {
-        let Some(replica) = &self.replica else { return };
-        if let Some(other) = self.members.compare_stores(replica.applied(), replica.founders()) {
-            let text = format!(
-                "node {} belongs to a second store with a longer log, as it does after a restore or a recovery, \
-                 so this store refuses all calls. To keep that node's store, restart this instance without its \
-                 store's directory. To keep this one, do the same to the instances of that store instead",
-                short(other)
-            );
-            log_line(cx, Level::Error, LOG_TARGET, text);
-        }
     }
 
     /// Periodically sends `Hello` to new members, bootstraps the store, and adjusts its voters.
@@ -293,8 +278,9 @@ impl Server {
         }
         if self.is_bootstrap_forbidden(cx) {
             return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \
-                    or DEVTS_START_ALONE. Start the instances that have the data, restore a backup, or unset \
-                    the variable to start empty"
+                    or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. If \
+                    this release adds the store, as a first `Streams::start` does, or if it should start empty, \
+                    deploy once without the variable"
                 .into();
         }
         let found = self.members.blank(self.me).len();

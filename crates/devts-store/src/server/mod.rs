@@ -22,6 +22,7 @@ mod requests;
 pub(crate) mod restore;
 mod retention;
 pub(crate) mod rollback;
+mod second_store;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
@@ -60,6 +61,7 @@ use restore::downloads::Downloads;
 use restore::replace::Replacement;
 use retention::Retention;
 use rollback::Rollback;
+use second_store::Rival;
 use shutdown::departure::Departure;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -101,6 +103,7 @@ pub(crate) struct Server {
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
+    rival: Option<Rival>,
     reconfiguration: Reconfiguration,
     clocks: Clocks,
     ticker: Ticker,
@@ -146,6 +149,7 @@ impl Server {
             shortfall: None,
             writes_checkpoint: false,
             members: Members::default(),
+            rival: None,
             reconfiguration: Reconfiguration::default(),
             clocks: Clocks::default(),
             ticker: Ticker::default(),

@@ -7,6 +7,7 @@
 use super::Server;
 use super::context::Cx;
 use super::machine::upgrades::Upgrade;
+use super::second_store::Rival;
 use crate::machine::format::encode;
 use crate::machine::vocabulary::{Established, Vocabulary};
 use crate::storage::record::DiskId;
@@ -32,6 +33,7 @@ pub(super) struct Notes {
     /// A restore gives the directory a new disk id, which makes the notes void.
     disk: DiskId,
     established: Established,
+    rival: Option<Rival>,
 }
 
 impl Notes {
@@ -65,7 +67,7 @@ impl Notes {
 }
 
 /// Identifies the contents of the notes, and is cheap to compare on every tick.
-type Revision = (DiskId, u32);
+type Revision = (DiskId, u32, Option<Rival>);
 
 #[derive(Debug, Default)]
 pub(super) struct NoteWriter {
@@ -76,7 +78,9 @@ pub(super) struct NoteWriter {
 
 impl Server {
     /// Starts over with the notes of a disk that this process has not opened before.
-    pub(super) fn adopt_notes(&mut self, notes: Option<Notes>) {
+    pub(super) fn adopt_notes(&mut self, notes: Option<Notes>, cx: &Cx) {
+        self.rival = notes.as_ref().and_then(|notes| notes.rival.clone());
+        self.log_rival(cx);
         let stored = notes.map(|notes| notes.established);
         self.upgrade = Upgrade::default();
         self.vocabulary = Vocabulary::new(self.machine_type, stored.clone());
@@ -85,7 +89,7 @@ impl Server {
     }
 
     fn revision_of_notes(&self) -> Revision {
-        (self.me, self.vocabulary.checksum())
+        (self.me, self.vocabulary.checksum(), self.rival.clone())
     }
 
     /// Writes the notes in the background if they have changed.
@@ -97,7 +101,11 @@ impl Server {
             return;
         }
         self.note_writer.next_write = Duration::MAX;
-        let notes = Notes { disk: self.me, established: self.vocabulary.established().clone() };
+        let notes = Notes {
+            disk: self.me,
+            established: self.vocabulary.established().clone(),
+            rival: self.rival.clone(),
+        };
         let disk = self.disk.clone();
         cx.then(unblock_disk(cx, move || notes.save(&*disk)), move |server, cx, saved| {
             server.note_writer = match saved {
@@ -113,5 +121,20 @@ impl Server {
                 }
             };
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Notes;
+
+    const FORMAT_1: &[u8] = b"\x01\x63\x01\xda\x58\xa3\x64disk\x07\x6bestablished\xa3\x6ageneration\x01\
+        \x66common\xa1\x60\x81\x63Tea\x64used\xa1\x60\x81\x64Rice\
+        \x65rival\xa4\x68is_final\xf5\x65index\x09\x68founders\x81\x03\x64node\x05";
+
+    #[test]
+    fn notes_format_1_is_stable_and_a_damaged_file_is_ignored() {
+        assert_eq!(Notes::decode(FORMAT_1).unwrap().encode(), FORMAT_1);
+        assert!(Notes::decode(&[&FORMAT_1[..FORMAT_1.len() - 1], b"\x06"].concat()).is_none());
     }
 }

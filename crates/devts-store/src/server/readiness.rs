@@ -50,7 +50,7 @@ impl Server {
         if self.journal.get().is_none() && !self.replacement.is_in_progress {
             return cx.mark_not_ready("the store's disk has failed");
         }
-        if self.members.is_behind() {
+        if self.is_superseded() {
             return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
         }
         if let Some(problem) = self.machine_problem() {

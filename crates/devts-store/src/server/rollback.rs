@@ -10,6 +10,7 @@
 
 use super::Server;
 use super::context::Cx;
+use super::second_store::Rival;
 use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
 use crate::storage::progress::{self, PeerProgress, Progress};
@@ -44,6 +45,9 @@ pub(crate) struct ProgressResponse {
     progress: Progress,
     /// The last position in the receiver's own Raft log.
     last: Position,
+    /// The store that has superseded this one. A restarted node learns of it before it can be elected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rival: Option<Rival>,
 }
 
 /// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
@@ -219,7 +223,7 @@ impl Server {
         let is_check = exchange.confirmed.is_none() && rollback.opened_with.is_some();
         let progress = if is_check { rollback.first_report } else { rollback.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
-        let is_needed = is_check || has_news || rollback.abstention.is_some();
+        let is_needed = is_check || has_news || rollback.abstention.is_some() || self.rival.is_some();
         if !is_needed || cx.now() < exchange.next_report {
             return;
         }
@@ -235,9 +239,10 @@ impl Server {
                 return;
             };
             exchange.was_asked = true;
-            if let Ok(Some(ProgressResponse { progress: remembered, last })) = response {
+            if let Ok(Some(ProgressResponse { progress: remembered, last, rival })) = response {
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
+                server.consider_rival(rival, cx);
                 if opened_with.is_some_and(|held| held.merged(remembered) != held) {
                     server.abstain(remembered.term, cx);
                 }
@@ -258,7 +263,7 @@ impl Server {
         let known = self.rollback.peers.entry(disk).or_default();
         let before = std::mem::replace(known, known.merged(progress));
         self.rollback.has_unsaved_peers |= *known != before;
-        Some(ProgressResponse { progress: before, last: replica.last() })
+        Some(ProgressResponse { progress: before, last: replica.last(), rival: self.rival.clone() })
     }
 
     /// Notifies a follower that it has lost entries which it had acknowledged to this leader.

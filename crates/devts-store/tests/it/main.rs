@@ -33,6 +33,7 @@ mod runs;
 mod scaling;
 mod schedule;
 mod scratch_files;
+mod second_store;
 mod skipped_fields;
 mod sources;
 mod startup;

@@ -22,8 +22,30 @@ fn with_flag(test: impl AsyncFnOnce(&Instances, Shared<bool>) -> Result) {
     Instances::run_with(3, start, async |instances| test(instances, may_bootstrap).await);
 }
 
+/// Otherwise a deployment would go on to replace the instance that has the last replica.
 #[test]
-fn new_instances_without_any_data_create_no_store_until_a_restore() {
+fn guarded_instance_does_not_serve_beside_the_last_replica_of_the_streams() {
+    with_flag(async |instances, may_bootstrap| {
+        instances.streams(0).await.append("room", 1_u64).await?;
+        may_bootstrap.set(false);
+        for instance in 1..3 {
+            instances.kill(instance)?;
+            let disk = instances.0.machine(instance).unwrap().disk();
+            disk.list()
+                .iter()
+                .filter(|name| name.contains("streams"))
+                .try_for_each(|name| disk.remove(name))?;
+            instances.0.start(instance)?;
+        }
+        instances.sleep(15 * SECOND).await;
+        let reason = instances.0.process(1).unwrap().can_serve().unwrap_err().to_string();
+        assert!(reason.contains("devts store recover"), "{reason}");
+        Ok(())
+    });
+}
+
+#[test]
+fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
     with_flag(async |instances, may_bootstrap| {
         let without_streams =
             instances.web(0).await.services.backups().only("raft-store/queues").take().await?;
@@ -37,9 +59,18 @@ fn new_instances_without_any_data_create_no_store_until_a_restore() {
         assert_eq!(web.streams.cursor().await, Err(StoreError::NoMajority));
 
         web.services.backups().restore(&without_streams).await?;
+        instances.sleep(10 * SECOND).await;
+        let reason = instances.0.process(0).unwrap().can_serve().unwrap_err().to_string();
+        assert!(reason.contains("If this release adds the store"), "{reason}");
+
+        may_bootstrap.set(true);
         for instance in 0..3 {
-            instances.until_ready(instance).await;
+            instances.kill(instance)?;
+            instances.0.start(instance)?;
+            instances.sleep(10 * SECOND).await;
+            instances.0.process(instance).unwrap().can_serve()?;
         }
+        let web = instances.web(0).await;
         web.streams.append("room", 1_u64).await?;
         assert_eq!(take(&mut web.streams.subscribe("room", Cursor::OLDEST)).await, [Some(1)]);
         Ok(())

@@ -77,7 +77,7 @@ impl Server {
 
     /// Returns whether nodes that are meant to keep running would lose their quorum if this one left now.
     pub(super) fn is_quorum_at_stake(&self, cx: &Cx) -> bool {
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.members.is_behind()) else { return false };
+        let Some(replica) = self.replica.as_ref().filter(|_| !self.is_superseded()) else { return false };
         let signalled_at = self.departure.signalled_at.unwrap_or(cx.now());
         let had_quorum = self.departure.last_quorum_at.is_some_and(|at| signalled_at < at + RECENT);
         let can_hand_over = self.is_serving() || (had_quorum && self.has_successor_without_vote(replica, cx));

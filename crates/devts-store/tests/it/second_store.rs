@@ -1,0 +1,40 @@
+//! Tests that a store which has yielded to another one never serves its own data again by itself.
+
+use crate::hosts::{SECOND, with_hosts};
+use devts::Result;
+use devts::rt::Runtime;
+use devts::sim::{self, Fault};
+use devts_nodes::backup::Backups;
+use devts_store::{Store, StoreError, StoreHandle};
+
+async fn start(host: &sim::Machine, seeds: &[&str]) -> Result<StoreHandle> {
+    let store = Store::on(Runtime::disk(host, "store".as_ref())?);
+    Ok(devts::join(seeds.to_vec(), store).expect(1).bind(4000).runtime(host.clone()).await?.into())
+}
+
+#[test]
+fn superseded_store_refuses_calls_after_the_other_one_has_died() {
+    with_hosts(1, async |world, hosts| {
+        let real = start(&hosts[0], &[]).await?;
+        for _ in 0..4 {
+            real.put("key", "real").await?;
+        }
+        real.node().stop().await?;
+        let mut second = start(&hosts[1], &[]).await?;
+        second.put("key", "second").await?;
+        start(&hosts[0], &["n2:4000"]).await?;
+        world.sleep(5 * SECOND).await;
+        world.apply(&Fault::kill(hosts[0].id()))?;
+        // Each restart adds an entry to the Raft log, which soon is the longer one.
+        for _ in 0..6 {
+            assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
+            second.node().stop().await?;
+            second = start(&hosts[1], &[]).await?;
+        }
+
+        let backups = Backups::new(second.node());
+        backups.replace(&backups.take_stale().await?).await?;
+        assert_eq!(second.get("key").await?.unwrap().value, "second");
+        Ok(())
+    });
+}
