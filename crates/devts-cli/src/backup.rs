@@ -1,4 +1,4 @@
-//! `devts backup`: saves the data of a cluster's `Kv` and `Store` nodes to a file.
+//! `devts backup`: saves the data of a cluster to a file.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
@@ -13,10 +13,11 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::pin::pin;
 
-/// Back up the sessions, maps, queues, leases and state machines of a cluster to a file
+/// Back up the sessions, maps, queues, leases, state machines and node states of a cluster to a file
 ///
-/// The file covers all `Kv` and `Store` nodes, or only the kind given with `--via`. The command prints to
-/// stderr what the file contains, and which node kinds it omits. `devts restore` restores it.
+/// The file covers all `Kv` and `Store` nodes and all other nodes with a data directory, or only the kind
+/// given with `--via`. The command prints to stderr what the file contains, and which node kinds it omits.
+/// `devts restore` restores it.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Backup {
     #[command(flatten)]

@@ -24,7 +24,7 @@ pub(crate) struct Restore {
     access: Access,
     /// The backup file
     file: PathBuf,
-    /// Discard the current data of the stores, and overwrite the keys that the maps already have
+    /// Discard the current data of the stores and of your own nodes, and overwrite the keys that the maps have
     #[arg(long)]
     replace: bool,
 }
@@ -92,6 +92,7 @@ impl Restore {
         let describe = |map: &RestoredMap| json!({ "kind": map.kind, "keys": map.keys, "expired_keys": map.expired_keys, "kept_keys": map.kept_keys });
         json(&json!({
             "restored": restored.kinds,
+            "merged": restored.merged,
             "skipped": restored.skipped,
             "keys": restored.keys,
             "expired_keys": restored.expired_keys,

@@ -16,8 +16,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which an operation polls the nodes while it waits for them.
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
-/// Returns whether a backup can hold the data of this node kind.
-pub(super) fn has_backups(kind: &str) -> bool {
+/// Returns whether this is the kind of a `Kv` or a `Store`, which have their own requests for backups.
+pub(super) fn is_map_or_store(kind: &str) -> bool {
     Section::is_map_kind(kind) || Store::is_kind(kind)
 }
 
@@ -46,8 +46,8 @@ pub(super) fn has_backups(kind: &str) -> bool {
 /// # Cancel safety
 ///
 /// Taking a backup has no side effects. A restore or a recovery that is dropped can leave a store without a
-/// quorum until the operation is repeated. Each node keeps the files of its previous replica, except those of
-/// a [`DiskMachine`](devts_store::DiskMachine).
+/// quorum until the operation is repeated. Each store keeps the files of its previous replica, except those
+/// of a [`DiskMachine`](devts_store::DiskMachine).
 #[derive(Clone, Debug)]
 pub struct Backups {
     pub(super) cluster: Cluster,
@@ -58,7 +58,7 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Creates a client for all `Kv` and `Store` nodes of the cluster.
+    /// Creates a client for all nodes of the cluster.
     pub fn new(cluster: &Cluster) -> Backups {
         Backups {
             cluster: cluster.clone(),
@@ -114,7 +114,7 @@ impl Backups {
     }
 
     pub(super) fn includes(&self, kind: &str) -> bool {
-        has_backups(kind) && self.only.as_ref().is_none_or(|only| only == kind)
+        self.only.as_ref().is_none_or(|only| only == kind)
     }
 
     /// Returns the kinds of the running stores that this client operates on.

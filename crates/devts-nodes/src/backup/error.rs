@@ -1,6 +1,7 @@
 //! The error type of backups, restores and recoveries.
 
 use devts::errors::RequestError;
+use devts_store::Store;
 use std::{fmt, io};
 
 /// The reason why a backup, a restore or a recovery has failed. `kind` is the node kind that is affected.
@@ -9,14 +10,15 @@ use std::{fmt, io};
 pub enum BackupError {
     /// The bytes are not a complete backup in a format that this release knows.
     Damaged,
-    /// The cluster has no `Kv` or `Store` node that the operation could apply to.
+    /// The cluster has no node that the operation could apply to.
     NoNodes,
     /// No node of this kind is running and ready.
     Down {
         /// The node kind.
         kind: String,
     },
-    /// The store has keys or commands, which only [`replace`](super::Backups::replace) discards.
+    /// The store, or a node without a `merge` hook, has data that only
+    /// [`replace`](super::Backups::replace) discards.
     NotEmpty {
         /// The node kind.
         kind: String,
@@ -64,11 +66,18 @@ impl fmt::Display for BackupError {
             BackupError::Damaged => f.write_str(
                 "the file is not a complete backup, or is from a later release: copy it again, or upgrade",
             ),
-            BackupError::NoNodes => f.write_str("the cluster has no `Store` node and no `Kv` node with data"),
+            BackupError::NoNodes => {
+                f.write_str("the cluster has no `Store` node, no `Kv` node and no other node with data")
+            }
             BackupError::Down { kind } => {
                 write!(f, "no node of the kind `{kind}` is ready: start them, or select another kind")
             }
-            BackupError::NotEmpty { kind } => write!(f, "the store `{kind}` already has data"),
+            BackupError::NotEmpty { kind } if Store::is_kind(kind) => {
+                write!(f, "the store `{kind}` already has data")
+            }
+            BackupError::NotEmpty { kind } => {
+                write!(f, "the nodes of the kind `{kind}` already have a state")
+            }
             BackupError::File { why } => write!(f, "cannot access the backup file: {why}"),
             BackupError::Refused { why } => f.write_str(why),
             BackupError::Request { kind, source: RequestError::NoHandler { to, .. } } => {

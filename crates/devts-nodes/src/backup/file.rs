@@ -39,7 +39,7 @@ pub struct Part {
     pub keys: Option<u64>,
 }
 
-/// A node kind of the cluster that a [`Backup`] does not cover.
+/// A node kind of the cluster that a [`Backup`] does not cover, or covers only in part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Omitted {
@@ -96,10 +96,11 @@ impl Backup {
 
     /// Returns what the backup contains.
     pub fn parts(&self) -> Vec<Part> {
-        self.archive.sections.iter().map(Part::of).collect()
+        let states = self.archive.states.iter().map(|state| Part { index: None, ..Part::of(state) });
+        self.archive.sections.iter().map(Part::of).chain(states).collect()
     }
 
-    /// Returns the node kinds that may have had data, but are not included.
+    /// Returns the node kinds that may have had data, but are not included, and those whose state has gaps.
     pub fn omitted(&self) -> Vec<Omitted> {
         self.archive.omitted.iter().cloned().map(|(kind, reason)| Omitted { kind, reason }).collect()
     }
@@ -126,6 +127,9 @@ impl fmt::Display for Part {
         }
         if let Some(index) = self.index {
             write!(f, "map, leases and any state machine up to index {index}")?;
+        }
+        if self.keys.is_none() && self.index.is_none() {
+            f.write_str("the state of these nodes")?;
         }
         write!(f, " ({})", format_size(self.bytes))
     }

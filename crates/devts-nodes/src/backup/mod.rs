@@ -2,7 +2,8 @@
 //!
 //! [`Backups`] does what the commands `devts backup`, `devts restore` and `devts store recover` do. A backup
 //! covers the maps of the [`Kv`](crate::Kv) nodes, which include the sessions and the named maps, and every
-//! [`Store`](crate::store::Store) with its map, leases and state machine, such as the job queues.
+//! [`Store`](crate::store::Store) with its map, leases and state machine, such as the job queues. It also
+//! covers the state of each of your own nodes that has a [data directory](devts::Builder::data).
 //!
 //! # Restoring a store from its directory
 //!
@@ -27,9 +28,12 @@ mod file;
 mod progress;
 mod recover;
 mod replace;
+mod replicas;
 mod restore;
+mod restore_state;
 mod survey;
 mod take;
+mod take_state;
 mod upload;
 
 pub use client::Backups;

@@ -21,6 +21,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Restored {
     /// The node kinds that were restored.
     pub kinds: Vec<String>,
+    /// Those of `kinds` whose nodes already had a state, into which the backup was merged.
+    pub merged: Vec<String>,
     /// The node kinds in the backup that were not [selected](Backups::only).
     pub skipped: Vec<String>,
     /// The number of keys that were written to all maps.
@@ -62,6 +64,7 @@ impl fmt::Display for Restored {
             Some(RestoredMap { keys, expired_keys, kept_keys, .. }) => format!(
                 "restored {kind}: {keys} keys written, {expired_keys} expired, {kept_keys} left as they were"
             ),
+            None if self.merged.contains(kind) => format!("restored {kind}: merged into the current state"),
             None => format!("restored {kind}"),
         });
         let skipped = self.skipped.iter().map(|kind| format!("skipped {kind}: another kind was selected"));
@@ -74,12 +77,13 @@ impl Backups {
     ///
     /// The stores may be waiting for their first start, or be empty. Keys that a `Kv` already has, or has
     /// deleted, are left as they are. TTLs keep their original deadlines. [Streams](crate::streams) are
-    /// replaced even if they have messages.
+    /// replaced even if they have messages. A node of your own that has data merges the backup into its state.
     ///
     /// # Errors
     ///
-    /// Changes nothing if a store is [not empty](BackupError::NotEmpty), or if nodes that the backup needs
-    /// are not running. After any other error, fix its cause and call [`replace`](Backups::replace).
+    /// Changes nothing if a store or a node without a `merge` hook is [not empty](BackupError::NotEmpty), or if
+    /// nodes that the backup needs are not running or have another state schema. After any other error,
+    /// fix its cause and call [`replace`](Backups::replace).
     pub async fn restore(&self, backup: &Backup) -> Result<Restored, BackupError> {
         self.restore_all(backup, false).await
     }
@@ -87,7 +91,8 @@ impl Backups {
     /// Restores a backup over the current data of a running cluster.
     ///
     /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
-    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay.
+    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay. The states of your
+    /// own nodes are replaced, also on replicas that return later.
     ///
     /// # Errors
     ///
@@ -104,7 +109,16 @@ impl Backups {
             let kind = self.target_of(section)?;
             if self.includes(&kind) { selected.push((kind, section)) } else { restored.skipped.push(kind) }
         }
-        if selected.is_empty() {
+        let mut states = Vec::new();
+        for section in &backup.archive.states {
+            match self.target_of(section)? {
+                kind if self.includes(&kind) => {
+                    states.push(self.prepare_state(kind, section.clone(), overwrite).await?)
+                }
+                kind => restored.skipped.push(kind),
+            }
+        }
+        if selected.is_empty() && states.is_empty() {
             return Err(BackupError::Refused { why: "the backup has no data of the selected kind".into() });
         }
         // Streams work as soon as the new instances run, and their first message must not block the restore.
@@ -119,7 +133,12 @@ impl Backups {
         for (kind, _) in selected.iter().filter(|(_, section)| !section.is_store()) {
             self.ready_replica(kind).await?;
         }
-        // An instance becomes ready with its store, and should have the sessions by then.
+        // An instance becomes ready with its store, and should have the states and the sessions by then.
+        for state in states {
+            restored.kinds.push(state.kind.clone());
+            restored.merged.extend(state.is_merge().then(|| state.kind.clone()));
+            self.restore_state(state).await?;
+        }
         // Streams come before the other stores, whose data would let them create an empty one meanwhile.
         selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
         for (kind, section) in selected {

@@ -1,6 +1,6 @@
 //! Takes a backup of all node kinds, and lists the kinds that it leaves out.
 
-use super::client::{Backups, has_backups};
+use super::client::{Backups, is_map_or_store};
 use super::error::BackupError;
 use super::file::Backup;
 use super::progress::Progress;
@@ -30,8 +30,10 @@ enum KindState {
 
 /// The node kinds of a cluster, divided by whether a backup includes them.
 struct Selection {
-    /// In the order of the file.
+    /// The stores and the maps, in the order of the file.
     included: Vec<String>,
+    /// The kinds of users' nodes, which are included if they have a state on disk.
+    others: Vec<String>,
     /// Each with the reason.
     omitted: Vec<(String, String)>,
 }
@@ -40,7 +42,8 @@ impl Backups {
     /// Takes a backup in memory. Each store includes every write that was acknowledged before the call.
     ///
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
-    /// [`Backup::omitted`] names the other node kinds of the cluster.
+    /// [`Backup::omitted`] names the node kinds that are left out. That includes your own nodes if none of
+    /// them responds, which is also logged.
     ///
     /// # Errors
     ///
@@ -95,8 +98,15 @@ impl Backups {
     }
 
     async fn take_all(&self, is_stale: bool, file: Option<Box<dyn File>>) -> Result<Backup, BackupError> {
-        let Selection { included, omitted } = self.select_kinds().await;
-        if included.is_empty() {
+        let Selection { included, others, mut omitted } = self.select_kinds().await;
+        let mut states = Vec::new();
+        for kind in others {
+            let taken = self.take_state(&kind, is_stale).await?;
+            omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
+            states.extend(taken.saved.map(|saved| (kind, saved)));
+        }
+        omitted.sort();
+        if included.is_empty() && states.is_empty() {
             return Err(BackupError::NoNodes);
         }
         let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
@@ -105,6 +115,9 @@ impl Backups {
                 true => self.add_map(writer, kind).await?,
                 false => self.add_store(writer, kind, is_stale).await?,
             };
+        }
+        for (kind, saved) in states {
+            writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
         }
         Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await? })
     }
@@ -122,11 +135,10 @@ impl Backups {
             let reason = match state {
                 _ if kind == GUEST || kind.split('#').next() == Some(Hub::kind()) => continue, // they store nothing
                 KindState::Left if !self.includes(&kind) => continue,
-                _ if !has_backups(&kind) => {
-                    Some("if these nodes keep data with `.data(..)`, copy their directories")
-                }
                 _ if !self.includes(&kind) => Some("another kind was selected"),
-                KindState::Left if has_store || is_map && has_map => Some("all its nodes have stopped"),
+                KindState::Left if has_store || is_map && has_map || !is_map_or_store(&kind) => {
+                    Some("all its nodes have stopped")
+                }
                 _ => None,
             };
             match reason {
@@ -134,13 +146,15 @@ impl Backups {
                 None => included.push(kind),
             }
         }
+        let (mut included, others): (Vec<_>, _) =
+            included.into_iter().partition(|kind| is_map_or_store(kind));
         // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
         // That should be the store of the instance that was addressed.
         included.sort_by_cached_key(|kind| {
             let first = self.members(kind).into_iter().next();
             (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))
         });
-        Selection { included, omitted }
+        Selection { included, others, omitted }
     }
 
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.

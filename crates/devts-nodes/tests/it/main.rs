@@ -16,6 +16,7 @@ mod workload;
 
 mod auto_traits;
 mod backup_files;
+mod backup_states;
 mod backups;
 mod bounds;
 mod cluster;

@@ -17,6 +17,11 @@
 //! store ends with the machine's image and the CRC-32C of the section. In format 5, the table of contents
 //! ends with a list that says for each section whether it has an image.
 //!
+//! The states of users' nodes follow the other sections, and each has a format number of its own. Their kinds
+//! and lengths are a further list at the end of the table of contents, which is absent if there are none.
+//! 0.1.1 ignores both, so it can restore the rest of the file after a rollback. It reports the states as
+//! omitted, because they are also listed there with the reason [`NEEDS_0_1_2`].
+//!
 //! A file can be larger than memory, so everything here works in pieces, and blocks.
 
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "these items are public only for `devts-nodes`")]
@@ -46,6 +51,7 @@ const TAIL_3: &[u8] = b"devts backup 3\0\xff";
 const TAIL_5: &[u8] = b"devts backup 5\0\xff";
 /// Limits the allocation for a table of contents whose length is wrong.
 const MAX_TABLE_LEN: u64 = 16 << 20;
+const NEEDS_0_1_2: &str = "the file has their state, but only devts 0.1.2 or later can restore it";
 /// The kind of the section that holds the map of the unnamed `Kv` nodes.
 pub const KV: &str = "kv";
 
@@ -118,12 +124,23 @@ struct Contents {
     omitted: Vec<(String, String)>,
 }
 
+/// The table of contents, with the lists that can follow it.
+struct Table {
+    contents: Contents,
+    /// Whether each section has an image.
+    images: Vec<bool>,
+    states: Vec<(String, u64)>,
+}
+
 /// A backup file of any format. Opening one fails with `InvalidData` if it is incomplete, damaged or of a
 /// later format.
 #[derive(Clone, Debug)]
 pub struct Archive {
     file: Blob,
+    /// The stores and the maps.
     pub sections: Vec<Section>,
+    /// The states of users' nodes.
+    pub states: Vec<Section>,
     /// The node kinds of the cluster that are not included, each with the reason.
     pub omitted: Vec<(String, String)>,
 }
@@ -173,20 +190,25 @@ impl Archive {
         let has_tail = take_end(&mut body.clone(), 1)?.last() == TAIL_2.last();
         if head == Head::DiskStore || head == Head::Store && !has_tail {
             let sections = vec![Section::new(None, body, head == Head::DiskStore)?];
-            return Ok(Archive { file, sections, omitted: Vec::new() });
+            return Ok(Archive { file, sections, states: Vec::new(), omitted: Vec::new() });
         }
-        let (Contents { sections, omitted }, images) = take_table(head, &mut body)?;
+        let Table { contents: Contents { sections, mut omitted }, images, states } =
+            take_table(head, &mut body)?;
+        omitted.retain(|(_, reason)| reason != NEEDS_0_1_2);
         let section = |(number, (kind, len))| match len <= body.len() {
             true => Section::new(Some(kind), body.split_to(len), images.get(number) == Some(&true)),
             false => Err(damaged()),
         };
-        let sections = sections.into_iter().enumerate().map(section).collect::<io::Result<_>>()?;
-        Ok(Archive { file, sections, omitted })
+        let first_state = sections.len();
+        let mut sections =
+            sections.into_iter().chain(states).enumerate().map(section).collect::<io::Result<Vec<_>>>()?;
+        let states = sections.split_off(first_state);
+        Ok(Archive { file, sections, states, omitted })
     }
 }
 
-/// Removes the table of contents from the end of `body`. Also returns which sections have an image.
-fn take_table(head: Head, body: &mut Blob) -> io::Result<(Contents, Vec<bool>)> {
+/// Removes the table of contents from the end of `body`.
+fn take_table(head: Head, body: &mut Blob) -> io::Result<Table> {
     let tail = take_end(body, TAIL_2.len() as u64)?;
     let len = take_end(body, 8)?.get_u64_le();
     if len > MAX_TABLE_LEN {
@@ -194,11 +216,16 @@ fn take_table(head: Head, body: &mut Blob) -> io::Result<(Contents, Vec<bool>)> 
     }
     let table = take_end(body, len)?;
     let decoded = match (head, &tail[..]) {
-        (Head::DiskArchive, TAIL_5) => postcard::from_bytes(&table).ok(),
-        (Head::Store | Head::Kv, TAIL_2 | TAIL_3) => postcard::from_bytes(&table).ok().zip(Some(Vec::new())),
-        _ => None,
+        (Head::DiskArchive, TAIL_5) => postcard::take_from_bytes(&table),
+        (Head::Store | Head::Kv, TAIL_2 | TAIL_3) => {
+            postcard::take_from_bytes(&table).map(|(contents, rest)| ((contents, Vec::new()), rest))
+        }
+        _ => return Err(damaged()),
     };
-    decoded.ok_or_else(damaged)
+    let ((contents, images), rest) = decoded.map_err(|_| damaged())?;
+    let states =
+        if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).map_err(|_| damaged())? };
+    Ok(Table { contents, images, states })
 }
 
 /// Removes the last `len` bytes of a blob, and returns them.

@@ -2,6 +2,7 @@
 
 use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
 use crate::message::applied::AppliedQuery;
+use crate::message::backup::BackupRequest;
 use crate::message::bytes::Bytes;
 use crate::message::event::Event;
 use devts_codec::encode::Codec;
@@ -118,6 +119,7 @@ pub(crate) fn is_query(ty: TypeId) -> bool {
         TypeId::of::<EchoQuery>(),
         TypeId::of::<PositionQuery>(),
         TypeId::of::<AppliedQuery>(),
+        TypeId::of::<BackupRequest>(),
     ];
     queries.contains(&ty)
 }

@@ -2,6 +2,7 @@
 
 use super::Dispatch;
 use crate::message::applied::AppliedQuery;
+use crate::message::backup::BackupRequest;
 use crate::message::event::Event;
 use crate::traces::TRACEPARENT;
 use devts_proto::Life;
@@ -13,6 +14,8 @@ pub(super) enum BuiltIn {
     TraceContext,
     /// The request of an emitter that waits with `everywhere`.
     AppliedQuery,
+    /// A step of a backup or a restore.
+    Backup,
 }
 
 impl BuiltIn {
@@ -20,6 +23,7 @@ impl BuiltIn {
         match ty.name.as_str() {
             TRACEPARENT => Some(BuiltIn::TraceContext),
             AppliedQuery::NAME if ty.version == AppliedQuery::VERSION => Some(BuiltIn::AppliedQuery),
+            BackupRequest::NAME if ty.version == BackupRequest::VERSION => Some(BuiltIn::Backup),
             _ => None,
         }
     }
@@ -38,6 +42,10 @@ impl Dispatch {
             Some(BuiltIn::AppliedQuery) => {
                 let Some(replier) = turn.replier.take() else { return false };
                 self.receive_applied_query(origin, replier);
+            }
+            Some(BuiltIn::Backup) => {
+                let Some(replier) = turn.replier.take() else { return false };
+                self.receive_backup_request(replier);
             }
             Some(BuiltIn::TraceContext) | None => return false,
         }

@@ -40,7 +40,7 @@ impl Dispatch {
         self.run_snapshot_hook(Snapshot::encode).map(|(state, _)| state.into())
     }
 
-    fn run_snapshot_hook<T>(
+    pub(super) fn run_snapshot_hook<T>(
         &mut self,
         finish: impl FnOnce(Snapshot) -> Result<T>,
     ) -> std::result::Result<T, String> {

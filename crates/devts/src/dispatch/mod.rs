@@ -7,6 +7,7 @@
 pub(crate) mod any_node;
 mod applying;
 mod backlog;
+mod backup;
 mod built_in;
 mod confirmations;
 mod encoding;
@@ -98,6 +99,7 @@ pub(crate) struct Dispatch {
     held: VecDeque<Item>,
     transfer: StateTransfer,
     held_queries: HeldQueries,
+    backups: backup::Backups,
     /// The number of bytes that have been handled, but not yet returned to their senders as credit.
     consumed: Consumed,
     /// Set when dispatch must exit.
@@ -151,6 +153,7 @@ impl Dispatch {
             held: VecDeque::new(),
             transfer: StateTransfer::new(core.clone()),
             held_queries: HeldQueries::default(),
+            backups: backup::Backups::default(),
             consumed: Consumed::default(),
             ended: None,
             stopping: false,
@@ -229,6 +232,8 @@ impl Dispatch {
             Item::Rank { of, rank } => self.learn_rank(of, rank),
             Item::UnreadRank { of, rank } => self.learn_unread_rank(of, rank),
             Item::CheckUnread => self.check_unread(),
+            Item::Generation { of, generation } => self.learn_generation(of, generation),
+            Item::Backup => Box::pin(self.serve_backup_request()).await,
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
                 self.peer_events((origin, first, count), events, via).await;
@@ -433,6 +438,7 @@ impl Dispatch {
         match self.turn(None, "hook `joined`", |node| node.joined()).await {
             Some(Ok(())) => {
                 self.joined = true;
+                self.note_initial_state();
                 self.core.command(Command::SetReady);
                 self.core.joined(Ok(()));
                 self.release();
@@ -468,12 +474,14 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Awaited(_)
         | Item::CaughtUp { .. } // must not overtake the events before it
         | Item::Store
+        | Item::Backup
         | Item::CheckUnread
         | Item::Job(_) => true,
         Item::Joined { .. }
         | Item::OwnTypes(_)
         | Item::StateSchema { .. }
         | Item::Rank { .. }
+        | Item::Generation { .. }
         | Item::UnreadRank { .. }
         | Item::SnapshotRequested { .. }
         | Item::SnapshotEncoded(_)

@@ -208,6 +208,7 @@ impl Dispatch {
             }
             return;
         };
+        self.backups.has_earlier_data = true;
         let handler = &self.targets.handlers[index];
         self.node.turn().codec = codec;
         if let Some(definition) = handler.typed {

@@ -285,7 +285,7 @@ impl Dispatch {
 
     /// Returns the set of events that have been applied to the state. With `cuts_log`, also starts a
     /// checkpoint at the current end of the log.
-    fn applied_events(&self, cuts_log: bool) -> EventSet {
+    pub(super) fn applied_events(&self, cuts_log: bool) -> EventSet {
         let mut listed = self.event_set.listed.clone();
         let mut gaps = self.event_set.gaps.clone();
         // Hold the lock until the checkpoint has been started. Otherwise an event that another task emits in

@@ -168,6 +168,7 @@ impl Driver {
             Announcement::StateSchema(schema) => self.pass(Item::StateSchema { of: by, schema }),
             Announcement::GapRank(rank) => self.items.push_back(Item::Rank { of: by.node, rank }),
             Announcement::UnreadRank(rank) => self.items.push_back(Item::UnreadRank { of: by, rank }),
+            Announcement::Generation(generation) => self.pass(Item::Generation { of: by, generation }),
             Announcement::EncodingSnapshot(None) => {}
             Announcement::EncodingSnapshot(Some(_)) => {
                 self.core.awaited.encoding(by.node, self.core.runtime.now())

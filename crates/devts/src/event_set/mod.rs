@@ -5,9 +5,11 @@
 //! then called *forgotten*.
 
 mod gaps;
+mod generation;
 
 pub use gaps::Gap;
 pub(crate) use gaps::Gaps;
+pub use generation::Generation;
 
 use bytes::Bytes;
 use devts_proto::Life;
@@ -64,6 +66,9 @@ impl EventSet {
     /// Moves a departed `origin` to the table of forgotten origins, with a position of at least `last`. That
     /// table is bounded, and the gaps of an origin are dropped when the origin is evicted from it.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
+        if Generation::is_marker(origin) {
+            return;
+        }
         let last = last.max(self.last(origin));
         self.listed.remove(&origin);
         if let Some(evicted) = self.forgotten.insert(origin, last) {

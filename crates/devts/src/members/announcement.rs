@@ -5,6 +5,7 @@
 //!
 //! The key `info` is not an announcement. The engine sends no `Shape` frame for it.
 
+use crate::event_set::Generation;
 use crate::members::status::STATUS;
 use crate::unread::UnreadRank;
 use devts_proto::engine::Engine;
@@ -13,6 +14,7 @@ use std::time::Duration;
 const STATE_SCHEMA: &str = "state";
 const GAP_RANK: &str = "state gaps";
 const UNREAD_RANK: &str = "state unread";
+const GENERATION: &str = "state generation";
 const ENCODING_SNAPSHOT: &str = "encoding state";
 const SNAPSHOT_FAILURE: &str = "no state";
 const UNAVAILABLE: &str = "unavailable";
@@ -27,6 +29,8 @@ pub(crate) enum Announcement {
     StateSchema(String),
     /// A number that grows with the events missing from the sender's state.
     GapRank(u64),
+    /// The generation of the sender's state. It is announced only after the restore of a backup.
+    Generation(Generation),
     UnreadRank(UnreadRank),
     /// For how long the sender has been encoding a snapshot, or `None` once it has finished.
     EncodingSnapshot(Option<Duration>),
@@ -70,6 +74,7 @@ impl Announcement {
             Self::StateSchema(schema) => (STATE_SCHEMA, schema),
             Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
             Self::UnreadRank(rank) => (UNREAD_RANK, rank.map(|part| part.to_string()).join(" ")),
+            Self::Generation(Generation { replaced, merged }) => (GENERATION, format!("{replaced} {merged}")),
             Self::EncodingSnapshot(Some(elapsed)) => (ENCODING_SNAPSHOT, elapsed.as_millis().to_string()),
             Self::EncodingSnapshot(None) => (ENCODING_SNAPSHOT, String::new()),
             Self::SnapshotFailure(why) => (SNAPSHOT_FAILURE, why.unwrap_or_default()),
@@ -91,6 +96,13 @@ impl Announcement {
             (UNREAD_RANK, rank) => {
                 let mut parts = rank.split(' ').map_while(|part| part.parse().ok());
                 Self::UnreadRank([parts.next()?, parts.next()?, parts.next()?])
+            }
+            (GENERATION, numbers) => {
+                let (replaced, merged) = numbers.split_once(' ')?;
+                Self::Generation(Generation {
+                    replaced: replaced.parse().ok()?,
+                    merged: merged.parse().ok()?,
+                })
             }
             (ENCODING_SNAPSHOT, "") => Self::EncodingSnapshot(None),
             (ENCODING_SNAPSHOT, millis) => {

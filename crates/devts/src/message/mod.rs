@@ -2,6 +2,7 @@
 //! events.
 
 pub(crate) mod applied;
+pub mod backup;
 pub(crate) mod bytes;
 #[cfg(feature = "cbor")]
 pub(crate) mod cbor;

@@ -2,6 +2,7 @@
 //!
 //! The mailbox has no limit of its own. Peers are limited by their credit, and local callers by the outbox.
 
+use crate::event_set::Generation;
 use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
@@ -68,6 +69,10 @@ pub(crate) enum Item {
     /// A peer's gap rank, which grows with the number of events missing from its state: see
     /// `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
+    /// A peer has announced which backups its state was restored from.
+    Generation { of: Life, generation: Generation },
+    /// The next request of a backup or a restore is due.
+    Backup,
     /// How much of its state a peer has left unread.
     UnreadRank { of: Life, rank: UnreadRank },
     /// The periodic check of what this node has left unread.

@@ -5,6 +5,7 @@ use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
+use crate::event_set::Generation;
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
 use crate::message::definitions;
@@ -119,7 +120,9 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
             engine.restore_events(origin, first, count, &events);
         }
     }
-    engine.restore(&stored.event_set.listed);
+    let mut positions = stored.event_set.listed.clone();
+    positions.retain(|origin, _| !Generation::is_marker(*origin));
+    engine.restore(&positions);
     stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
     stored.listed_types().into_iter().for_each(|(origin, types)| engine.restore_types(origin, types));

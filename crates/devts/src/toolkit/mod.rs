@@ -56,6 +56,7 @@ pub use usage::report_usage;
 // These are stable, but either superseded or of use only to the other crates of devts.
 #[doc(hidden)]
 pub use {
+    crate::message::backup,
     crate::sync::feed::FeedQueue,
     crate::sync::ring::FeedRing,
     crate::text::date::format_utc,

@@ -1,7 +1,7 @@
 //! `ArchiveWriter`: writes a file of format 2, 3 or 5 piece by piece.
 
 use super::header::{HEADER_LEN, Head, Verifier};
-use super::{Archive, Contents, KV, Section, TAIL_2, TAIL_3, TAIL_5};
+use super::{Archive, Contents, KV, NEEDS_0_1_2, Section, TAIL_2, TAIL_3, TAIL_5};
 use crate::storage::appender::Appender;
 use crate::storage::blob::Blob;
 use crate::storage::record::encode;
@@ -19,6 +19,8 @@ pub struct ArchiveWriter {
     crc: u32,
     /// The kind and the length of each completed section, and whether it has an image.
     sections: Vec<((String, u64), bool)>,
+    /// The kind and the length of each state.
+    states: Vec<(String, u64)>,
     section_len: u64,
     /// Checks the file of the store that is being added.
     store: Verifier,
@@ -43,6 +45,7 @@ impl ArchiveWriter {
             hash,
             crc: 0,
             sections: Vec::new(),
+            states: Vec::new(),
             section_len: 0,
             store: Verifier::default(),
         })
@@ -52,6 +55,13 @@ impl ArchiveWriter {
     pub fn add_map(&mut self, kind: String, data: &[u8]) -> io::Result<()> {
         data.chunks(super::PIECE).try_for_each(|piece| self.append(piece))?;
         self.sections.push(((kind, take(&mut self.section_len)), false));
+        Ok(())
+    }
+
+    /// Adds the state of a user's node. No store or map may follow.
+    pub fn add_state(&mut self, kind: String, data: &[u8]) -> io::Result<()> {
+        data.chunks(super::PIECE).try_for_each(|piece| self.append(piece))?;
+        self.states.push((kind, take(&mut self.section_len)));
         Ok(())
     }
 
@@ -69,10 +79,11 @@ impl ArchiveWriter {
     }
 
     /// Writes the table of contents and the header, and fsyncs the file.
-    pub fn finish(mut self, omitted: Vec<(String, String)>) -> io::Result<Archive> {
+    pub fn finish(mut self, mut omitted: Vec<(String, String)>) -> io::Result<Archive> {
         let (sections, images): (Vec<_>, Vec<_>) = take(&mut self.sections).into_iter().unzip();
         let starts_with_map = sections.first().is_none_or(|(kind, _)| Section::is_map_kind(kind));
         let has_named_map = sections.iter().any(|(kind, _)| Section::is_map_kind(kind) && kind != KV);
+        omitted.extend(self.states.iter().map(|(kind, _)| (kind.clone(), NEEDS_0_1_2.into())));
         let contents = Contents { sections, omitted };
         let header = if images.contains(&true) {
             self.append_table(&encode(&(contents, images)), TAIL_5)?;
@@ -96,7 +107,9 @@ impl ArchiveWriter {
     }
 
     fn append_table(&mut self, table: &[u8], tail: &[u8]) -> io::Result<()> {
-        self.append(&[table, &(table.len() as u64).to_le_bytes(), tail].concat())
+        let states = if self.states.is_empty() { Vec::new() } else { encode(&self.states) };
+        let len = (table.len() + states.len()) as u64;
+        self.append(&[table, &states, &len.to_le_bytes(), tail].concat())
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {

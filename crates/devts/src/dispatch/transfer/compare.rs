@@ -47,7 +47,9 @@ impl Dispatch {
     /// Returns whether the state has neither missed events nor gaps. Gaps of departed origins that the
     /// cluster no longer tracks are ignored.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_events_before_join() && !self.event_set.gaps.iter().any(|gap| self.event_set.is_recent(&gap))
+        self.has_events_before_join()
+            && self.newer_replicas().is_empty()
+            && !self.event_set.gaps.iter().any(|gap| self.event_set.is_recent(&gap))
     }
 
     /// Returns whether it is still worth requesting a snapshot from `donor`, after another donor's snapshot

@@ -89,8 +89,9 @@ impl Dispatch {
 
     /// Announces this node's gap rank. A node without a `restore` hook has no meaningful rank, because it
     /// skips the events before its join without recording a gap.
-    pub(super) fn announce_rank(&self) {
+    pub(in crate::dispatch) fn announce_rank(&mut self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
+            self.announce_generation();
             self.core.command(Command::Announce(Announcement::GapRank(self.event_set.gaps.rank())));
         }
     }
@@ -98,6 +99,9 @@ impl Dispatch {
     /// Starts a search if a member may be able to fill a reported gap. With a `merge` hook the search runs in
     /// the background, because a merged state need not be up to date.
     pub(in crate::dispatch) fn try_fill_gaps(&mut self) {
+        if self.fetch_newer_generation() {
+            return;
+        }
         let Some(gap) = self.event_set.gaps.iter().next() else { return };
         let accepts_snapshots = self.hooks.restore || self.hooks.merge;
         if !accepts_snapshots || !self.joined || self.stopping || self.transfer.search.is_some() {

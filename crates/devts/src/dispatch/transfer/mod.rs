@@ -13,6 +13,7 @@
 //! | [`donor`] | answers the requests of other members |
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
 //! | [`repair`] | starts a search for what this or an earlier binary could not read |
+//! | [`generations`] | starts a search after another replica has restored a backup |
 //! | [`search`], [`progress`] | the pending requests of one search, and their timeouts |
 //! | [`candidates`], [`state_types`] | which members can be donors |
 //! | [`joiners`] | which of several joiners without a state waits for which |
@@ -23,6 +24,7 @@ mod catch_up;
 mod compare;
 mod donor;
 mod gaps;
+mod generations;
 mod joiners;
 mod progress;
 mod queued;
@@ -50,6 +52,7 @@ pub(super) struct StateTransfer {
     /// The current search for a snapshot, while the state is missing or incomplete.
     search: Option<Search>,
     candidates: Candidates,
+    generations: generations::Generations,
     repairs: Repairs,
     join: JoinPoint,
     /// Whether the node has joined without a donor and is exchanging stored events with the other members.
@@ -80,6 +83,7 @@ impl StateTransfer {
             search: None,
             candidates: Candidates::new(core),
             repairs: Repairs::new(),
+            generations: generations::Generations::default(),
             join: JoinPoint::default(),
             is_exchanging: false,
             catch_up: None,

@@ -50,7 +50,11 @@ impl Dispatch {
         self.note_answer(from, &snapshot);
         // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
-        if !merging && self.has_state() && !self.is_better(&snapshot, &unread) {
+        let by_generation = self.judge_generation(&snapshot, &unread, merging);
+        if by_generation == Some(false) {
+            return self.advance().await;
+        }
+        if by_generation.is_none() && !merging && self.has_state() && !self.is_better(&snapshot, &unread) {
             return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
                 true => self.finish(gap, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
@@ -77,7 +81,7 @@ impl Dispatch {
         let had_state = self.has_state();
         let len = state.len();
         let events = self.without_ignored(snapshot.clone()).ranges();
-        let incoming = match self.read_incoming(state, events, unread).await {
+        let mut incoming = match self.read_incoming(state, events, unread).await {
             Ok(incoming) => incoming,
             Err(error) => {
                 let why = format!("cannot read the snapshot of node {from}: {}", error.line());
@@ -89,6 +93,7 @@ impl Dispatch {
             self.transfer.repairs.too_new.insert(donor);
             return self.advance().await;
         }
+        incoming.discards_ours = snapshot.generation().replaced > self.event_set.generation().replaced;
         let result = self.apply_incoming(merging, incoming).await;
         if let (Ok(Ok(())), Some(log)) = (&result, &self.core.log) {
             log.applied_snapshot(len);

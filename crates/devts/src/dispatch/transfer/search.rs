@@ -1,7 +1,7 @@
 //! The state of a *search*: one attempt to fetch a snapshot, in which donors are tried one after another.
 
 use crate::dispatch::Dispatch;
-use crate::event_set::{EventSet, Gap};
+use crate::event_set::{EventSet, Gap, Generation};
 use crate::members::views::View;
 use devts_proto::{Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +86,7 @@ impl Dispatch {
             _ if search.is_in_background() => {
                 search.donors = candidates.with_fewer_gaps(view, &self.event_set)
             }
+            Some(gap) if Generation::is_marker(gap.origin) => search.donors = self.newer_replicas(),
             // After a partition heals, the nodes of the other side rejoin one by one, so the list is rebuilt
             // each time.
             Some(gap) if !search.is_reported => search.donors = candidates.donors_after_gap(view, gap.origin),

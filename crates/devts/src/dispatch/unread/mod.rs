@@ -6,6 +6,8 @@
 mod events;
 mod states;
 
+pub(super) use states::Incoming;
+
 use super::Dispatch;
 use crate::diagnostics::stats::Gauge;
 use crate::members::announcement::Announcement;

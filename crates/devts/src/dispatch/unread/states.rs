@@ -12,6 +12,8 @@ use log::Level;
 /// A stored or received state, converted to this binary's version.
 pub(in crate::dispatch) struct Incoming {
     pub(in crate::dispatch) state: Readable,
+    /// Whether the state is from a backup that replaces all data, including our kept states.
+    pub(in crate::dispatch) discards_ours: bool,
     /// The events that the state contains.
     events: Gaps,
     /// What its author has left unread, and what this binary adds to that.
@@ -31,12 +33,12 @@ impl Dispatch {
             // Only a merge can add the original to a state that has moved on.
             unread.read_in_part(&events, self.hooks.merge.then_some(original));
         }
-        Ok(Incoming { state, events, unread })
+        Ok(Incoming { state, discards_ours: false, events, unread })
     }
 
     /// Restores or merges a state. The caller updates the event set afterwards.
     pub(in crate::dispatch) async fn apply_incoming(&mut self, merging: bool, incoming: Incoming) -> Outcome {
-        let Incoming { state: Readable { bytes, is_partial }, events, unread } = incoming;
+        let Incoming { state: Readable { bytes, is_partial }, discards_ours, events, unread } = incoming;
         let [ours, theirs] = [&self.unread, &unread].map(|side| side.partial().count());
         let result = match merging && !is_partial && ours != theirs {
             true => Box::pin(self.merge_unequal(bytes, theirs < ours)).await?,
@@ -47,6 +49,7 @@ impl Dispatch {
         }
         match merging {
             true => self.unread.merged(&self.local_events().ranges(), unread, &events),
+            false if discards_ours => self.unread = unread,
             false => self.unread.restored(unread),
         }
         if !self.unread.prune_states() {

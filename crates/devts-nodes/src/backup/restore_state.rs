@@ -1,0 +1,122 @@
+//! Installs the state of a user's node on one replica, and waits until all running replicas have stored it.
+
+use super::client::{Backups, POLL};
+use super::error::BackupError;
+use super::progress::Progress;
+use super::replicas::{STATE_TIMEOUT, node_of, unexpected};
+use bytes::Bytes;
+use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode, Position, Report};
+use devts_store::internal::Section;
+use std::cmp::Reverse;
+
+/// The restore of one kind, which all its running replicas have accepted.
+pub(super) struct StateRestore {
+    pub(super) kind: String,
+    saved: Bytes,
+    mode: Mode,
+    /// The replica that installs the backup.
+    target: Report,
+    /// The events and the restores that precede this restore.
+    after: Vec<Position>,
+    generation: Generation,
+}
+
+impl StateRestore {
+    pub(super) fn is_merge(&self) -> bool {
+        self.mode == Mode::Keep && !self.target.is_empty
+    }
+}
+
+impl Backups {
+    /// Checks that a state can be restored, and changes nothing.
+    pub(super) async fn prepare_state(
+        &self,
+        kind: String,
+        section: Section,
+        overwrite: bool,
+    ) -> Result<StateRestore, BackupError> {
+        let saved = self.with_file(move || section.read()).await?;
+        let schema = self.describe_state(saved.clone()).await?.schema;
+        self.ready_replica(&kind).await?;
+        let mut replicas = self.query_replicas(&kind, &BackupRequest::Check { schema }).await;
+        if let Some(error) = replicas.errors.pop() {
+            return Err(error);
+        }
+        // Only some replicas can recognize a state without data, and one with gaps may just have missed it.
+        let best = replicas.reports.iter().min_by_key(|report| {
+            (!report.is_persistent, Reverse(report.generation), report.missing_events, !report.is_empty)
+        });
+        let target = best.ok_or_else(|| BackupError::Down { kind: kind.clone() })?.clone();
+        if !target.is_persistent {
+            let why =
+                format!("no node of the kind `{kind}` has a data directory: start them with `.data(..)`");
+            return Err(BackupError::Refused { why });
+        }
+        if !overwrite && !target.is_empty && !target.can_merge {
+            return Err(BackupError::NotEmpty { kind });
+        }
+        // The version of a state is not in its schema. This upload is not kept, because it could expire while
+        // the other kinds are checked.
+        let transfer = self.upload_state(&kind, &target, saved.clone()).await?;
+        self.call(&kind, node_of(&target), &BackupRequest::Verify { transfer }).await?;
+        let generation = replicas.reports.iter().map(|report| report.generation).max().unwrap_or_default();
+        let mode = if overwrite { Mode::Replace } else { Mode::Keep };
+        Ok(StateRestore { kind, saved, mode, target, after: replicas.emitted(), generation })
+    }
+
+    pub(super) async fn restore_state(&self, restore: StateRestore) -> Result<(), BackupError> {
+        let StateRestore { kind, saved, mode, target, after, generation } = restore;
+        let transfer = self.upload_state(&kind, &target, saved).await?;
+        let install = BackupRequest::Install { transfer, mode, after, generation };
+        match self.call(&kind, node_of(&target), &install).await? {
+            BackupResponse::Report(installed) => self.await_replicas(&kind, &installed).await,
+            _ => Err(unexpected(&kind)),
+        }
+    }
+
+    async fn upload_state(&self, kind: &str, target: &Report, saved: Bytes) -> Result<u64, BackupError> {
+        let node = node_of(target);
+        let BackupResponse::Transfer { transfer, .. } = self.call(kind, node, &BackupRequest::Create).await?
+        else {
+            return Err(unexpected(kind));
+        };
+        let mut progress = Progress::start(self, format!("uploading {kind}"));
+        let mut sent = 0;
+        for piece in saved.chunks((target.max_piece as usize).max(1)) {
+            self.call(kind, node, &BackupRequest::Write { transfer, piece: saved.slice_ref(piece) }).await?;
+            sent += piece.len() as u64;
+            progress.report(sent, Some(saved.len() as u64));
+        }
+        Ok(transfer)
+    }
+
+    async fn await_replicas(&self, kind: &str, installed: &Report) -> Result<(), BackupError> {
+        let follow = BackupRequest::Follow { donor: installed.emitted, generation: installed.generation };
+        let mut progress = Progress::start(self, format!("replicating {kind}"));
+        let mut most_stored = 0;
+        let mut last_progress = self.cluster.now();
+        loop {
+            let replicas = self.query_replicas(kind, &follow).await;
+            let has_stored =
+                |report: &&Report| report.generation >= installed.generation && report.is_durable;
+            let stored = replicas.reports.iter().filter(has_stored).count();
+            let running = replicas.reports.len() + replicas.errors.len();
+            if stored == running && replicas.reports.iter().any(|report| report.is_persistent) {
+                return Ok(());
+            }
+            if stored > most_stored {
+                most_stored = stored;
+                last_progress = self.cluster.now();
+            }
+            if self.cluster.now() - last_progress >= self.timeout.saturating_add(STATE_TIMEOUT) {
+                let why = format!(
+                    "only {stored} of the {running} running nodes of `{kind}` have stored the backup in time: \
+                     see their logs, and retry"
+                );
+                return Err(BackupError::Refused { why });
+            }
+            progress.report(0, None);
+            self.cluster.sleep(POLL).await;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Downloads the state of a user's node from its most complete replica.
+
+use super::client::Backups;
+use super::error::BackupError;
+use super::progress::Progress;
+use super::replicas::{Replicas, node_of, unexpected};
+use bytes::Bytes;
+use devts::toolkit::backup::{BackupRequest, BackupResponse, SavedState};
+use devts::toolkit::log_line;
+use log::Level;
+use std::cmp::Reverse;
+
+/// What a backup gets from one kind.
+pub(super) struct TakenState {
+    pub(super) saved: Option<Bytes>,
+    /// What the backup omits of this kind, and why.
+    pub(super) omission: Option<String>,
+}
+
+impl Backups {
+    pub(super) async fn take_state(&self, kind: &str, is_stale: bool) -> Result<TakenState, BackupError> {
+        if !self.members(kind).is_empty() {
+            _ = self.ready_replica(kind).await; // the survey shows if none has become ready
+        }
+        let replicas = self.query_replicas(kind, &BackupRequest::Survey).await;
+        let persistent = replicas.reports.iter().filter(|report| report.is_persistent);
+        let Some(source) =
+            persistent.min_by_key(|report| (Reverse(report.generation), report.missing_events))
+        else {
+            return self.omit_state(kind, replicas);
+        };
+        let after = if is_stale { Vec::new() } else { replicas.emitted() };
+        let saved = self.download_state(kind, node_of(source), &BackupRequest::Save { after }).await?;
+        let missing = self.describe_state(saved.clone()).await?.missing_events;
+        let omission = (missing > 0).then(|| {
+            let reason =
+                format!("the state is INCOMPLETE, because even its best replica is missing {missing} events");
+            self.warn_of_omission(kind, reason)
+        });
+        Ok(TakenState { saved: Some(saved), omission })
+    }
+
+    /// Nodes that do not respond may have no data at all, so they fail a backup only if they were selected.
+    fn omit_state(&self, kind: &str, mut replicas: Replicas) -> Result<TakenState, BackupError> {
+        let down = replicas.reports.is_empty().then(|| BackupError::Down { kind: kind.into() });
+        let reason = match replicas.errors.pop().or(down) {
+            None => "these nodes keep no state on disk".into(),
+            Some(error) if self.only.is_some() => return Err(error),
+            Some(error) => self
+                .warn_of_omission(kind, format!("any data of these nodes is NOT BACKED UP, because {error}")),
+        };
+        Ok(TakenState { saved: None, omission: Some(reason) })
+    }
+
+    /// Logs an omission, because a scheduled backup has no reader for its result.
+    fn warn_of_omission(&self, kind: &str, reason: String) -> String {
+        log_line(
+            &self.cluster,
+            Level::Warn,
+            "devts_nodes::backup",
+            format!("the backup omits {kind}: {reason}"),
+        );
+        reason
+    }
+
+    async fn download_state(
+        &self,
+        kind: &str,
+        node: devts::NodeId,
+        save: &BackupRequest,
+    ) -> Result<Bytes, BackupError> {
+        let mut progress = Progress::start(self, format!("downloading {kind}"));
+        let BackupResponse::Transfer { transfer, len } = self.call(kind, node, save).await? else {
+            return Err(unexpected(kind));
+        };
+        let mut saved = Vec::new();
+        while (saved.len() as u64) < len {
+            let offset = saved.len() as u64;
+            progress.report(offset, Some(len));
+            match self.call(kind, node, &BackupRequest::Read { transfer, offset }).await? {
+                BackupResponse::Piece(piece) if !piece.is_empty() => saved.extend_from_slice(&piece),
+                _ => return Err(unexpected(kind)),
+            }
+        }
+        Ok(saved.into())
+    }
+
+    /// Verifies a saved state, and returns its description.
+    pub(super) async fn describe_state(&self, saved: Bytes) -> Result<SavedState, BackupError> {
+        let split = self.with_file(move || Ok(SavedState::split(saved))).await?;
+        split.map(|(description, _)| description).ok_or(BackupError::Damaged)
+    }
+}

@@ -1,0 +1,118 @@
+//! Checks a backup against this node, and installs it.
+
+use super::Served;
+use crate::api::state_hooks::Snapshot;
+use crate::dispatch::Dispatch;
+use crate::dispatch::encoding::encode_in_background;
+use crate::dispatch::unread::Incoming;
+use crate::event_set::{Gap, Gaps, Generation};
+use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
+use crate::node_core::turn::{TurnMarker, guard};
+use crate::sync::on_disk;
+use crate::unread::Unread;
+use log::Level;
+
+/// The length and the checksum of an encoded state.
+pub(super) type InitialState = (usize, u32);
+
+fn digest(state: &[u8]) -> InitialState {
+    (state.len(), crc32c::crc32c(state))
+}
+
+impl Dispatch {
+    /// Records what a state without data looks like, if the node has started from nothing. It must be called
+    /// right after the `joined` hook, before which the state may not be valid.
+    pub(in crate::dispatch) fn note_initial_state(&mut self) {
+        if self.core.log.is_some() && self.hooks.snapshot && !self.backups.has_earlier_data {
+            // The first checkpoint reports a hook that fails.
+            let encoded =
+                guard(TurnMarker::new(&self.core), || self.node.snapshot().and_then(Snapshot::encode));
+            self.backups.initial = encoded.ok().and_then(Result::ok).map(|(state, _)| digest(&state));
+        }
+    }
+
+    /// Returns whether the state has no data. A node that has never seen its initial state recognizes only
+    /// zeros and empty collections.
+    async fn is_state_empty(&mut self) -> Result<bool, String> {
+        let initial = self.backups.initial;
+        if !self.unread.is_empty() {
+            return Ok(false);
+        }
+        let snapshot = self.run_snapshot_hook(Ok)?;
+        encode_in_background(&self.core, snapshot, move |(state, _)| match initial {
+            Some(initial) => initial == digest(&state),
+            None => state.iter().all(|byte| *byte == 0),
+        })
+        .await
+    }
+
+    pub(super) async fn check_backup(&mut self, schema: &str) -> Served {
+        self.check_backup_schema(schema)?;
+        let is_empty = self.is_state_empty().await.unwrap_or(false);
+        Ok(BackupResponse::Report(Report { is_empty, ..self.backup_report() }))
+    }
+
+    fn check_backup_schema(&self, schema: &str) -> Result<(), String> {
+        self.hooks
+            .versions
+            .mismatch(schema)
+            .map_or(Ok(()), |why| Err(format!("the state in the backup {why}")))
+    }
+
+    /// Ends an upload, and converts its state to this binary's version.
+    pub(super) async fn read_backup(&mut self, transfer: u64) -> Result<(SavedState, Incoming), String> {
+        let uploaded = self.backups.transfers.finish(transfer)?;
+        let split = on_disk(self.core.runtime.clone(), move || SavedState::split(uploaded)).await;
+        let (saved, mut state) = split.ok_or("the state is damaged, or is from a later release")?;
+        self.check_backup_schema(&saved.schema)?;
+        let unread = Unread::take_from(&mut state).map_err(|error| error.line())?;
+        let events = saved
+            .positions
+            .iter()
+            .filter_map(|position| Gap::between(position.origin(), 0, position.last))
+            .collect();
+        let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error.line())?;
+        Ok((saved, incoming))
+    }
+
+    pub(super) async fn install_backup(&mut self, transfer: u64, mode: Mode) -> Served {
+        let (saved, mut incoming) = self.read_backup(transfer).await?;
+        incoming.discards_ours = mode == Mode::Replace;
+        let merging = mode == Mode::Keep && !self.is_state_empty().await?;
+        if merging && !self.hooks.merge {
+            return Err("the node has received data in the meantime".into());
+        }
+        let len = incoming.state.bytes.len();
+        let result = self.apply_incoming(merging, incoming).await;
+        self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
+
+        // A replica that returns with an old disk resends events that the backup already contains.
+        for position in saved.positions {
+            if self.event_set.last(position.origin()) == 0 && Some(position.origin()) != self.life {
+                self.event_set.forget(position.origin(), position.last);
+            }
+        }
+        self.start_generation(mode == Mode::Keep && self.hooks.merge);
+        self.core.log.iter().for_each(|log| log.applied_snapshot(len));
+        self.read_kept().await;
+        self.checkpoint();
+        self.announce_rank();
+        let text =
+            if merging { "merged a backup into the state" } else { "replaced the state with a backup" };
+        self.core.log_line(Level::Info, "devts::node", text);
+        Ok(BackupResponse::Report(self.backup_report()))
+    }
+
+    fn start_generation(&mut self, keeps_data: bool) {
+        let current = self.event_set.generation();
+        // The wall clock orders this restore after those that only an absent replica knows of.
+        let wall = u64::try_from(self.core.runtime.wall().as_micros()).unwrap_or(0);
+        let number = wall.max(current.replaced.max(current.merged).saturating_add(1));
+        if keeps_data {
+            self.event_set.raise_generation(Generation { merged: number, ..current });
+        } else {
+            self.event_set.raise_generation(Generation { replaced: number, merged: 0 });
+            self.event_set.gaps = Gaps::default(); // their events are discarded like all others
+        }
+    }
+}

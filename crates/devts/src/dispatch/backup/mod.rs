@@ -1,0 +1,136 @@
+//! Serves [`BackupRequest`]s, so that the state of every node can be backed up and restored.
+//!
+//! A restore installs the backup on one replica, which starts a new generation. The other replicas get it
+//! through state transfer (`transfer::generations`).
+
+mod install;
+mod transfers;
+
+use super::Dispatch;
+use super::encoding::encode_in_background;
+use crate::api::reply::Replier;
+use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
+use crate::message::event;
+use crate::queues::mailbox::Item;
+use devts_proto::engine::Outcome;
+use install::InitialState;
+use std::collections::VecDeque;
+use transfers::Transfers;
+
+const MAX_PIECE: usize = 1 << 20;
+
+/// A response, or the reason for a refusal.
+type Served = Result<BackupResponse, String>;
+
+#[derive(Default)]
+pub(super) struct Backups {
+    /// Each request has an `Item::Backup` in the mailbox. `Config::engine.requests` bounds their number per
+    /// peer.
+    requests: VecDeque<(BackupRequest, Replier)>,
+    transfers: Transfers,
+    /// Whether the node has applied a state, or has run a handler.
+    pub(super) has_earlier_data: bool,
+    initial: Option<InitialState>,
+}
+
+impl Dispatch {
+    /// Queues the current call as an item of its own, because hooks cannot run within a batch of calls.
+    pub(super) fn receive_backup_request(&mut self, replier: Replier) {
+        let body = self.node.turn().reader.body();
+        let Some(Ok(request)) = body.map(event::decode::<BackupRequest, BackupRequest>) else {
+            return replier.refuse(Outcome::Remote, "cannot decode the request");
+        };
+        self.backups.requests.push_back((request, replier));
+        self.core.mailbox.push(Item::Backup);
+    }
+
+    pub(super) async fn serve_backup_request(&mut self) {
+        let (request, replier) = self.backups.requests.pop_front().expect("each item has a request");
+        let transfers = &self.backups.transfers;
+        let served = match request {
+            BackupRequest::Survey => Ok(BackupResponse::Report(self.backup_report())),
+            _ if !self.hooks.snapshot || !self.hooks.restore => {
+                Err("the node has no `snapshot` and `restore` hooks".into())
+            }
+            BackupRequest::Check { schema } => self.check_backup(&schema).await,
+            BackupRequest::Save { after } | BackupRequest::Install { after, .. }
+                if self.is_behind(&after) =>
+            {
+                Ok(BackupResponse::Behind)
+            }
+            BackupRequest::Install { generation, .. } if self.event_set.generation() < generation => {
+                Ok(BackupResponse::Behind)
+            }
+            BackupRequest::Save { .. } => return self.save_state(replier),
+            BackupRequest::Read { transfer, offset } => transfers.read(transfer, offset, self.max_piece()),
+            BackupRequest::Create => Ok(transfers.start(&self.core, Vec::new())),
+            BackupRequest::Write { transfer, piece } => transfers.append(transfer, &piece),
+            BackupRequest::Verify { transfer } => {
+                self.read_backup(transfer).await.map(|_| BackupResponse::Done)
+            }
+            BackupRequest::Install { transfer, mode, .. } => self.install_backup(transfer, mode).await,
+            BackupRequest::Follow { donor, generation } => {
+                self.learn_generation(donor.origin(), generation);
+                Ok(BackupResponse::Report(self.backup_report()))
+            }
+        };
+        respond(replier, served);
+    }
+
+    fn backup_report(&self) -> Report {
+        let life = self.life.expect("requests are held until the node has joined");
+        let emitted = Position::new(life, self.core.outbox().count());
+        Report {
+            is_persistent: self.core.log.is_some() && self.hooks.snapshot && self.hooks.restore,
+            can_merge: self.hooks.merge,
+            is_empty: false,
+            missing_events: self.count_missing_events(),
+            emitted,
+            generation: self.event_set.generation(),
+            is_durable: self.core.log.as_ref().is_none_or(|log| log.has_handled_events()),
+            max_piece: self.max_piece() as u64,
+        }
+    }
+
+    fn count_missing_events(&self) -> u64 {
+        self.event_set.gaps.count().saturating_add(self.unread.count())
+    }
+
+    fn max_piece(&self) -> usize {
+        (self.core.config.engine.max_message / 2).clamp(1, MAX_PIECE)
+    }
+
+    /// Returns whether events up to these positions are still to come.
+    fn is_behind(&self, positions: &[Position]) -> bool {
+        positions.iter().any(|position| match Some(position.origin()) == self.life {
+            true => self.core.outbox().waiting_events().any(|(first, _)| first <= position.last),
+            false => self.event_set.last(position.origin()) < position.last,
+        })
+    }
+
+    fn save_state(&mut self, replier: Replier) {
+        let listed = self.without_ignored(self.applied_events(false)).listed;
+        let emitters = listed.into_iter().filter(|(_, last)| *last > 0);
+        let positions = emitters.map(|(origin, last)| Position::new(origin, last)).collect();
+        let missing_events = self.count_missing_events();
+        let snapshot = match self.take_snapshot(Ok) {
+            Ok(snapshot) => snapshot,
+            Err(why) => return respond(replier, Err(why)),
+        };
+        let core = self.core.clone();
+        let transfers = self.backups.transfers.clone();
+        self.core.tasks.spawn(async move {
+            let describe =
+                move |(state, schema)| SavedState { schema, missing_events, positions }.append_to(state);
+            let saved = encode_in_background(&core, snapshot, describe).await;
+            respond(replier, saved.map(|saved| transfers.start(&core, saved)));
+        });
+    }
+}
+
+fn respond(replier: Replier, served: Served) {
+    match served {
+        Ok(response) => replier.answer(&response),
+        Err(why) => replier.refuse(Outcome::Remote, &why),
+    }
+}

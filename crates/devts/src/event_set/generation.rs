@@ -1,0 +1,53 @@
+//! [`Generation`]: which restores of backups a state has gone through.
+//!
+//! A restore changes a state without an event, so the events alone cannot tell the states before and after
+//! it apart. An event set therefore lists each restore as an origin without events, which has a reserved
+//! node id, and the number of the restore as its boot number. Snapshots and checkpoints carry it like any
+//! other origin, so 0.1.1 still reads them.
+
+use super::EventSet;
+use devts_proto::{Life, NodeId};
+use serde::{Deserialize, Serialize};
+
+const REPLACED: u64 = u64::from_be_bytes(*b"\xffreplace");
+const MERGED: u64 = u64::from_be_bytes(*b"\xff\xffmerged");
+
+/// The numbers of the last restores, or 0 if there was none. A later restore gives a greater generation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Generation {
+    /// The last restore that has discarded the previous state.
+    pub(crate) replaced: u64,
+    /// The last restore that has added to the previous state.
+    pub(crate) merged: u64,
+}
+
+impl Generation {
+    /// Returns whether `origin` stands for a restore, and not for a process.
+    pub(crate) fn is_marker(origin: Life) -> bool {
+        matches!(origin.node.get(), REPLACED | MERGED)
+    }
+
+    pub(crate) fn markers(self) -> [Life; 2] {
+        [marker(REPLACED, self.replaced), marker(MERGED, self.merged)]
+    }
+}
+
+fn marker(node: u64, boot: u64) -> Life {
+    Life { node: NodeId::new(node).expect("the reserved ids are nonzero"), boot }
+}
+
+impl EventSet {
+    pub(crate) fn generation(&self) -> Generation {
+        let last = |node| {
+            let mut restores = self.listed.range(marker(node, 0)..=marker(node, u64::MAX));
+            restores.next_back().map_or(0, |(origin, _)| origin.boot)
+        };
+        let replaced = last(REPLACED);
+        // A replica keeps the marker of a merge whose data a later restore has discarded.
+        Generation { replaced, merged: Some(last(MERGED)).filter(|merged| *merged > replaced).unwrap_or(0) }
+    }
+
+    pub(crate) fn raise_generation(&mut self, generation: Generation) {
+        self.listed.extend(generation.markers().map(|origin| (origin, 0)));
+    }
+}
