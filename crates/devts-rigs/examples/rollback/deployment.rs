@@ -1,0 +1,117 @@
+//! Starts and kills the instances, and sends commands to them.
+
+use devts::security::Keyring;
+use devts::{Error, Result};
+use devts_examples::say;
+use devts_rigs::child::{Child, TIMEOUT, free_ports};
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const INSTANCES: usize = 3;
+
+pub(crate) struct Deployment {
+    directory: PathBuf,
+    addresses: Vec<String>,
+    keys: String,
+    instances: Vec<Child>,
+}
+
+impl Deployment {
+    pub(crate) fn new() -> Result<Deployment> {
+        let directory = std::env::temp_dir().join(format!("devts-rollback-{}", std::process::id()));
+        fs::create_dir(&directory)?;
+        say(format_args!("the data and logs are in {}", directory.display()));
+        let ports = (free_ports(INSTANCES)?..).take(INSTANCES);
+        let addresses = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+        Ok(Deployment { directory, addresses, keys: Keyring::generate()?, instances: Vec::new() })
+    }
+
+    /// Starts the instances that are not running, and waits until all are ready.
+    pub(crate) fn start(&mut self, binary: &str) -> Result {
+        say(format_args!("starting {binary}"));
+        for index in self.instances.len()..INSTANCES {
+            let log = self.directory.join(format!("{index}.log"));
+            let mut command = Command::new(binary);
+            command
+                .arg("--instance")
+                .env("DEVTS_SEEDS", self.addresses.join(","))
+                .env("DEVTS_EXPECT", INSTANCES.to_string())
+                .env("DEVTS_BIND", &self.addresses[index])
+                .env("DEVTS_KEYS", &self.keys)
+                .env("DEVTS_DATA", self.directory.join(format!("data/{index}")))
+                .stderr(File::options().create(true).append(true).open(log)?);
+            self.instances.push(Child::start(command, format!("instance {index}"))?);
+        }
+        self.check(&["ready"])
+    }
+
+    pub(crate) fn stop_last(&mut self) -> Result {
+        self.instances.pop().expect("the instances are running").stop().map(drop)
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.instances.clear();
+    }
+
+    pub(crate) fn lose_disks(&mut self) -> Result {
+        self.kill();
+        Ok(fs::remove_dir_all(self.directory.join("data"))?)
+    }
+
+    pub(crate) fn remove(mut self) -> Result {
+        self.kill();
+        Ok(fs::remove_dir_all(self.directory)?)
+    }
+
+    /// Executes a command of [`program`](crate::program) on an instance.
+    pub(crate) fn call(&self, index: usize, command: &str) -> Result {
+        self.instances[index].send(command);
+        let response = self.instances[index].next_line(Instant::now() + TIMEOUT)?;
+        match response.as_deref().unwrap_or("it has exited") {
+            "ok" => Ok(()),
+            error => Err(Error::msg(format!("`{command}` on instance {index}: {error}"))),
+        }
+    }
+
+    /// Repeats each command on each instance until it succeeds.
+    pub(crate) fn check(&self, commands: &[&str]) -> Result {
+        for command in commands {
+            (0..INSTANCES).try_for_each(|index| until_ok(|| self.call(index, command)))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until these nodes of the first instance have a checkpoint.
+    pub(crate) fn await_checkpoints(&self, nodes: &[&str]) -> Result {
+        let has_checkpoint = |node: &str| {
+            let mut files = fs::read_dir(self.directory.join("data/0").join(node))?.flatten();
+            let found = files.find(|file| file.file_name().to_string_lossy().starts_with("state-"));
+            found.map(drop).ok_or_else(|| Error::msg(format!("`{node}` has no checkpoint")))
+        };
+        nodes.iter().try_for_each(|node| until_ok(|| has_checkpoint(node)))
+    }
+
+    /// Runs a subcommand of `devts` against the first instance.
+    pub(crate) fn devts(&self, binary: &str, arguments: &[&str]) -> Result {
+        say(format_args!("{binary} {}", arguments.join(" ")));
+        let status = Command::new(fs::canonicalize(binary)?)
+            .args([arguments[0], &self.addresses[0], "--timeout", "30"])
+            .args(&arguments[1..])
+            .env("DEVTS_KEYS", &self.keys)
+            .current_dir(&self.directory)
+            .status()?;
+        if status.success() { Ok(()) } else { Err(Error::msg(format!("the command has failed: {status}"))) }
+    }
+}
+
+fn until_ok(check: impl Fn() -> Result) -> Result {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match check() {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(100)),
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! One instance. It executes a command for each line on stdin until that closes, and prints `ok` or the error.
+
+use crate::nodes::{Add, Alarms, Batches, HOUR, Order};
+use devts::{Error, NodeHandle, Process, Result};
+use devts_examples::say;
+use devts_nodes::queue::Retry;
+use devts_nodes::store::{Store, StoreHandle};
+use devts_nodes::streams::{Cursor, StreamItem, Streams};
+use devts_nodes::{KvHandle, Services};
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+use tower_sessions::Session;
+
+pub(crate) fn run() -> Result {
+    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
+    devts::block_on(async {
+        let process = Process::from_env()?;
+        let services = Services::start(&process).await?;
+        let program = Program {
+            carts: services.join_map(&process, "carts").await?,
+            streams: Streams::start(&process).await?,
+            alarms: process.join(Store::on(process.disk("alarms")?).machine::<Alarms>()).await?.into(),
+            batches: process.join(Batches::default()).data(process.path("batches")?).await?,
+            process: process.clone(),
+            services,
+        };
+        process.run_until(program.execute_commands()).await
+    })
+}
+
+struct Program {
+    process: Process,
+    services: Services,
+    carts: KvHandle,
+    streams: Streams,
+    alarms: StoreHandle<Alarms>,
+    batches: NodeHandle<Batches>,
+}
+
+impl Program {
+    async fn execute_commands(&self) {
+        let (sender, commands) = async_channel::bounded(1);
+        std::thread::spawn(move || {
+            std::io::stdin()
+                .lines()
+                .map_while(|line| line.ok())
+                .try_for_each(|line| sender.send_blocking(line))
+        });
+        while let Ok(command) = commands.recv().await {
+            match self.execute(&command).await {
+                Ok(()) => say("ok"),
+                Err(error) => say(format!("{error:?}").replace('\n', " ")),
+            }
+        }
+    }
+
+    async fn execute(&self, command: &str) -> Result {
+        match command.split_whitespace().collect::<Vec<_>>()[..] {
+            ["ready"] => Ok(self.process.ready()?),
+            ["pad"] => self.pad().await,
+            ["write", batch] => {
+                self.run_schedules().await?;
+                self.write_jobs(batch).await?;
+                self.write_stores(batch).await?;
+                self.write_maps(batch).await?;
+                Ok(self.batches.emit(Add(batch.into())).include_self().everywhere().await.map(drop)?)
+            }
+            ["check", batch] => {
+                self.check_jobs(batch).await?;
+                self.check_stores(batch).await?;
+                self.check_maps(batch).await
+            }
+            ["check-node", batch] => {
+                let batches = self.batches.with(|batches, _| batches.0.clone()).await?;
+                expect("the node's entries", batches.iter().filter(|entry| *entry == batch).count(), 1)
+            }
+            _ => Err(Error::msg("unknown command")),
+        }
+    }
+
+    /// Writes enough that each store compacts its state and takes a checkpoint, and that one state is large.
+    async fn pad(&self) -> Result {
+        let padding = ".".repeat(60_000);
+        for _ in 0..90 {
+            self.alarms.apply(Order::Ring(padding.clone())).await?;
+            self.streams.append("padding", padding.clone()).await?;
+            self.services.queue::<String>("padding").push(padding.clone()).replace_key("key").await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a run of two overlapping schedules, which continue the ledger of the earlier batches.
+    async fn run_schedules(&self) -> Result {
+        let kv = self.services.kv().clone();
+        kv.delete("scheduled").everywhere().await?;
+        for cron in ["* * * * * *", "*/2 * * * * *"] {
+            let kv = kv.clone();
+            self.services.lease("schedules").schedule(cron, "UTC")?.spawn(move |_, _| {
+                let kv = kv.clone();
+                async move { Ok(kv.put("scheduled", "").await?) }
+            });
+        }
+        while kv.get("scheduled").await?.is_none() {
+            self.batches.sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    async fn write_jobs(&self, batch: &str) -> Result {
+        let queue = self.services.queue::<String>(batch).max_attempts(1);
+        queue.push_all(["dead", "postponed"].map(String::from)).concurrency_key(|_| "tenant".into()).await?;
+        queue.push("parent".into()).dedup_key("running").await?;
+        queue.push("replaced".into()).delay(HOUR).replace_key("waiting").await?;
+        queue.push("replacement".into()).delay(HOUR).replace_key("waiting").await?;
+        let children = queue.clone();
+        queue.workers(1, move |job: String| {
+            let queue = children.clone();
+            async move {
+                match job.as_str() {
+                    "dead" => return Err(Error::msg("no such address")),
+                    "postponed" => return Err(Retry::after(HOUR).into()),
+                    "parent" => {
+                        queue.push("successor".into()).delay(HOUR).dedup_key("running").await?;
+                        queue.push_all(["child".into()]).await?;
+                    }
+                    _ => {}
+                }
+                Ok(())
+            }
+        });
+        while self.check_jobs(batch).await.is_err() {
+            self.batches.sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    async fn check_jobs(&self, batch: &str) -> Result {
+        let queue = self.services.queue::<String>(batch);
+        queue.push("duplicate".into()).dedup_key("waiting").await?;
+        let stats = queue.stats().await?;
+        expect("the jobs", [stats.ready, stats.delayed, stats.dead, stats.completed], [0, 3, 1, 2])
+    }
+
+    async fn write_stores(&self, batch: &str) -> Result {
+        self.alarms.apply(Order::Set(batch.into())).await?;
+        self.alarms.put(batch, "").await?;
+        self.streams.append(batch, String::from("cleared")).await?;
+        self.streams.clear(batch).await?;
+        self.streams.append_once(batch, "key", String::from("kept")).await?;
+        Ok(())
+    }
+
+    async fn check_stores(&self, batch: &str) -> Result {
+        expect("the timers", self.alarms.apply(Order::Check(batch.into())).await?, true)?;
+        expect("the store's key", self.alarms.get(batch).await?.is_some(), true)?;
+        let mut entries = self.streams.subscribe::<String>(batch, Cursor::OLDEST);
+        while let Some(entry) = self.batches.with_timeout(Duration::from_secs(5), entries.next()).await? {
+            if let StreamItem::Message(message) = entry.item {
+                return expect("the stream", message.as_str(), "kept");
+            }
+        }
+        Err(Error::msg("the subscription has ended"))
+    }
+
+    async fn write_maps(&self, batch: &str) -> Result {
+        for user in ["present", "ended"] {
+            let session = Session::new(None, Arc::new(self.services.sessions()), None);
+            session.insert("user", user).await?;
+            session.save().await?;
+            let id = session.id().expect("the session is saved").to_string();
+            self.carts.put(format!("{batch}/{user}"), id).ttl(HOUR).everywhere().await?;
+        }
+        self.services.sessions().end_all("user", "ended").await?;
+        Ok(())
+    }
+
+    async fn check_maps(&self, batch: &str) -> Result {
+        for (user, expected) in [("present", Some("present")), ("ended", None)] {
+            let id = self.carts.get(&format!("{batch}/{user}")).await?;
+            let id =
+                str::from_utf8(&id.ok_or_else(|| Error::msg("the named map has lost a key"))?)?.parse()?;
+            let session = Session::new(Some(id), Arc::new(self.services.sessions()), None);
+            expect("the session", session.get::<String>("user").await?.as_deref(), expected)?;
+        }
+        Ok(())
+    }
+}
+
+fn expect<T: Debug + PartialEq>(subject: &str, found: T, expected: T) -> Result {
+    if found == expected {
+        Ok(())
+    } else {
+        Err(Error::msg(format!("{subject}: {found:?} instead of {expected:?}")))
+    }
+}
