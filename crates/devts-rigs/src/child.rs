@@ -54,9 +54,14 @@ impl Child {
         }
     }
 
-    /// Closes stdin, which asks the process to stop, and returns the rest of its output.
-    pub fn stop(&mut self) -> Result<Vec<String>> {
+    /// Closes stdin, which asks the process to stop.
+    pub fn request_stop(&mut self) {
         drop(self.process.stdin.take());
+    }
+
+    /// Asks the process to stop, and returns the rest of its output.
+    pub fn stop(&mut self) -> Result<Vec<String>> {
+        self.request_stop();
         let deadline = Instant::now() + TIMEOUT;
         let lines = std::iter::from_fn(|| self.next_line(deadline).transpose()).collect::<Result<_>>()?;
         match self.process.wait()? {

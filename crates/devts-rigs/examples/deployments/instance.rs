@@ -1,0 +1,114 @@
+//! One instance of the service. It keeps writing until its shutdown signal, and executes the commands on stdin.
+//! Closing stdin has the effect of `SIGTERM`.
+//!
+//! | line on stdout | meaning |
+//! |---|---|
+//! | `ok RESPONSE`, `error TEXT` | the result of a command |
+//! | `acknowledged ID`, `ran ID` | a write has succeeded, or a worker has run a job |
+
+use crate::releases::Release;
+use devts::{Error, Process, Result};
+use devts_examples::{argument, say};
+use devts_nodes::Services;
+use devts_nodes::store::{Store, StoreHandle};
+use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
+use futures_util::StreamExt;
+use futures_util::future::{join3, join4, select};
+use std::pin::pin;
+use std::time::Duration;
+
+/// The pause between two writes of each kind.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The name of the queue, the stream and the topic.
+const NAME: &str = "load";
+
+pub(crate) fn run<R: Release>() -> Result {
+    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
+    devts::block_on(async {
+        let process = Process::from_env()?;
+        let services = Services::start(&process).await?;
+        let retention = Retention { age: Duration::from_secs(3600), ..Retention::default() };
+        let streams = Streams::start_with(&process, retention).await?;
+        let orders = process.join(Store::open(process.path("orders")?)?.machine::<R>()).await?.into();
+        services.queue::<String>(NAME).workers(8, async |job| say(format_args!("ran {job}")));
+        let instance = Instance::<R> { name: argument(2, "the name")?, process, services, streams, orders };
+        instance.process.run_until(instance.serve()).await
+    })
+}
+
+struct Instance<R: Release> {
+    name: String,
+    process: Process,
+    services: Services,
+    streams: Streams,
+    orders: StoreHandle<R>,
+}
+
+impl<R: Release> Instance<R> {
+    /// Like an HTTP server, this returns after the shutdown signal once its subscriptions have ended.
+    async fn serve(&self) {
+        let writes = join4(
+            self.keep_writing("job", async |id| Ok(self.services.queue(NAME).push(id).await?)),
+            self.keep_writing("message", async |id| Ok(self.streams.append(NAME, id).await?)),
+            self.keep_writing("order", async |id| Ok(self.orders.apply(R::order(id)).await?)),
+            self.keep_writing("key", async |id| Ok(self.services.kv().put(id, "").await?)),
+        );
+        let subscriptions = join3(
+            self.streams.subscribe::<String>(NAME, None).count(),
+            self.services.subscribe::<String>(NAME).count(),
+            self.services.presence(NAME).follow::<String>().count(),
+        );
+        let server = join3(self.execute_commands(), self.process.shutdown_signal(), subscriptions);
+        select(pin!(writes), pin!(server)).await;
+    }
+
+    /// A write may fail, because the machine is too busy or an instance does not know the command yet.
+    async fn keep_writing<T>(&self, kind: &str, write: impl AsyncFn(String) -> Result<T>) {
+        for number in 0_u64.. {
+            let id = format!("{kind}/{}/{number}", self.name);
+            match write(id.clone()).await {
+                Ok(_) => say(format_args!("acknowledged {id}")),
+                Err(error) => log::info!("cannot write {id}: {error}"),
+            }
+            self.orders.node().sleep(INTERVAL).await;
+        }
+    }
+
+    async fn execute_commands(&self) {
+        let (sender, commands) = async_channel::bounded(1);
+        std::thread::spawn(move || {
+            std::io::stdin()
+                .lines()
+                .map_while(|line| line.ok())
+                .try_for_each(|line| sender.send_blocking(line))
+        });
+        while let Ok(command) = commands.recv().await {
+            let result = match command.as_str() {
+                "probe" => self.process.can_serve().map(|()| String::new()).map_err(Error::from),
+                "list" => self.list().await.map(|ids| ids.join(" ")),
+                _ => Err(Error::msg(format!("unknown command {command:?}"))),
+            };
+            match result {
+                Ok(response) => say(format_args!("ok {response}")),
+                Err(error) => say(format_args!("error {}", format!("{error:?}").replace('\n', " "))),
+            }
+        }
+        self.process.drain();
+    }
+
+    /// Writes to each store, which proves its quorum, and returns the ids of all orders, keys and messages.
+    async fn list(&self) -> Result<Vec<String>> {
+        self.services.store().put("quorum", "").await?;
+        self.orders.apply(R::order("quorum".into())).await?;
+        let end = self.streams.append(NAME, "quorum".to_owned()).await?;
+        let mut ids = self.orders.read(R::orders).await?;
+        ids.extend(self.services.kv().scan("key/").await?.into_iter().map(|(key, _)| key));
+        let mut history = self.streams.subscribe::<String>(NAME, Cursor::OLDEST);
+        while let Some(entry) = history.next().await.filter(|entry| entry.cursor != end) {
+            if let StreamItem::Message(id) = entry.item {
+                ids.push(id);
+            }
+        }
+        Ok(ids)
+    }
+}
