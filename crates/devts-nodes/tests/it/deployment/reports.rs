@@ -271,7 +271,8 @@ fn only_voter_does_not_hand_its_vote_to_a_spare_that_has_just_vanished() {
         fleet.world.sleep(2 * SECOND).await;
         fleet.world.apply(&Fault::power_off(spare.machine.id()))?;
         fleet.world.sleep(gap * MILLISECOND).await;
-        fleet.terminate(&voter, 30 * SECOND).await;
+        // The stop may fail, because it cannot tell whether the spare is still running.
+        fleet.try_terminate(&voter, 30 * SECOND).await;
         work(fleet, &[fleet.start_on(voter.machine, ONE).await]).await
     });
 }
