@@ -24,7 +24,7 @@ pub(crate) struct Restore {
     access: Access,
     /// The backup file
     file: PathBuf,
-    /// Discard the current data of the stores and of your own nodes, and overwrite the keys that the maps have
+    /// Discard the current data of the stores and of your own nodes, and overwrite the keys of the maps
     #[arg(long)]
     replace: bool,
 }

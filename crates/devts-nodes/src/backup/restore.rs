@@ -77,12 +77,13 @@ impl Backups {
     ///
     /// The stores may be waiting for their first start, or be empty. Keys that a `Kv` already has, or has
     /// deleted, are left as they are. TTLs keep their original deadlines. [Streams](crate::streams) are
-    /// replaced even if they have messages. A node of your own that has data merges the backup into its state.
+    /// replaced even if they have messages. A node of your own that has data merges the backup into its
+    /// state.
     ///
     /// # Errors
     ///
-    /// Changes nothing if a store or a node without a `merge` hook is [not empty](BackupError::NotEmpty), or if
-    /// nodes that the backup needs are not running or have another state schema. After any other error,
+    /// Changes nothing if a store or a node without a `merge` hook is [not empty](BackupError::NotEmpty), or
+    /// if nodes that the backup needs are not running or have another state schema. After any other error,
     /// fix its cause and call [`replace`](Backups::replace).
     pub async fn restore(&self, backup: &Backup) -> Result<Restored, BackupError> {
         self.restore_all(backup, false).await
@@ -91,8 +92,8 @@ impl Backups {
     /// Restores a backup over the current data of a running cluster.
     ///
     /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
-    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay. The states of your
-    /// own nodes are replaced, also on replicas that return later.
+    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay. The states of
+    /// your own nodes are replaced, also on replicas that return later.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! One instance. It executes a command for each line on stdin until that closes, and prints `ok` or the error.
+//! One instance. It executes each line on stdin until that closes, and prints `ok` or the error.
 
 use crate::nodes::{Add, Alarms, Batches, HOUR, Order};
 use devts::{Error, NodeHandle, Process, Result};
