@@ -43,6 +43,11 @@ pub struct Config {
     /// already has. After this timeout the joining node tries another donor. It also does so if a transfer
     /// stalls for this long.
     pub donor_timeout: Duration,
+    /// How long a replica keeps the data that only another release of your program can read. Default 30 days.
+    ///
+    /// It counts whole hours of running since the last such data arrived. With zero, nothing is kept or
+    /// repaired.
+    pub keep_unread: Duration,
     /// How long `stop` waits for queued messages to be handled, and for acknowledgements. Default 5 s.
     ///
     /// A node gets less if the [deadline of the stop](crate::Process::stop) is near, unless you raise this
@@ -73,6 +78,7 @@ impl Config {
             join_timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(5),
             donor_timeout: Duration::from_secs(10),
+            keep_unread: Duration::from_secs(30 * 24 * 3600),
             stop_timeout: STOP_TIMEOUT,
             minority_timeout: Duration::from_secs(10),
             connections: 1024,

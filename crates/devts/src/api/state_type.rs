@@ -20,8 +20,8 @@ pub(crate) struct StateType {
     pub(crate) locked: (String, Fingerprint),
     /// The reason why values of this type cannot be restored, if any.
     pub(crate) fault: Option<String>,
-    /// Checks whether a state has fields that the type lacks. Only a type that contains CBOR can skip any.
-    pub(crate) drops_fields: Option<fn(&[u8]) -> bool>,
+    /// Only a type that contains CBOR can decode a state with other fields than its own.
+    pub(crate) compare_fields: Option<fn(&[u8]) -> Fields>,
     /// Decodes a snapshot, to check that it can be restored.
     read: RoundTripFn,
     /// Decodes a snapshot and compares it with the original. `None` if `snapshot` may return a different type
@@ -39,7 +39,7 @@ impl StateType {
             log::warn!(target: "devts::node", "state type: {uncovered}");
         }
         let read: RoundTripFn = |bytes, _| encode::decode::<S>(bytes).map(|_| true);
-        StateType { schema, locked, fault, drops_fields: None, read, compare: None, is_known: false }
+        StateType { schema, locked, fault, compare_fields: None, read, compare: None, is_known: false }
     }
 
     /// Describes a type that is both encoded and decoded.
@@ -48,7 +48,7 @@ impl StateType {
         StateType {
             fault,
             is_known: is_conclusive,
-            drops_fields: has_cbor.then_some(|bytes| encode::decode_noting_loss::<S, Postcard>(bytes).1),
+            compare_fields: has_cbor.then_some(compare_fields::<S>),
             compare: Some(schema::decodes_to_same::<S, Postcard>),
             ..StateType::of::<S>()
         }
@@ -70,6 +70,26 @@ impl StateType {
             }
         };
         encode::encode_verified(|| state.to_vec(Codec::Postcard), read)
+    }
+}
+
+/// How the fields of an encoded state compare with those of this binary's type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fields {
+    /// Defaults stand in for some fields.
+    Fewer,
+    Same,
+    /// This binary cannot read some fields.
+    More,
+}
+
+fn compare_fields<S: Serialize + DeserializeOwned>(bytes: &[u8]) -> Fields {
+    let grows =
+        |state: &S| WithCodec(Codec::Postcard, state).to_vec().is_ok_and(|own| own.len() > bytes.len());
+    match encode::decode_noting_loss::<S, Postcard>(bytes) {
+        (_, true) => Fields::More,
+        (Ok(state), _) if grows(&state) => Fields::Fewer,
+        _ => Fields::Same,
     }
 }
 

@@ -4,13 +4,14 @@
 //! with copies of the state for the earlier releases that must be able to read it.
 
 use crate::api::state_hooks::Encoded;
-use crate::api::state_type::{StateType, encode_state};
+use crate::api::state_type::{Fields, StateType, encode_state};
 use crate::error::{Error, Result};
 use crate::message::trailer::{self, Tag};
 use bytes::Bytes;
 use devts_codec::encode::{decode, with_state_depth};
 use devts_codec::schema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -61,8 +62,8 @@ pub(crate) struct StateVersions {
 /// A state in the version that `restore` and `merge` accept.
 pub(crate) struct Readable {
     pub(crate) bytes: Bytes,
-    /// Whether the original has data that this binary cannot read.
-    pub(crate) is_partial: bool,
+    /// The fields of the original.
+    pub(crate) fields: Fields,
 }
 
 impl StateVersions {
@@ -116,7 +117,7 @@ impl StateVersions {
 
     /// Returns whether [`Self::read`] may have to decode a whole state.
     pub(crate) fn may_decode(&self) -> bool {
-        self.version > 1 || self.current.as_ref().is_some_and(|ty| ty.drops_fields.is_some())
+        self.version > 1 || self.current.as_ref().is_some_and(|ty| ty.compare_fields.is_some())
     }
 
     /// Converts a state, whose announced schema has no [mismatch](Self::mismatch), to the current version.
@@ -128,15 +129,18 @@ impl StateVersions {
         let (version, (schema, mut bytes)) =
             copy.filter(|_| newest > self.version).unwrap_or((newest, (schema, bytes)));
         let ty = self.type_for(version, &schema).map_err(|why| Error::msg(format!("the state {why}")))?;
-        let drops_fields = || ty.drops_fields.is_some_and(|check| with_state_depth(&mut || check(&bytes)));
-        // A conversion has the last word on the fields of an earlier version.
-        let is_partial = version < newest || (version == self.version && drops_fields());
+        let fields = match (newest.cmp(&self.version), ty.compare_fields) {
+            (Ordering::Less, _) => Fields::Fewer,
+            (Ordering::Greater, _) => Fields::More,
+            (Ordering::Equal, Some(compare)) => with_state_depth(&mut || compare(&bytes)),
+            (Ordering::Equal, None) => Fields::Same,
+        };
         if let Some((Conversion { convert, .. }, current)) =
             self.from.get(&version).zip(self.current.as_ref())
         {
             bytes = with_state_depth(&mut || convert(&bytes, current))?.into();
         }
-        Ok(Readable { bytes, is_partial })
+        Ok(Readable { bytes, fields })
     }
 
     fn accepted(&self, version: u16) -> Option<&StateType> {
@@ -178,7 +182,7 @@ impl StateVersions {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, Conversion, StateType, StateVersions};
+    use super::{Bytes, Conversion, Fields, StateType, StateVersions};
 
     #[test]
     fn format_1_is_unchanged_and_both_releases_read_it() {
@@ -190,8 +194,8 @@ mod tests {
         assert_eq!(new.write((vec![7, 9], "(u8,u8)".into())).unwrap(), (sample.into(), "version 2".into()));
         let read = [old, new].map(|release| release.read(Bytes::from_static(sample)).unwrap());
         assert_eq!(
-            read.map(|state| (state.bytes.to_vec(), state.is_partial)),
-            [(vec![7], true), (vec![7, 9], false)]
+            read.map(|state| (state.bytes.to_vec(), state.fields)),
+            [(vec![7], Fields::More), (vec![7, 9], Fields::Same)]
         );
     }
 }

@@ -14,6 +14,9 @@ impl Dispatch {
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));
         self.note_if_ignored(origin);
         let conflicts = self.targets.learn((origin, first), entries);
+        if self.is_replica(origin) {
+            self.targets.note_replica(origin);
+        }
         self.report_conflicts(conflicts);
     }
 

@@ -96,6 +96,9 @@ impl Dispatch {
         self.unreadable = Unreadable::from_stored_types(&types, self.core.node, &self.targets.handlers);
         for (origin, types) in types {
             self.targets.learn((origin, 0), types);
+            if self.is_replica(origin) {
+                self.targets.note_replica(origin);
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use devts_proto::table::Table;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// Describes which events a handler accepts.
 pub(crate) struct Handler {
@@ -40,6 +41,8 @@ pub(crate) struct Targets {
     pub(crate) handlers: Vec<Handler>,
     own: TypeTable,
     origins: Table<Life, TypeTable>,
+    /// The replicas that have a handler which this node lacks.
+    other_releases: BTreeSet<Life>,
 }
 
 /// The type table of one origin.
@@ -54,7 +57,12 @@ struct TypeTable {
 
 impl Targets {
     pub(crate) fn new(handlers: Vec<Handler>) -> Targets {
-        Targets { handlers, own: TypeTable::default(), origins: Table::default() }
+        Targets {
+            handlers,
+            own: TypeTable::default(),
+            origins: Table::default(),
+            other_releases: BTreeSet::new(),
+        }
     }
 
     /// Appends types of this node. Returns the conflicts with the schemas of peers.
@@ -95,6 +103,32 @@ impl Targets {
     /// Removes the type table of a departed origin that the engine no longer tracks.
     pub(crate) fn forget(&mut self, origin: Life) {
         self.origins.remove(&origin);
+        self.other_releases.remove(&origin);
+    }
+
+    /// Notes that `origin`, whose types have just been learned, is of this node's kind.
+    pub(super) fn note_replica(&mut self, origin: Life) {
+        if self.handled_by(origin).any(|target| target.handler.is_none()) {
+            self.other_releases.insert(origin);
+        }
+    }
+
+    /// Returns the replicas that handle a type of `origin` for which this node has no handler.
+    pub(super) fn replicas_handling(&self, origin: Life, ty: u16) -> impl Iterator<Item = Life> {
+        let is_same = move |theirs: &Target| {
+            self.of_peer(origin, ty).is_some_and(|(_, event)| {
+                (&theirs.ty.name, theirs.ty.version) == (&event.ty.name, event.ty.version)
+                    && theirs.fingerprint.can_decode(&event.fingerprint)
+            })
+        };
+        self.other_releases.iter().copied().filter(move |replica| self.handled_by(*replica).any(is_same))
+    }
+
+    fn handled_by(&self, origin: Life) -> impl Iterator<Item = &Target> {
+        self.origins
+            .get(&origin)
+            .into_iter()
+            .flat_map(|table| table.targets[..table.handled].iter().flatten())
     }
 
     /// Returns whether `origin` has a handler for its type with index `ty`.
@@ -111,7 +145,7 @@ impl Targets {
     }
 
     /// Returns whether `origin` also emits the event in a version that is only meant for nodes like this one.
-    pub(super) fn is_emitted_twice(&self, origin: Life, ty: u16) -> bool {
+    pub(super) fn may_be_emitted_twice(&self, origin: Life, ty: u16) -> bool {
         let Some((table, Target { ty, .. })) = self.of_peer(origin, ty) else { return false };
         let mut only_emitted = table.targets[table.handled..].iter().flatten();
         only_emitted.any(|other| other.ty.name == ty.name && other.handler.is_some())

@@ -73,8 +73,10 @@ impl Announcement {
         let (key, text) = match self {
             Self::StateSchema(schema) => (STATE_SCHEMA, schema),
             Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
-            Self::UnreadRank(rank) => (UNREAD_RANK, rank.map(|part| part.to_string()).join(" ")),
             Self::Generation(Generation { replaced, merged }) => (GENERATION, format!("{replaced} {merged}")),
+            Self::UnreadRank(UnreadRank { kept, partial, uncovered }) => {
+                (UNREAD_RANK, format!("{kept} {partial} {uncovered}"))
+            }
             Self::EncodingSnapshot(Some(elapsed)) => (ENCODING_SNAPSHOT, elapsed.as_millis().to_string()),
             Self::EncodingSnapshot(None) => (ENCODING_SNAPSHOT, String::new()),
             Self::SnapshotFailure(why) => (SNAPSHOT_FAILURE, why.unwrap_or_default()),
@@ -95,7 +97,11 @@ impl Announcement {
             (GAP_RANK, rank) => Self::GapRank(rank.parse().ok()?),
             (UNREAD_RANK, rank) => {
                 let mut parts = rank.split(' ').map_while(|part| part.parse().ok());
-                Self::UnreadRank([parts.next()?, parts.next()?, parts.next()?])
+                Self::UnreadRank(UnreadRank {
+                    kept: parts.next()?,
+                    partial: parts.next()?,
+                    uncovered: parts.next()?,
+                })
             }
             (GENERATION, numbers) => {
                 let (replaced, merged) = numbers.split_once(' ')?;

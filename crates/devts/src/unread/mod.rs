@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 /// The bound on the kept events, in bytes. Further events are recorded as partial.
 pub(crate) const MAX_KEPT_BYTES: usize = 32 << 20;
-/// The bound on the kept states. The oldest is dropped.
+/// The bound on the kept states. The one with the fewest events is dropped.
 const MAX_KEPT_STATES: usize = 4;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -75,8 +75,24 @@ pub(crate) struct KeptState {
     pub(crate) is_tried: bool,
 }
 
-/// Orders replicas by how much they have left unread. A complete replica has the default, which is the lowest.
-pub(crate) type UnreadRank = [u64; 3];
+/// Summarizes what a replica has left unread. Each field is the [rank](Gaps::rank) of a set of events, or 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UnreadRank {
+    pub(crate) kept: u64,
+    pub(crate) partial: u64,
+    /// The partial events that no kept state has either.
+    pub(crate) uncovered: u64,
+}
+
+impl UnreadRank {
+    /// Returns a key that is lower for a more complete replica.
+    ///
+    /// A merge leaves a key that is no higher than the donor's, so repairs end with equal records. Without a
+    /// merge, kept events are better than partial ones, because they still have all their data.
+    pub(crate) fn key(self, can_merge: bool) -> [u64; 3] {
+        if can_merge { [self.kept, self.uncovered, self.partial] } else { [self.partial, self.kept, 0] }
+    }
+}
 
 impl Unread {
     pub(crate) fn is_empty(&self) -> bool {
@@ -85,6 +101,10 @@ impl Unread {
 
     pub(crate) fn partial(&self) -> &Gaps {
         &self.partial
+    }
+
+    pub(crate) fn events(&self) -> &[KeptEvent] {
+        &self.events
     }
 
     pub(crate) fn kept(&self) -> Gaps {
@@ -166,17 +186,18 @@ impl Unread {
         self.bytes = self.events.iter().map(KeptEvent::size).sum();
     }
 
-    /// Drops the kept states that newer ones make redundant. Returns `false` if the bound has cost another.
+    /// Drops the kept states that others make redundant. Returns `false` if the bound has cost another.
+    ///
+    /// One stays even if no event is partial, because a release can also fill a new field from old events.
     pub(crate) fn prune_states(&mut self) -> bool {
-        let mut uncovered = self.partial.clone();
-        let mut needed: Vec<KeptState> = Vec::new();
+        self.states.sort_by_key(|state| state.complete.count());
+        let mut covered = Gaps::default();
+        let mut needed = Vec::new();
         while let Some(state) = self.states.pop() {
-            let rest = uncovered.without(&state.complete);
-            // A state without any event has changed in other ways, which cannot be compared.
-            if rest != uncovered || (state.complete.is_empty() && needed.is_empty()) {
+            if needed.is_empty() || !state.complete.without(&covered).is_empty() {
+                covered.extend(state.complete.iter());
                 needed.push(state);
             }
-            uncovered = rest;
         }
         let fits = needed.len() <= MAX_KEPT_STATES;
         self.states = needed.into_iter().take(MAX_KEPT_STATES).rev().collect();
@@ -185,23 +206,19 @@ impl Unread {
 
     /// Returns whether restoring a state with the record `theirs` would lose a part of `our_events`.
     pub(crate) fn would_lose(&self, our_events: &Gaps, theirs: &Unread, can_merge: bool) -> bool {
-        let mut worse = theirs.partial.without(&self.partial);
-        if can_merge {
-            worse.extend(theirs.kept().without(&self.kept()).iter());
-        } else if !self.partial.is_empty() {
-            return false; // two partial states that refused each other would never become equal
+        let among_ours = |events: Gaps| events.count() - events.without(our_events).count();
+        let lost = among_ours(theirs.partial.without(&self.partial));
+        match can_merge {
+            true => lost > 0 || among_ours(theirs.kept().without(&self.kept())) > 0,
+            // Two partial states that refused each other would never become equal, so the smaller loss wins.
+            false => lost > self.partial.without(&theirs.partial).count(),
         }
-        worse.iter().any(|events| our_events.overlaps(events))
     }
 
-    /// Merging a state never raises the rank above that state's, so repairs end with equal records. Without
-    /// a merge, kept events are the lesser evil, because they still have all their data.
-    pub(crate) fn rank(&self, can_merge: bool) -> UnreadRank {
+    pub(crate) fn rank(&self) -> UnreadRank {
         let rank = |events: &Gaps| if events.is_empty() { 0 } else { events.rank() };
         let uncovered =
             self.states.iter().fold(self.partial.clone(), |rest, kept| rest.without(&kept.complete));
-        let kept = rank(&self.kept());
-        let partial = rank(&self.partial);
-        if can_merge { [kept, rank(&uncovered), partial] } else { [partial, kept, 0] }
+        UnreadRank { kept: rank(&self.kept()), partial: rank(&self.partial), uncovered: rank(&uncovered) }
     }
 }

@@ -76,7 +76,6 @@ impl Dispatch {
     ///    is not enough, because the events in flight will arrive anyway and should run their handlers.
     ///
     /// In both conditions, an event that a state has left `unread` counts for less than a complete one.
-    /// Equally incomplete states can still differ, so the donor's is preferred.
     ///
     /// For example, this node has events 1 to 5 of origin A and has missed 6 to 8:
     ///
@@ -99,8 +98,17 @@ impl Dispatch {
         }
         let is_safe = !snapshot.is_missing_any_of(&local);
         let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local))
-            || (!self.unread.is_empty() && unread.rank(can_merge) <= self.unread.rank(can_merge));
+            || self.may_be_repaired_by(unread);
         is_safe && is_useful
+    }
+
+    /// Equally incomplete states can still differ, so the donor's is preferred. That does not apply if this
+    /// node would only handle the same kept events again.
+    fn may_be_repaired_by(&self, theirs: &Unread) -> bool {
+        let key = |unread: &Unread| unread.rank().key(self.hooks.merge);
+        !self.unread.is_empty()
+            && key(theirs) <= key(&self.unread)
+            && (theirs.count() < self.unread.count() || !self.has_handler_for_any(theirs.events()))
     }
 
     /// Returns whether `snapshot` should replace a snapshot that was just restored from another donor.

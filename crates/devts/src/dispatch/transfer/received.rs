@@ -1,6 +1,7 @@
 //! Restores, merges or declines the snapshot that a donor has sent.
 
 use super::search::Search;
+use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
@@ -89,7 +90,7 @@ impl Dispatch {
                 return self.exclude_donor(donor, why).await;
             }
         };
-        if is_repair && !merging && incoming.state.is_partial {
+        if is_repair && !merging && incoming.state.fields == Fields::More {
             self.transfer.repairs.too_new.insert(donor);
             return self.advance().await;
         }

@@ -98,7 +98,7 @@ impl Dispatch {
 
     /// Returns whether this node has a state that peers may need, because it has recovered one or has
     /// completed its join.
-    pub(super) fn has_state(&self) -> bool {
+    pub(in crate::dispatch) fn has_state(&self) -> bool {
         self.joined || !self.event_set.is_empty()
     }
 
@@ -133,7 +133,7 @@ impl Dispatch {
         if donors.is_empty() || !self.hooks.restore || is_complete {
             return self.finish(None, false).await;
         }
-        donors.sort_by_key(|donor| self.transfer.repairs.rank(donor));
+        donors.sort_by_key(|donor| self.transfer.repairs.rank(donor).key(self.hooks.merge));
         self.transfer.search = Some(Search { donors, ..Search::default() });
         self.advance().await;
     }

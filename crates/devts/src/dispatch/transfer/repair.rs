@@ -22,12 +22,19 @@ pub(super) struct Repairs {
     ranks: BTreeMap<Life, UnreadRank>,
     /// The members whose state this binary can neither read in full nor merge.
     pub(super) too_new: BTreeSet<Life>,
-    /// When each replica was last asked.
-    asked: BTreeMap<Life, Duration>,
+    asked: BTreeMap<Life, Requests>,
     /// The replicas at the last check. A change is a step of a deployment, and restarts the delays.
     replicas: Vec<Life>,
     delays: Backoff,
     next: Duration,
+}
+
+/// The requests to a donor since its rank or ours last changed.
+#[derive(Clone, Copy)]
+struct Requests {
+    ranks: [UnreadRank; 2],
+    first: Duration,
+    last: Duration,
 }
 
 impl Repairs {
@@ -48,7 +55,7 @@ impl Repairs {
     }
 
     /// Returns the donor to ask, if a repair is due. The more complete replicas take turns.
-    fn next_donor(&mut self, replicas: Vec<Life>, now: Duration) -> Option<Life> {
+    fn next_donor(&mut self, replicas: Vec<Life>, can_merge: bool, now: Duration) -> Option<Life> {
         if replicas != self.replicas {
             self.asked.retain(|member, _| replicas.contains(member));
             self.too_new.retain(|member| replicas.contains(member));
@@ -57,10 +64,21 @@ impl Repairs {
         if now < self.next {
             return None;
         }
-        let may_help = |member: &&Life| self.rank(member) < self.own_rank && !self.too_new.contains(member);
-        let donors = self.replicas.iter().filter(may_help);
-        let donor = *donors.min_by_key(|member| (self.asked.get(member), self.rank(member)))?;
-        self.asked.insert(donor, now);
+        let ranks = |member: &Life| [self.rank(member), self.own_rank];
+        // A donor that has not helped may only have been behind. It is asked again, but ever more rarely.
+        let fruitless = |member: &Life| self.asked.get(member).filter(|asked| asked.ranks == ranks(member));
+        let may_help = |member: &&Life| {
+            self.rank(member).key(can_merge) < self.own_rank.key(can_merge)
+                && !self.too_new.contains(member)
+                && fruitless(member).is_none_or(|asked| now - asked.last >= asked.last - asked.first)
+        };
+        let turn = |member: &&Life| {
+            (self.asked.get(member).map(|asked| asked.last), self.rank(member).key(can_merge))
+        };
+        let donor = *self.replicas.iter().filter(may_help).min_by_key(turn)?;
+        let first = fruitless(&donor).map_or(now, |asked| asked.first);
+        let requests = Requests { ranks: ranks(&donor), first, last: now };
+        self.asked.insert(donor, requests);
         self.next = now + self.delays.next_delay();
         Some(donor)
     }
@@ -82,7 +100,9 @@ impl Dispatch {
     pub(in crate::dispatch) fn try_repair(&mut self) {
         let Some(me) = self.life.filter(|_| !self.stopping && self.transfer.search.is_none()) else { return };
         let replicas = self.transfer.candidates.readable_donors(&self.core.views.view()).collect();
-        let Some(donor) = self.transfer.repairs.next_donor(replicas, self.now) else { return };
+        let Some(donor) = self.transfer.repairs.next_donor(replicas, self.hooks.merge, self.now) else {
+            return;
+        };
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
         let mut search = Search {

@@ -16,24 +16,33 @@ impl Dispatch {
         self.hooks.snapshot && self.hooks.restore && self.node.turn().reader.is_run()
     }
 
-    /// Returns whether the origin is a replica of this node's state, and has a handler for the type.
+    pub(in crate::dispatch) fn is_replica(&self, origin: Life) -> bool {
+        self.core.origins.kind(origin).is_some_and(|kind| kind.is_same_kind(self.core.origins.own()))
+    }
+
+    /// Returns whether the origin or a current member is a replica that handles this unhandled type.
     fn is_handled_by_replica(&self, origin: Life, ty: u16) -> bool {
-        let own = self.core.origins.own();
-        self.core.origins.kind(origin).is_some_and(|kind| kind.is_same_kind(own))
-            && self.targets.is_handled_by(origin, ty)
+        let is_member =
+            |life: Life| self.core.views.view().member(life.node).is_some_and(|member| member.life() == life);
+        self.targets.replicas_handling(origin, ty).any(|replica| replica == origin || is_member(replica))
     }
 
     /// Keeps the events of the current turn, which have no handler, if another release has one. Most nodes
     /// handle only some of a cluster's events on purpose.
     pub(in crate::dispatch) fn keep_unhandled(&mut self, origin: Life, ty: u16) {
         let Some(target) = self.targets.get(Some(origin), ty) else { return };
-        let was_handled = self.core.is_replay() && self.unreadable.no_handler(target);
-        if was_handled
-            || (self.is_replicating()
-                && (self.is_handled_by_replica(origin, ty) || self.targets.has_outdated_handler(origin, ty))
-                && !self.targets.is_emitted_twice(origin, ty))
-        {
+        if self.core.is_replay() && self.unreadable.no_handler(target) {
+            return self.keep_events(origin, ty, |_| true);
+        }
+        let is_handled = self.is_handled_by_replica(origin, ty);
+        if !is_handled && !self.targets.has_outdated_handler(origin, ty) {
+            return;
+        }
+        if !self.targets.may_be_emitted_twice(origin, ty) {
             self.keep_events(origin, ty, |_| true);
+        } else if is_handled {
+            // Handling it later could repeat the effect of its twin.
+            self.note_partial("an event that is emitted in two versions");
         }
     }
 
@@ -79,14 +88,25 @@ impl Dispatch {
     /// kinds often read only the fields that they need.
     #[cold]
     pub(in crate::dispatch) fn note_dropped_fields(&mut self, origin: Life, ty: u16, name: &str) {
-        if self.is_replicating() && self.is_handled_by_replica(origin, ty) {
-            for (position, _) in self.node.turn().reader.positioned() {
+        if self.is_replica(origin) && self.targets.is_handled_by(origin, ty) {
+            self.note_partial(&format!("a field of event `{name}`"));
+        }
+    }
+
+    fn note_partial(&mut self, what: &str) {
+        if self.is_replicating() {
+            let turn = self.node.turn();
+            for (position, _) in turn.reader.positioned() {
                 let number = self.core.outcomes.number_after(position);
-                self.unread.add_partial(Gap { origin, first: number, last: number });
+                self.unread.add_partial(Gap { origin: turn.from, first: number, last: number });
             }
-            self.note_unread(&format!("a field of event `{name}`"));
+            self.note_unread(what);
             self.unread_changed();
         }
+    }
+
+    pub(in crate::dispatch) fn has_handler_for_any(&self, events: &[KeptEvent]) -> bool {
+        events.iter().any(|event| find_handler(&self.targets.handlers, event).is_some())
     }
 
     pub(super) async fn handle_kept_events(&mut self) {

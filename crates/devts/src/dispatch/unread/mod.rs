@@ -20,8 +20,6 @@ use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
-/// After this time, a rollback or the removal of a field counts as permanent.
-const KEEP_DAYS: u32 = 30;
 
 /// The periodic check, which runs while anything is unread.
 #[derive(Debug, Default)]
@@ -35,13 +33,16 @@ pub(super) struct UnreadCheck {
 impl Dispatch {
     /// Logs that the state lacks something that another release has written.
     fn note_unread(&mut self, what: &str) {
-        let text = format!("this replica is incomplete until it is repaired, because it cannot read {what}");
+        let text = format!("this replica is incomplete, because it cannot read {what}");
         self.core.log_problem(Level::Warn, "devts::node", &format!("unread {what}"), text);
         self.unread.idle_hours = 0;
     }
 
     /// Starts the periodic check if it is needed.
     fn unread_changed(&mut self) {
+        if self.core.config.keep_unread.is_zero() {
+            self.unread = Unread::default();
+        }
         self.unread_check.is_stale = true;
         if self.unread_check.hour_began.is_none() && !self.unread.is_empty() {
             self.unread_check.hour_began = Some(self.now);
@@ -69,10 +70,10 @@ impl Dispatch {
 
     fn count_idle_hour(&mut self) {
         self.unread.idle_hours = self.unread.idle_hours.saturating_add(1);
-        if self.unread.idle_hours >= KEEP_DAYS * 24 {
+        if HOUR * self.unread.idle_hours >= self.core.config.keep_unread {
             let count = self.unread.count();
             let text = format!(
-                "dropping the unread data of {count} events: no release has read it in {KEEP_DAYS} days"
+                "dropping the unread data of {count} events: no release has read it within `keep_unread`"
             );
             self.core.log_line(Level::Warn, "devts::node", text);
             self.unread = Unread::default();
@@ -83,7 +84,7 @@ impl Dispatch {
 
     fn publish_unread(&mut self) {
         self.unread_check.is_stale = false;
-        let rank = self.unread.rank(self.hooks.merge);
+        let rank = self.unread.rank();
         self.transfer.set_own_unread_rank(rank);
         self.core.command(Command::Announce(Announcement::UnreadRank(rank)));
         let name = "devts_events_unread";

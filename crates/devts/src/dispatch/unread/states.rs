@@ -1,5 +1,6 @@
 //! Restores and merges states that are incomplete, or that this binary can read only in part.
 
+use crate::api::state_type::Fields;
 use crate::api::state_versions::Readable;
 use crate::dispatch::Dispatch;
 use crate::dispatch::applying::Outcome;
@@ -29,7 +30,7 @@ impl Dispatch {
         mut unread: Unread,
     ) -> Result<Incoming> {
         let state = self.convert_state(original.clone()).await?;
-        if state.is_partial {
+        if state.fields == Fields::More {
             // Only a merge can add the original to a state that has moved on.
             unread.read_in_part(&events, self.hooks.merge.then_some(original));
         }
@@ -38,11 +39,15 @@ impl Dispatch {
 
     /// Restores or merges a state. The caller updates the event set afterwards.
     pub(in crate::dispatch) async fn apply_incoming(&mut self, merging: bool, incoming: Incoming) -> Outcome {
-        let Incoming { state: Readable { bytes, is_partial }, discards_ours, events, unread } = incoming;
+        let Incoming { state: Readable { bytes, fields }, discards_ours, events, unread } = incoming;
         let [ours, theirs] = [&self.unread, &unread].map(|side| side.partial().count());
-        let result = match merging && !is_partial && ours != theirs {
-            true => Box::pin(self.merge_unequal(bytes, theirs < ours)).await?,
-            false => self.apply_state(merging, bytes).await?,
+        let result = match fields {
+            // Even a restore merges, because the defaults of an earlier release must not replace real values.
+            Fields::Fewer if self.hooks.merge && self.has_state() && !discards_ours => {
+                self.merge_unequal(bytes, false).await?
+            }
+            Fields::Same if merging && ours != theirs => self.merge_unequal(bytes, theirs < ours).await?,
+            _ => self.apply_state(merging, bytes).await?,
         };
         if result.is_err() || (self.unread.is_empty() && unread.is_empty()) {
             return Ok(result);
@@ -53,10 +58,10 @@ impl Dispatch {
             false => self.unread.restored(unread),
         }
         if !self.unread.prune_states() {
-            let text = "dropping the oldest copy of a later release's state: too many different ones exist";
+            let text = "dropping a copy of a later release's state: too many different ones exist";
             self.core.log_problem(Level::Error, "devts::node", "too many states", text);
         }
-        if is_partial {
+        if fields == Fields::More {
             self.note_unread("all fields of a state");
         }
         self.unread_changed();
@@ -91,7 +96,9 @@ impl Dispatch {
             && self.ended.is_none()
             && let Some((index, original)) = self.unread.next_untried_state()
         {
-            let Ok(Readable { bytes, is_partial: false }) = self.convert_state(original).await else {
+            let Ok(Readable { bytes, fields: Fields::Same | Fields::Fewer }) =
+                self.convert_state(original).await
+            else {
                 continue;
             };
             let outcome = self.merge_unequal(bytes, true).await;

@@ -223,22 +223,74 @@ fn missing_conversion_is_refused_with_the_lines_to_write() {
     });
 }
 
-mod nightly {
-    use super::*;
+#[test]
+fn field_that_no_event_carries_survives_the_snapshots_of_the_first_release() {
+    async fn scenario<Old: Release, New: Release>(site: &Site) -> Result {
+        let a = site.start::<Old>(0, &[]).await?;
+        site.add(&a, "1").await;
+        let b = site.start::<New>(1, &[a.address()]).await?;
+        b.with(|tags, _| tags.sign_all()).await?;
+        b.stop().await?;
+        site.add(&a, "2").await;
+        site.start::<Old>(1, &[a.address()]).await?.stop().await?;
+        site.add(&a, "3").await;
+        assert_eq!(tags(&site.start::<New>(1, &[a.address()]).await?).await, "1! 2 3");
+        Ok(())
+    }
+    with_pairs!(scenario: First Second, FirstCbor SecondCbor);
+}
 
-    #[test]
-    #[ignore = "slow"]
-    fn unread_data_is_dropped_after_thirty_days_of_running() {
+/// A node of another kind, which only emits.
+struct Gateway;
+
+#[devts::node("gateway")]
+impl devts::Node for Gateway {}
+
+#[test]
+fn new_event_of_another_kind_reaches_the_old_replica_in_a_snapshot() {
+    run(async |site| {
+        let a = site.start::<FirstUnmerged>(0, &[]).await?;
+        let _b = site.start::<Renamed>(1, &[a.address()]).await?;
+        let gateway = devts::join(a.address(), Gateway).runtime(site.world.machine("gateway")).await?;
+        assert!(gateway.emit(Renamed::event("1")).await.is_ok());
+        site.settle().await;
+        assert_eq!((tags(&a).await, unread(&a).await), ("1".into(), 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn kept_event_is_not_handled_again_while_an_old_replica_keeps_it_too() {
+    run(async |site| {
+        let a = site.start::<FirstUnmerged>(0, &[]).await?;
+        let gateway = devts::join(a.address(), Gateway).runtime(site.world.machine("gateway")).await?;
+        assert!(gateway.emit(Second::event("1")).await.is_ok());
+        site.settle().await;
+        let b = site.start::<SecondUnmerged>(1, &[a.address()]).await?;
+        site.settle().await;
+        assert_eq!((tags(&b).await, b.stats().await?.custom_counters[0].value), ("1!".into(), 1));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_data_is_dropped_after_the_configured_hours_of_running() {
+    for runs in [&[(2, 61, 1), (2, 61, 0)][..], &[(0, 0, 0)]] {
         run(async |site| {
             let a = site.start::<Second>(0, &[]).await?;
             site.add(&a, "tea").await;
             a.stop().await?;
-            for (days, expected) in [(29, 1), (2, 0)] {
-                let a = site.start::<First>(0, &[]).await?;
-                site.world.sleep(days * 86_400 * SECOND).await;
-                assert_eq!((tags(&a).await, unread(&a).await), ("tea".into(), expected));
+            for &(hours, minutes, expected) in runs {
+                let mut config = devts::Config::lan();
+                config.keep_unread = hours * 3600 * SECOND;
+                let a = devts::join((), First::default()).config(config).data("tags");
+                let a = a.runtime(site.world.at(0).unwrap()).await?;
+                site.world.sleep(minutes * 60 * SECOND).await;
+                assert_eq!(unread(&a).await, expected);
                 a.stop().await?;
             }
+            assert_eq!(tags(&site.start::<Second>(0, &[]).await?).await, "tea");
             Ok(())
         });
     }

@@ -9,6 +9,8 @@ pub(super) trait Release: Node + Default {
     fn event(tag: &str) -> impl Event;
     /// Returns the tags, each followed by its author if it has one.
     fn show(&self) -> String;
+    /// Sets the author of every tag, without an event.
+    fn sign_all(&mut self);
 }
 
 const AUTHOR: &str = "!";
@@ -26,6 +28,10 @@ impl From<AddV1> for AddV2 {
         AddV2(tag, String::new())
     }
 }
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("tags.insert")]
+struct Insert(String);
 
 /// A changed event whose author has forgotten the new version.
 #[derive(Serialize, Deserialize, Event)]
@@ -73,6 +79,7 @@ tags! {
     String: |tag, _| tag, |tag| (tag, String::new());
     (String, String): |tag, by| (tag, by), |pair| pair;
     AddV1: |tag, _| AddV1(tag), |add| (add.0, String::new());
+    Insert: |tag, _| Insert(tag), |add| (add.0, String::new());
     AddV2: |tag, by| AddV2(tag, by), |add| (add.0, add.1);
     AddChanged: |tag, by| AddChanged(tag, by), |add| (add.0, add.1);
     Tag: |tag, _| Tag { tag }, |add| (add.tag, String::new());
@@ -109,7 +116,8 @@ macro_rules! release {
         #[devts::node("tags")]
         impl Node for $name {
             #[on]
-            fn add(&mut self, add: $event) {
+            fn add(&mut self, add: $event, cx: &mut devts::Context<Self>) {
+                cx.handle().increment_counter("adds_total", "runs of the handler", 1);
                 for (tag, by) in add.unpack() {
                     assert_eq!(self.0.insert(tag, by), None, "an event was applied twice");
                 }
@@ -131,6 +139,9 @@ macro_rules! release {
         impl Release for $name {
             fn event(tag: &str) -> impl Event {
                 <$event>::pack([(tag.into(), AUTHOR.into())].into())
+            }
+            fn sign_all(&mut self) {
+                self.0.values_mut().for_each(|by| *by = AUTHOR.into());
             }
             fn show(&self) -> String {
                 Vec::from_iter(self.0.iter().map(|(tag, by)| format!("{tag}{by}"))).join(" ")
@@ -163,6 +174,8 @@ release!(SecondCbor, SignedTag, Cbor<Vec<SignedTag>>, #[restore], theirs_wins);
 
 release!(FirstRejecting, AddV1, Cbor<Vec<Tag>>, #[restore], theirs_wins);
 release!(SecondRejecting, AddChanged, Cbor<Vec<SignedTag>>, #[restore], theirs_wins);
+
+release!(Renamed, Insert, V1, #[restore]);
 
 release!(WithoutVersion, AddV2, V2, #[restore]);
 release!(WithoutFrom, AddV2, V2, #[restore(version = 2)]);
