@@ -1,5 +1,5 @@
-//! One instance of the service. It keeps writing until its shutdown signal, and executes the commands on stdin.
-//! Closing stdin has the effect of `SIGTERM`.
+//! One instance of the service. It keeps writing until its shutdown signal, and executes the commands on
+//! stdin. Closing stdin has the effect of `SIGTERM`.
 //!
 //! | line on stdout | meaning |
 //! |---|---|

@@ -3,8 +3,8 @@
 //!
 //! Each round starts a cluster, upgrades one instance after another to a release with a new machine command,
 //! replaces all three at once by instances with empty disks, and stops the cluster. Like a platform, the rig
-//! waits only for `can_serve()`. The exit code is 0 if every instance exits successfully, on request and within
-//! 30 s, and if after each deployment every store has a quorum and all acknowledged data.
+//! waits only for `can_serve()`. The exit code is 0 if every instance exits successfully, on request and
+//! within 30 s, and if after each deployment every store has a quorum and all acknowledged data.
 //!
 //! ```sh
 //! cargo run --release -p devts-rigs --example deployments 10 $((2 * $(nproc)))

@@ -98,8 +98,8 @@ impl Server {
         }
     }
 
-    /// Fails the stop if it costs the quorum. This runs in the `stopping` hook, because an earlier error would
-    /// stop the store before the nodes that use it.
+    /// Fails the stop if it costs the quorum. This runs in the `stopping` hook, because an earlier error
+    /// would stop the store before the nodes that use it.
     pub(crate) fn report_departure(&self, cx: &Cx) {
         if self.departure.has_failed {
             let text = "this stop leaves the other instances without a quorum, because too few of them could take \
