@@ -13,7 +13,7 @@ const RECOVERY: Duration = Duration::from_secs(10);
 
 /// Returns faults that saturate the CPUs of all hosts.
 pub(super) fn all_busy(rng: &mut Rng, hosts: usize, time: Duration) -> impl Iterator<Item = Fault> + use<> {
-    let delay = BUSY_DELAY / 10 * (1 + rng.below(10) as u32);
+    let delay = BUSY_DELAY / 4 * (2 + rng.below(3) as u32);
     (0..hosts).map(move |host| Fault::Starve { node: MachineId(host), delay, time })
 }
 

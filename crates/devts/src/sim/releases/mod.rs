@@ -130,7 +130,10 @@ impl Releases {
         let may_starve = options.faults.clone().starvation(true) == options.faults && !lasting.is_zero();
         let mut rng = Rng::new(self.seed).fork();
         if may_starve && rng.percent(BUSY_PERCENT) {
-            return plan.all_at(Duration::ZERO, hosts::all_busy(&mut rng, self.instances, lasting));
+            let busy = hosts::all_busy(&mut rng, self.instances, lasting);
+            // An outage excuses a failed handover, so it would hide those that fail from load alone.
+            let others = if rng.percent(33) { plan } else { Plan::new() };
+            return others.all_at(Duration::ZERO, busy);
         }
         plan
     }

@@ -13,6 +13,7 @@ mod last_events;
 mod mistakes;
 mod observers;
 mod releases;
+mod second_release;
 mod slow;
 mod smoke;
 mod transfer;
