@@ -43,11 +43,3 @@ pub(crate) async fn stop_all<M: Machine>(stores: &[StoreHandle<M>]) -> Result {
     try_join_all(stores.iter().map(|store| store.node().stop())).await?;
     Ok(())
 }
-
-/// Waits for a leader, and returns its index.
-pub(crate) async fn leader<M: Machine>(stores: &[StoreHandle<M>]) -> Result<usize> {
-    stores[0].get("key").await?;
-    let mut statuses = devts_store::status(stores[0].node()).await;
-    statuses.retain(|(_, status)| status.as_ref().is_ok_and(|status| status.leads));
-    Ok(stores.iter().position(|store| store.node().id() == statuses[0].0).unwrap())
-}

@@ -1,16 +1,24 @@
 //! Tests that calls follow a change of leader while the deposed leader remains a member.
 
-use crate::hosts::{SECOND, leader, start_all, with_hosts};
+use crate::hosts::{SECOND, start_all, with_hosts};
 use crate::mixed_versions::{Order, Stock};
 use devts::sim::{Fault, World};
 use devts::{FeedItem, Result};
-use devts_store::{RemoteStore, StoreError, StoreHandle};
+use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use futures_util::future::{join, join_all, join4};
 
 struct Script;
 
 #[devts::node("script")]
 impl devts::Node for Script {}
+
+/// Waits for a leader, and returns its index.
+pub(crate) async fn leader<M: Machine>(stores: &[StoreHandle<M>]) -> Result<usize> {
+    stores[0].get("key").await?;
+    let mut statuses = devts_store::status(stores[0].node()).await;
+    statuses.retain(|(_, status)| status.as_ref().is_ok_and(|status| status.leads));
+    Ok(stores.iter().position(|store| store.node().id() == statuses[0].0).unwrap())
+}
 
 /// Runs `test` on a follower from the moment at which the leader hangs, with a client that has been using
 /// that leader. Checks that the leader writes nothing when it resumes.

@@ -1,6 +1,7 @@
 //! Tests that a new command waits for every node that may return, and that no other command does.
 
 use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
+use crate::leader_changes::leader;
 use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
 use devts::Result;
 use devts::sim::{self, Fault, World};
@@ -105,7 +106,7 @@ fn new_command_waits_for_a_voter_that_is_being_rolled_back() {
 fn admitted_command_is_checked_again_after_a_rollback() {
     with_hosts(5, async |world, hosts| {
         let new = upgrade::<Later>(&deploy(world, &hosts[..3]).await?, hosts).await?;
-        let leader = crate::hosts::leader(&new).await?;
+        let leader = leader(&new).await?;
         let rolled_back = &hosts[(leader + 1) % 3];
         let hang = new[leader].node().call(|_, cx| Box::pin(cx.sleep(15 * SECOND)));
         let roll_back = async {
