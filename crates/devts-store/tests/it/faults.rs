@@ -279,7 +279,7 @@ fn unreplicated_writes_of_a_deposed_leader_are_retried() {
 }
 
 /// Six nodes with `expect(3)` start in two partitions, and each side bootstraps a store. After the partition
-/// heals, only one store keeps serving. The other one resumes once the first has been stopped.
+/// heals, only one store keeps serving. The other one refuses calls even after the first has stopped.
 #[test]
 #[ignore = "slow"]
 fn only_one_store_keeps_serving_when_two_meet() {
@@ -312,12 +312,11 @@ fn only_one_store_keeps_serving_when_two_meet() {
                     known.iter().filter(|(_, status)| status.as_ref().is_ok_and(|status| status.leads));
                 assert_eq!(leaders.count(), 1);
             }
-            // The operator may decide to keep the store that refuses calls.
             let first = all.with(|work| work.owner) / 3 * 3;
             for at in first..first + 3 {
                 run.node(at).expect("the node is running").stop().await?;
             }
-            store_on(&run, 3 - first).put("a", "1").await?;
+            assert_eq!(store_on(&run, 3 - first).put("a", "1").await, Err(StoreError::NoMajority));
             (first..first + 3).for_each(|at| run.start(at));
             Ok(())
         });
