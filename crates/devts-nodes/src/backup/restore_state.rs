@@ -44,7 +44,8 @@ impl Backups {
         }
         // Only some replicas can recognize a state without data, and one with gaps may just have missed it.
         let best = replicas.reports.iter().min_by_key(|report| {
-            (!report.is_persistent, Reverse(report.generation), report.missing_events, !report.is_empty)
+            let doubt = (report.missing_events, !report.knows_initial_state, !report.is_empty);
+            (!report.is_persistent, Reverse(report.generation), doubt)
         });
         let target = best.ok_or_else(|| BackupError::Down { kind: kind.clone() })?.clone();
         if !target.is_persistent {

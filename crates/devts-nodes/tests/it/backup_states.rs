@@ -405,3 +405,23 @@ fn backup_comes_from_the_most_complete_replica_and_reports_its_gaps() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn restore_onto_an_outdated_disk_does_not_repeat_the_events_in_the_backup() {
+    with_both_nodes!(1, 3, async |service| {
+        service.add(2, "a").await?;
+        service.sleep(SECOND).await;
+        service.power_off(0..2)?;
+        service.add(2, "b").await?;
+        service.sleep(20 * SECOND).await;
+        let backup = Backups::new(&service.node(2)).take().await?;
+        service.power_off(2..3)?;
+        service.start(0..2).await?;
+        service.backups().replace(&backup).await?;
+        service.start(2..3).await?;
+        service.sleep(20 * SECOND).await;
+        service.assert_everywhere(&["a", "b"]).await;
+        Ok(())
+    });
+}

@@ -3,6 +3,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::{Life, NodeId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::BTreeMap;
 
 /// A range of events from one origin that are no longer available on any reachable node.
@@ -154,6 +155,21 @@ impl FromIterator<Gap> for Gaps {
         let mut gaps = Gaps::default();
         gaps.extend(ranges);
         gaps
+    }
+}
+
+impl Serialize for Gaps {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = Vec::new();
+        self.append_to(&mut bytes);
+        serializer.serialize_bytes(&bytes)
+    }
+}
+
+impl<'de> Deserialize<'de> for Gaps {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Gaps, D::Error> {
+        let split = Gaps::split(Bytes::deserialize(deserializer)?);
+        split.map(|(gaps, _)| gaps).ok_or_else(|| D::Error::custom("invalid ranges of events"))
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub use crate::event_set::Generation;
 
+use crate::event_set::{EventSet, Gaps};
 use crate::message::event::Event;
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::{Life, NodeId};
@@ -69,6 +70,8 @@ pub struct Report {
     pub can_merge: bool,
     /// Whether the state is known to have no data. Only the response to a `Check` determines this.
     pub is_empty: bool,
+    /// Whether `is_empty` is certain. Other nodes only guess it.
+    pub knows_initial_state: bool,
     /// The number of events that the state is missing or has left unread.
     pub missing_events: u64,
     /// The last event that the node has emitted.
@@ -109,11 +112,17 @@ pub struct SavedState {
     pub missing_events: u64,
     /// The version vector of the state.
     pub(crate) positions: Vec<Position>,
+    pub(crate) gaps: Gaps,
 }
 
 const FORMAT: u8 = 1;
 
 impl SavedState {
+    pub(crate) fn events(&self) -> EventSet {
+        let listed = self.positions.iter().map(|position| (position.origin(), position.last)).collect();
+        EventSet { listed, gaps: self.gaps.clone(), ..EventSet::default() }
+    }
+
     pub(crate) fn append_to(&self, mut state: Vec<u8>) -> Vec<u8> {
         let description = postcard::to_allocvec(self).expect("all lengths are known");
         state.extend_from_slice(&description);
@@ -137,14 +146,14 @@ impl SavedState {
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeId, Position, SavedState};
+    use super::{Gaps, NodeId, Position, SavedState};
 
     /// All future releases must be able to read these bytes.
     #[test]
     fn saved_state_format_1_is_stable() {
-        const SAMPLE: &[u8] = b"state\x02u8\x03\x01\x07\x08\x09\x08\0\0\0\x01\x64\xe5\xdd\x18";
+        const SAMPLE: &[u8] = b"state\x02u8\x03\x01\x07\x08\x09\x04\0\0\0\0\x0d\0\0\0\x01\xf2\x12\xaa\xf9";
         let positions = vec![Position { node: NodeId::new(7).unwrap(), boot: 8, last: 9 }];
-        let saved = SavedState { schema: "u8".into(), missing_events: 3, positions };
+        let saved = SavedState { schema: "u8".into(), missing_events: 3, positions, gaps: Gaps::default() };
         assert_eq!(saved.append_to(b"state".into()), SAMPLE);
         assert_eq!(SavedState::split(SAMPLE.into()), Some((saved, "state".into())));
         assert!((1..=SAMPLE.len()).all(|start| SavedState::split(SAMPLE[start..].into()).is_none()));

@@ -2,11 +2,10 @@
 
 use super::Unread;
 use crate::error::Error;
-use crate::event_set::Gaps;
 use crate::message::trailer::{self, Tag};
 use bytes::Bytes;
 use devts_proto::Life;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const TAG: Tag = b"\xffdevts unread 1\xff";
 
@@ -31,20 +30,5 @@ pub(super) mod life {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Life, D::Error> {
         Deserialize::deserialize(deserializer).map(|(node, boot)| Life { node, boot })
-    }
-}
-
-pub(super) mod ranges {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer>(ranges: &Gaps, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut bytes = Vec::new();
-        ranges.append_to(&mut bytes);
-        serializer.serialize_bytes(&bytes)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Gaps, D::Error> {
-        let split = Gaps::split(Bytes::deserialize(deserializer)?);
-        split.map(|(ranges, _)| ranges).ok_or_else(|| D::Error::custom("invalid ranges of events"))
     }
 }

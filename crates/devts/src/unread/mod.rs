@@ -30,7 +30,6 @@ pub(crate) struct Unread {
     events: Vec<KeptEvent>,
     /// The sum of [`KeptEvent::size`].
     bytes: usize,
-    #[serde(with = "encoding::ranges")]
     partial: Gaps,
     states: Vec<KeptState>,
     /// For how many hours replicas have run since anything was added. A wrong wall clock cannot affect it.
@@ -67,7 +66,6 @@ impl KeptEvent {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct KeptState {
     /// The events that are complete in it.
-    #[serde(with = "encoding::ranges")]
     pub(crate) complete: Gaps,
     pub(crate) bytes: Bytes,
     /// Whether this process has found that it cannot read all of the state.

@@ -5,11 +5,12 @@ use crate::api::state_hooks::Snapshot;
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::encode_in_background;
 use crate::dispatch::unread::Incoming;
-use crate::event_set::{Gap, Gaps, Generation};
+use crate::event_set::{EventSet, Gaps, Generation};
 use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
 use crate::node_core::turn::{TurnMarker, guard};
 use crate::sync::on_disk;
 use crate::unread::Unread;
+use devts_proto::Life;
 use log::Level;
 
 /// The length and the checksum of an encoded state.
@@ -66,11 +67,7 @@ impl Dispatch {
         let (saved, mut state) = split.ok_or("the state is damaged, or is from a later release")?;
         self.check_backup_schema(&saved.schema)?;
         let unread = Unread::take_from(&mut state).map_err(|error| error.line())?;
-        let events = saved
-            .positions
-            .iter()
-            .filter_map(|position| Gap::between(position.origin(), 0, position.last))
-            .collect();
+        let events = saved.events().ranges();
         let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error.line())?;
         Ok((saved, incoming))
     }
@@ -86,13 +83,8 @@ impl Dispatch {
         let result = self.apply_incoming(merging, incoming).await;
         self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
 
-        // A replica that returns with an old disk resends events that the backup already contains.
-        for position in saved.positions {
-            if self.event_set.last(position.origin()) == 0 && Some(position.origin()) != self.life {
-                self.event_set.forget(position.origin(), position.last);
-            }
-        }
-        self.start_generation(mode == Mode::Keep && self.hooks.merge);
+        self.add_saved_events(saved.events());
+        self.start_generation(mode == Mode::Keep);
         self.core.log.iter().for_each(|log| log.applied_snapshot(len));
         self.read_kept().await;
         self.checkpoint();
@@ -101,6 +93,15 @@ impl Dispatch {
             if merging { "merged a backup into the state" } else { "replaced the state with a backup" };
         self.core.log_line(Level::Info, "devts::node", text);
         Ok(BackupResponse::Report(self.backup_report()))
+    }
+
+    /// Adds the events of a backup, because a replica that returns with an old disk resends them.
+    fn add_saved_events(&mut self, mut saved: EventSet) {
+        saved.listed.retain(|origin, _| Some(*origin) != self.life);
+        let is_untracked = |origin: &Life| !self.event_set.listed.contains_key(origin);
+        let untracked: Vec<Life> = saved.listed.keys().copied().filter(is_untracked).collect();
+        self.event_set.merge(saved);
+        untracked.into_iter().for_each(|origin| self.event_set.forget(origin, 0));
     }
 
     fn start_generation(&mut self, keeps_data: bool) {

@@ -9,6 +9,7 @@ mod transfers;
 use super::Dispatch;
 use super::encoding::encode_in_background;
 use crate::api::reply::Replier;
+use crate::event_set::EventSet;
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
 use crate::queues::mailbox::Item;
@@ -84,6 +85,7 @@ impl Dispatch {
             is_persistent: self.core.log.is_some() && self.hooks.snapshot && self.hooks.restore,
             can_merge: self.hooks.merge,
             is_empty: false,
+            knows_initial_state: self.backups.initial.is_some(),
             missing_events: self.count_missing_events(),
             emitted,
             generation: self.event_set.generation(),
@@ -109,8 +111,8 @@ impl Dispatch {
     }
 
     fn save_state(&mut self, replier: Replier) {
-        let listed = self.without_ignored(self.applied_events(false)).listed;
-        let emitters = listed.into_iter().filter(|(_, last)| *last > 0);
+        let EventSet { listed, gaps, .. } = self.without_ignored(self.applied_events(false));
+        let emitters = self.event_set.forgotten.in_order().chain(listed).filter(|(_, last)| *last > 0);
         let positions = emitters.map(|(origin, last)| Position::new(origin, last)).collect();
         let missing_events = self.count_missing_events();
         let snapshot = match self.take_snapshot(Ok) {
@@ -120,8 +122,9 @@ impl Dispatch {
         let core = self.core.clone();
         let transfers = self.backups.transfers.clone();
         self.core.tasks.spawn(async move {
-            let describe =
-                move |(state, schema)| SavedState { schema, missing_events, positions }.append_to(state);
+            let describe = move |(state, schema)| {
+                SavedState { schema, missing_events, positions, gaps }.append_to(state)
+            };
             let saved = encode_in_background(&core, snapshot, describe).await;
             respond(replier, saved.map(|saved| transfers.start(&core, saved)));
         });

@@ -68,7 +68,11 @@ impl Transfers {
     }
 
     pub(super) fn append(&self, id: u64, piece: &[u8]) -> Served {
-        lock(&self.0).touch(id)?.extend_from_slice(piece);
+        let mut state = lock(&self.0);
+        let bytes = state.touch(id)?;
+        u32::try_from(bytes.len() + piece.len())
+            .map_err(|_| "the state exceeds the checkpoint limit of 4 GiB")?;
+        bytes.extend_from_slice(piece);
         Ok(BackupResponse::Done)
     }
 

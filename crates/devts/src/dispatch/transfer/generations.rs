@@ -107,6 +107,8 @@ impl Dispatch {
             // A merge would bring back the data that a restore has discarded.
             true => (theirs.replaced != ours.replaced).then_some(false),
             false if theirs.replaced > ours.replaced => Some(snapshot.dominates(&local())),
+            // The donor may lack the backup that this node has merged, although it has the same events.
+            false if self.hooks.merge && ours.merged > 0 => Some(false),
             false => Some(
                 theirs > ours
                     && !snapshot.is_missing_any_of(&local())

@@ -121,6 +121,13 @@ impl Dispatch {
     /// Updates the event set after the `restore` hook has succeeded.
     fn restored(&mut self, from: NodeId, snapshot: EventSet, forgotten: &[Life], len: usize) {
         let before = self.local_events();
+        if snapshot.generation().replaced > before.generation().replaced
+            && snapshot.is_missing_any_of(&before)
+        {
+            let count = before.ranges().without(&snapshot.ranges()).count();
+            let text = format!("a backup has replaced the state, and {count} events that only this node had");
+            self.core.log_line(Level::Warn, "devts::node", text);
+        }
         self.skip_contained(&snapshot);
         self.event_set.replace(snapshot);
         self.note_restored(forgotten);
