@@ -45,6 +45,21 @@ mod tests {
         total: u8,
     }
 
+    #[derive(Serialize, Deserialize)]
+    enum Status {
+        Paid,
+        #[serde(other)]
+        Other,
+    }
+
+    #[test]
+    fn variant_that_becomes_the_fallback_is_lost() {
+        let has_lost = |name: &str| {
+            decode_noting_loss::<Status, Cbor>(&WithCodec(Codec::Cbor, &name).to_vec().unwrap()).1
+        };
+        assert_eq!(["Paid", "Other", "Returned"].map(has_lost), [false, false, true]);
+    }
+
     #[test]
     fn only_fields_that_the_type_does_not_write_are_lost() {
         let has_lost = |fields: &[&str]| {

@@ -56,10 +56,12 @@ impl Backups {
         if !overwrite && !target.is_empty && !target.can_merge {
             return Err(BackupError::NotEmpty { kind });
         }
-        // The version of a state is not in its schema. This upload is not kept, because it could expire while
-        // the other kinds are checked.
-        let transfer = self.upload_state(&kind, &target, saved.clone()).await?;
-        self.call(&kind, node_of(&target), &BackupRequest::Verify { transfer }).await?;
+        // The versions of a state are not in its schema, and the replicas may run different releases. These
+        // uploads are not kept, because they could expire while the other kinds are checked.
+        for replica in &replicas.reports {
+            let transfer = self.upload_state(&kind, replica, saved.clone()).await?;
+            self.call(&kind, node_of(replica), &BackupRequest::Verify { transfer }).await?;
+        }
         let generation = replicas.reports.iter().map(|report| report.generation).max().unwrap_or_default();
         let mode = if overwrite { Mode::Replace } else { Mode::Keep };
         Ok(StateRestore { kind, saved, mode, target, after: replicas.emitted(), generation })

@@ -74,8 +74,8 @@ impl Announcement {
             Self::StateSchema(schema) => (STATE_SCHEMA, schema),
             Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
             Self::Generation(Generation { replaced, merged }) => (GENERATION, format!("{replaced} {merged}")),
-            Self::UnreadRank(UnreadRank { kept, partial, uncovered }) => {
-                (UNREAD_RANK, format!("{kept} {partial} {uncovered}"))
+            Self::UnreadRank(UnreadRank { kept, partial, uncovered, late }) => {
+                (UNREAD_RANK, format!("{kept} {partial} {uncovered} {late}"))
             }
             Self::EncodingSnapshot(Some(elapsed)) => (ENCODING_SNAPSHOT, elapsed.as_millis().to_string()),
             Self::EncodingSnapshot(None) => (ENCODING_SNAPSHOT, String::new()),
@@ -101,6 +101,7 @@ impl Announcement {
                     kept: parts.next()?,
                     partial: parts.next()?,
                     uncovered: parts.next()?,
+                    late: parts.next()?,
                 })
             }
             (GENERATION, numbers) => {

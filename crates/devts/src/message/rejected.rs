@@ -79,8 +79,8 @@ impl fmt::Display for Rejected {
                 let name = name.escape_debug();
                 write!(
                     f,
-                    "no handler for event `{name}` version {version} of node {}: add one, or ignore it \
-                     in the hook `rejected`",
+                    "no handler for event `{name}` version {version} of node {}: unless an upgrade is in \
+                     progress, add one, or ignore it in the hook `rejected`",
                     from.node
                 )
             }

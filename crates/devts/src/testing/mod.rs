@@ -93,7 +93,7 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
                  would reject it: keep the old definition under another Rust name, and give the new one \
                  `version = {next}` and `from({version} = Old)`. If the reply changes, write an `#[on]` \
                  handler for each version instead of `from`. If no such nodes remain, delete the event's \
-                 line. ",
+                 line.\n",
                 next = version + 1,
             )
             .expect("writing to a `String` cannot fail");

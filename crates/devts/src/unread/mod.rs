@@ -31,6 +31,9 @@ pub(crate) struct Unread {
     /// The sum of [`KeptEvent::size`].
     bytes: usize,
     partial: Gaps,
+    /// Formerly kept events, in a node that depends on their order. A state that has handled them in time is
+    /// preferred, but they count as complete.
+    late: Gaps,
     states: Vec<KeptState>,
     /// For how many hours replicas have run since anything was added. A wrong wall clock cannot affect it.
     pub(crate) idle_hours: u32,
@@ -80,6 +83,7 @@ pub(crate) struct UnreadRank {
     pub(crate) partial: u64,
     /// The partial events that no kept state has either.
     pub(crate) uncovered: u64,
+    pub(crate) late: u64,
 }
 
 impl UnreadRank {
@@ -88,13 +92,17 @@ impl UnreadRank {
     /// A merge leaves a key that is no higher than the donor's, so repairs end with equal records. Without a
     /// merge, kept events are better than partial ones, because they still have all their data.
     pub(crate) fn key(self, can_merge: bool) -> [u64; 3] {
-        if can_merge { [self.kept, self.uncovered, self.partial] } else { [self.partial, self.kept, 0] }
+        if can_merge {
+            [self.kept, self.uncovered, self.partial]
+        } else {
+            [self.partial, self.kept, self.late]
+        }
     }
 }
 
 impl Unread {
     pub(crate) fn is_empty(&self) -> bool {
-        self.events.is_empty() && self.partial.is_empty() && self.states.is_empty()
+        self.events.is_empty() && self.partial.is_empty() && self.late.is_empty() && self.states.is_empty()
     }
 
     pub(crate) fn partial(&self) -> &Gaps {
@@ -109,7 +117,7 @@ impl Unread {
         self.events.iter().map(KeptEvent::range).collect()
     }
 
-    /// Returns the number of events that are not complete, and at least 1 if anything is unread.
+    /// Returns the number of events that are not complete, or that of the kept states if it is greater.
     pub(crate) fn count(&self) -> u64 {
         self.partial.count().saturating_add(self.events.len() as u64).max(self.states.len() as u64)
     }
@@ -133,6 +141,10 @@ impl Unread {
 
     pub(crate) fn add_partial(&mut self, events: Gap) {
         self.partial.add(events);
+    }
+
+    pub(crate) fn add_late(&mut self, events: Gap) {
+        self.late.add(events);
     }
 
     /// Records that the state to which this belongs, and which contains `events`, was read only in part.
@@ -217,6 +229,11 @@ impl Unread {
         let rank = |events: &Gaps| if events.is_empty() { 0 } else { events.rank() };
         let uncovered =
             self.states.iter().fold(self.partial.clone(), |rest, kept| rest.without(&kept.complete));
-        UnreadRank { kept: rank(&self.kept()), partial: rank(&self.partial), uncovered: rank(&uncovered) }
+        UnreadRank {
+            kept: rank(&self.kept()),
+            partial: rank(&self.partial),
+            uncovered: rank(&uncovered),
+            late: rank(&self.late),
+        }
     }
 }

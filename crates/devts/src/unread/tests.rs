@@ -86,9 +86,9 @@ fn format_1_is_unchanged() {
     let sample = [
         &b"state\x01\x01\x01\x02\x01\x01a\x03\x00\x04\x04body\x85\x01"[..],
         &second_event,
-        b"\x01",
+        b"\x04\0\0\0\0\x01",
         &second_event,
-        b"\x03new\x00\x61\0\0\0\0\0\0\0\xffdevts unread 1\xff",
+        b"\x03new\x00\x66\0\0\0\0\0\0\0\xffdevts unread 1\xff",
     ]
     .concat();
     let (mut unread, events) = replica([Kept, Complete, Absent]);

@@ -308,10 +308,13 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
         let (mut items, name) = self.variant()?;
+        if name.as_deref().is_some_and(|name| !variants.contains(&name)) {
+            note_skipped_value(); // `#[serde(other)]` accepts it
+        }
         let value = visitor.visit_enum(Variant { items: &mut items, name: name.as_deref() })?;
         items.close()?;
         Ok(value)

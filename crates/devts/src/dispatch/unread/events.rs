@@ -128,10 +128,15 @@ impl Dispatch {
         .await;
         let turn = self.node.turn();
         let has_run = turn.undecodable.take().is_none();
-        // The event comes late. If order matters, a replica that has handled it in time has the better state.
-        let order_matters = !self.hooks.merge && !self.hooks.events_commute;
-        if has_run && (turn.reader.has_dropped_fields() || order_matters) {
+        if has_run && turn.reader.has_dropped_fields() {
             self.unread.add_partial(event.range());
+        } else if has_run && !self.hooks.merge && !self.hooks.events_commute {
+            self.unread.add_late(event.range());
+            let text = format!(
+                "handling events `{}` out of order: an earlier release could not read them",
+                event.name
+            );
+            self.core.log_problem(Level::Warn, "devts::node", "late", text);
         }
         if self.now >= self.last_yield + crate::dispatch::YIELD_AFTER {
             self.yield_during_replay().await;

@@ -33,7 +33,9 @@ pub(super) struct UnreadCheck {
 impl Dispatch {
     /// Logs that the state lacks something that another release has written.
     fn note_unread(&mut self, what: &str) {
-        let text = format!("this replica is incomplete, because it cannot read {what}");
+        let text = format!(
+            "this replica cannot read {what}: it is incomplete, and is repaired once it runs a release that can"
+        );
         self.core.log_problem(Level::Warn, "devts::node", &format!("unread {what}"), text);
         self.unread.idle_hours = 0;
     }

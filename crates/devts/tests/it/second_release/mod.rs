@@ -240,6 +240,21 @@ fn field_that_no_event_carries_survives_the_snapshots_of_the_first_release() {
     with_pairs!(scenario: First Second, FirstCbor SecondCbor);
 }
 
+#[test]
+fn complete_replica_catches_up_from_one_that_has_handled_an_event_late() {
+    run(async |site| {
+        let a = site.start::<FirstUnmerged>(0, &[]).await?;
+        let b = site.start::<SecondUnmerged>(1, &[a.address()]).await?;
+        site.add(&b, "1").await;
+        b.stop().await?;
+        a.stop().await?;
+        let a = site.start::<SecondUnmerged>(0, &[]).await?;
+        site.add(&a, "2").await;
+        assert_eq!(tags(&site.start::<SecondUnmerged>(1, &[a.address()]).await?).await, "1! 2!");
+        Ok(())
+    });
+}
+
 /// A node of another kind, which only emits.
 struct Gateway;
 
