@@ -44,12 +44,14 @@ impl Server {
             founders: founders.clone(),
             node,
         });
-        // Elections lengthen the Raft log, which would eventually overtake that of a store which is down.
-        // While both stores run, nothing is final, because two of about the same length could both yield.
-        let can_conclude = replica.is_ready() && self.leads_quorum(cx.now(), ELECTION);
+        // Elections lengthen the Raft log, which would eventually overtake that of a store without a quorum.
+        let can_conclude = seen.is_none() && replica.is_ready() && self.leads_quorum(cx.now(), ELECTION);
+        // Entries that are not applied yet count, or two stores of about the same length could both conclude.
+        let last = replica.last().index;
+        let founders = replica.founders().clone();
         self.consider_rival(seen, cx);
         if let Some(rival) = &mut self.rival {
-            rival.is_final |= can_conclude && self.members.of_store(&rival.founders).is_empty();
+            rival.is_final |= can_conclude && (last, &founders) < (rival.index, &rival.founders);
         }
     }
 

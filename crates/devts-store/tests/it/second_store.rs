@@ -1,6 +1,7 @@
 //! Tests that a store which has yielded to another one never serves its own data again by itself.
 
-use crate::hosts::{SECOND, with_hosts};
+use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::mixed_versions::Stock;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault};
@@ -35,6 +36,34 @@ fn superseded_store_refuses_calls_after_the_other_one_has_died() {
         let backups = Backups::new(second.node());
         backups.replace(&backups.take_stale().await?).await?;
         assert_eq!(second.get("key").await?.unwrap().value, "second");
+        Ok(())
+    });
+}
+
+#[test]
+fn superseded_store_refuses_calls_after_the_other_one_has_lost_its_quorum() {
+    with_hosts(2, async |world, hosts| {
+        let real = start_all::<Stock>(&hosts[..3]).await?;
+        for _ in 0..4 {
+            real[0].put("key", "real").await?;
+        }
+        let host = world.machine("unlisted");
+        let start = async |seeds: &[&str]| -> Result<StoreHandle<Stock>> {
+            let store = Store::on(Runtime::disk(&host, "store".as_ref())?).machine::<Stock>();
+            Ok(devts::join(seeds.to_vec(), store).expect(1).bind(4000).runtime(host.clone()).await?.into())
+        };
+        let mut second = start(&[]).await?;
+        second.put("key", "second").await?;
+        for round in 0..10 {
+            second.node().stop().await?;
+            second = start(&["n1:4000"]).await?;
+            world.sleep(2 * SECOND).await;
+            if round == 0 {
+                hosts[1..3].iter().try_for_each(|host| world.apply(&Fault::kill(host.id())))?;
+                world.sleep(10 * SECOND).await;
+            }
+        }
+        assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
         Ok(())
     });
 }
