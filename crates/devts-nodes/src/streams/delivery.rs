@@ -28,7 +28,7 @@ pub(super) fn start(store: StoreHandle<History>, mirror: Arc<Mirror>) {
     let mirror = CloseOnDrop(mirror);
     let task = async move {
         let mirror = mirror; // moves the whole guard into the task, and not only its field
-        let shutdown = first(store.node().subscriptions_closed(), store.node().stop_requested());
+        let shutdown = first(store.node().server_signalled(), store.node().stop_requested());
         first(shutdown, first(run(&store, &mirror.0), mirror.0.wake_readers())).await;
     };
     devts::traces::untraced(|| node.spawn(task));

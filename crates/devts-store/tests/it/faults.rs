@@ -220,7 +220,7 @@ fn leader_failure_leaves_few_writes_with_an_unknown_outcome() {
 /// Stops the nodes one at a time or all at once, as a deployment does.
 #[test]
 #[ignore = "slow"]
-fn graceful_stop_logs_no_warnings() {
+fn graceful_stop_warns_only_of_a_lost_quorum() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let at_once = sim.seed().is_multiple_of(2);
         sim.joining(3, start);
@@ -239,7 +239,8 @@ fn graceful_stop_logs_no_warnings() {
             for stopped in join_all(stops).await {
                 stopped?;
             }
-            assert_eq!(logs::count("WARN"), 0);
+            // One after another, the second stop leaves the third node without a quorum.
+            assert_eq!(logs::count("WARN"), usize::from(!at_once));
             (0..3).for_each(|at| run.start(at));
             Ok(())
         });

@@ -125,10 +125,10 @@ impl Cluster {
         self.core.wait_for_phase(Phase::Requested).await;
     }
 
-    /// Waits until the process ends its subscriptions, so that its server can exit. Only for `devts-nodes`.
+    /// Waits until the server of the process, if any, gets its shutdown signal. Only for `devts-nodes`.
     #[doc(hidden)]
-    pub async fn subscriptions_closed(&self) {
-        self.core.subscriptions_closed.wait().await;
+    pub async fn server_signalled(&self) {
+        self.core.server_signalled.wait().await;
     }
 
     /// Returns whether the node has begun to stop, or is about to because its process is stopping.

@@ -99,6 +99,8 @@ pub(crate) struct Core {
     pub(crate) subscribers: Subscribers,
     /// Set once no turn will run any more.
     pub(crate) turns_ended: Latch,
+    /// Set when the server of the node's process gets its shutdown signal.
+    pub(crate) server_signalled: Latch,
     /// Set when open subscriptions may be keeping the server of the node's process from exiting.
     pub(crate) subscriptions_closed: Latch,
     pub(crate) infos: Arc<Infos>,
@@ -200,6 +202,7 @@ impl Core {
             messages: MessageSchemas::default(),
             subscribers: Subscribers::default(),
             turns_ended: Latch::default(),
+            server_signalled: Latch::default(),
             subscriptions_closed: Latch::default(),
             infos: Arc::default(),
             handled: parts.handled,

@@ -10,6 +10,7 @@ use crate::node_core::grace::Phase;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use devts_proto::claim::GUEST;
+use futures_util::FutureExt;
 use futures_util::future::{Either, select, select_all};
 use log::Level;
 use std::error::Error as StdError;
@@ -20,9 +21,8 @@ use std::time::Duration;
 
 /// How long a server gets to finish its requests after [`Process::shutdown_signal`].
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
-/// A server that has not exited this long after its signal may be sending subscriptions as responses. Without
-/// such a server they stay open, because running jobs may still use them.
-const IDLE_SERVER_EXIT: Duration = Duration::from_millis(100);
+/// A server that has not exited this long after its signal may be sending subscriptions as responses.
+const ORDINARY_REQUESTS: Duration = Duration::from_secs(2);
 
 /// The output of a future for [`Process::run_until`]: `()`, or a `Result` whose error converts to a boxed
 /// error.
@@ -130,8 +130,9 @@ impl Process {
     ///
     /// That is after ctrl-c or `SIGTERM` and the [drain timeout](Process::with_drain_timeout), or when the
     /// process stops for another reason. After a signal, [`Process::run_until`] then gives the server up to 5
-    /// s to finish its requests before it stops the nodes. Unless the server exits at once, the
-    /// subscriptions to streams, topics and presence end, so that no response stays open for them. With axum:
+    /// s to finish its requests before it stops the nodes. So that no response stays open for them,
+    /// subscriptions to streams end at once. Those to topics and presence end if the server is still running
+    /// after 2 s, and no work holds a [stop guard](Cluster::start_work). With axum:
     ///
     /// ```text
     /// let server = axum::serve(listener, app).with_graceful_shutdown(process.shutdown_signal());
@@ -227,13 +228,24 @@ impl Process {
         first.log_line(Level::Info, "devts", text);
         first.runtime.sleep(timeout).await;
         if self.0.shutdown.set() {
-            first.runtime.sleep(IDLE_SERVER_EXIT).await;
-            self.nodes().iter().for_each(|node| _ = node.subscriptions_closed.set());
-            first.runtime.sleep(LAST_REQUESTS - IDLE_SERVER_EXIT).await;
+            let close = pin!(self.close_subscriptions(first).then(|()| pending::<()>()));
+            select(pin!(first.runtime.sleep(LAST_REQUESTS)), close).await;
             let text = format!(
                 "stopping although the server has not finished its requests within {LAST_REQUESTS:?}"
             );
             first.log_line(Level::Warn, "devts", text);
         }
+    }
+
+    /// Ends the subscriptions that may keep the server running. Requests and jobs may be waiting for a
+    /// message too, so they finish first.
+    async fn close_subscriptions(&self, first: &Core) {
+        let nodes = self.nodes();
+        nodes.iter().for_each(|node| _ = node.server_signalled.set());
+        first.runtime.sleep(ORDINARY_REQUESTS).await;
+        for node in &nodes {
+            node.wait_for_own_guards().await;
+        }
+        nodes.iter().for_each(|node| _ = node.subscriptions_closed.set());
     }
 }

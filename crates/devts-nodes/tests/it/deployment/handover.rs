@@ -120,3 +120,26 @@ fn next_disk_can_be_lost_as_soon_as_a_replacement_can_serve() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn stop_long_after_that_of_another_voter_fails() {
+    with_fleet(8, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        fleet.terminate(&instances[0], KUBERNETES).await;
+        fleet.world.sleep(310 * SECOND).await;
+        assert_stops_fail(fleet, &instances[1..2]).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn stop_soon_after_that_of_another_voter_warns() {
+    with_fleet(9, async |fleet| {
+        for (instance, warnings) in fleet.deploy(3, Settings::THREE).await.iter().zip([0, 1, 1]) {
+            fleet.terminate(instance, KUBERNETES).await;
+            assert_eq!(crate::logs::count("remaining instances have no quorum"), warnings);
+        }
+        Ok(())
+    });
+}

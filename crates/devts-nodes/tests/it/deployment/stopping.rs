@@ -6,9 +6,10 @@ use devts::sim::{Fault, Shared};
 use devts::{Context, Node, Process};
 use devts_nodes::Services;
 use devts_nodes::streams::Streams;
-use futures_util::StreamExt;
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{Either, join, join_all, join4, select};
+use futures_util::{FutureExt, StreamExt};
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 const KUBERNETES: Duration = Duration::from_secs(30);
@@ -211,7 +212,7 @@ fn longer_grace_period_and_stop_timeout_move_the_deadline() {
 }
 
 #[test]
-fn server_with_open_subscriptions_exits_at_its_shutdown_signal() {
+fn server_with_open_subscriptions_exits_before_its_timeout() {
     with_fleet(9, async |fleet| {
         let process = single_process(fleet);
         let services = Services::start(&process).await?;
@@ -224,7 +225,7 @@ fn server_with_open_subscriptions_exits_at_its_shutdown_signal() {
         let signalled_at = fleet.world.now();
         process.drain();
         process.run_until(async { _ = responses.await }).await?;
-        assert_eq!((fleet.world.now() - signalled_at).as_secs(), 2);
+        assert_eq!((fleet.world.now() - signalled_at).as_secs(), 4);
         Ok(())
     });
 }
@@ -247,6 +248,52 @@ fn process_without_a_server_waits_for_no_requests_and_keeps_the_subscriptions_of
         process.drain();
         join(process.run_until(pending::<()>()), job).await.0?;
         assert_eq!((fleet.world.now() - signalled_at).as_secs(), 4);
+        Ok(())
+    });
+}
+
+#[test]
+fn open_request_does_not_end_the_subscriptions_of_a_job() {
+    with_fleet(11, async |fleet| {
+        let process = single_process(fleet);
+        let services = Services::start(&process).await?;
+        let mut prices = services.subscribe::<u8>("prices");
+        let guard = services.store().node().start_work(20 * SECOND);
+        let job = async {
+            fleet.world.sleep(15 * SECOND).await;
+            services.publish("prices", 1_u8).await.unwrap();
+            assert!(prices.next().await.is_some());
+            drop(guard);
+        };
+        process.drain();
+        join(process.run_until(process.shutdown_signal().then(|()| pending::<()>())), job).await.0
+    });
+}
+
+#[test]
+fn subscriber_beside_the_server_outlasts_an_ordinary_request() {
+    with_fleet(12, async |fleet| {
+        let process = single_process(fleet);
+        let subscriber = pin!(Services::start(&process).await?.subscribe::<u8>("prices").count());
+        let server = pin!(process.shutdown_signal().then(|()| fleet.world.sleep(SECOND)));
+        process.drain();
+        process
+            .run_until(async { assert!(matches!(select(server, subscriber).await, Either::Left(_))) })
+            .await
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn instance_that_waits_for_a_crashed_voter_stays_for_the_jobs_of_the_next_to_stop() {
+    with_fleet(13, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        charge_cards(&instances[1], 18 * SECOND);
+        order(fleet, &instances[0], 4).await;
+        fleet.kill(&instances[2]);
+        let next = fleet.world.sleep(10 * SECOND).then(|()| fleet.terminate(&instances[1], KUBERNETES));
+        join(fleet.terminate(&instances[0], KUBERNETES), next).await;
+        assert_eq!(restart(fleet, &instances).await, (4, 4));
         Ok(())
     });
 }

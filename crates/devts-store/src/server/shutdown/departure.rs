@@ -11,13 +11,15 @@ use crate::server::context::Cx;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, with_store_name};
 use log::Level;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::departure";
 
 /// A quorum that was lost less than this long before the stop signal is expected to return.
 const RECENT: Duration = Duration::from_secs(10);
+/// Stops that are further apart than this are not part of one shutdown of the cluster.
+const SAME_SHUTDOWN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub(in crate::server) struct Departure {
@@ -25,6 +27,8 @@ pub(in crate::server) struct Departure {
     /// removed from the Raft configuration, unless it is in `seen_since_signal`.
     successors: BTreeSet<DiskId>,
     seen_since_signal: BTreeSet<DiskId>,
+    /// When each disk was last present. Until the signal, entries expire after [`SAME_SHUTDOWN`].
+    last_seen: BTreeMap<DiskId, Duration>,
     last_quorum_at: Option<Duration>,
     signalled_at: Option<Duration>,
     /// Whether the handover has run out of time while the quorum depended on this node.
@@ -39,7 +43,10 @@ impl Server {
         if self.is_serving() {
             self.departure.last_quorum_at = Some(cx.now());
         }
-        let Departure { successors, seen_since_signal, signalled_at, .. } = &mut self.departure;
+        let present = self.present();
+        let Departure { successors, seen_since_signal, last_seen, signalled_at, .. } = &mut self.departure;
+        last_seen.extend(present.into_iter().map(|disk| (disk, cx.now())));
+        last_seen.retain(|_, seen_at| signalled_at.unwrap_or(cx.now()) < *seen_at + SAME_SHUTDOWN);
         if cx.is_draining() {
             signalled_at.get_or_insert(cx.now());
             seen_since_signal.extend(&staying);
@@ -61,11 +68,12 @@ impl Server {
         self.departure.successors.union(&self.members.blank(self.me)).any(is_spare) || self.awaits_hello(cx)
     }
 
-    /// Returns whether the operator has stopped most voters without starting a replacement. That is how a
+    /// Returns whether the operator has just stopped most voters without starting a replacement. That is how a
     /// whole cluster is shut down, at once or one instance after another.
     pub(super) fn is_cluster_stopping(&self, replica: &Replica, cx: &Cx) -> bool {
         let voters = replica.voters().voters;
-        let remaining = voters.iter().filter(|disk| **disk != self.me && !self.members.is_leaving(**disk));
+        let stops_too = |disk| self.members.is_leaving(disk) && self.departure.last_seen.contains_key(&disk);
+        let remaining = voters.iter().filter(|disk| **disk != self.me && !stops_too(**disk));
         remaining.count() < quorum_of(voters.len().min(cx.expected()))
             && !self.has_successor_without_vote(replica, cx)
     }
@@ -88,6 +96,12 @@ impl Server {
             && !self.is_cluster_stopping(replica, cx)
     }
 
+    /// Returns whether this stop counts as a shutdown of the cluster, and ends the quorum of a running peer.
+    fn strands_peer(&self, cx: &Cx) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
+        self.is_cluster_stopping(replica, cx) && self.staying().iter().any(|disk| *disk != self.me)
+    }
+
     /// Records that the node leaves without the leader's permission, because the time is up.
     pub(super) fn give_up_handover(&mut self, cx: &Cx) {
         self.departure.has_failed = self.is_quorum_at_stake(cx);
@@ -106,6 +120,10 @@ impl Server {
                         over before its deadline. Restart this instance with its directory. If that is lost, run \
                         `devts store recover`";
             cx.stop_with_error(with_store_name(cx, text));
+        } else if self.strands_peer(cx) {
+            let text = "most voters have been stopped, so the remaining instances have no quorum. Unless you are \
+                        shutting down the cluster, restart this instance with its directory";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
         }
     }
 }
