@@ -6,16 +6,15 @@ use crate::machine::erased::{AnyMachine, AnyReply};
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
 use crate::server::machine::admission::{Admission, Call};
-use crate::server::machine::polling::CanDecodeQuery;
+use crate::server::machine::polling::confirm;
 use crate::storage::map::Map;
 use crate::support::limits::VALUE_MAX;
 use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
 use bytes::Bytes;
-use devts::membership::Life;
+use devts::Feed;
 use devts::toolkit::FeedSender;
-use devts::{Feed, NodeId};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::client::machine";
@@ -89,14 +88,17 @@ impl Client {
                     let reply = receiver.await.unwrap_or(Err(StoreError::Stopped));
                     check.iter().for_each(|check| check.call_ended(id, reply.as_ref().err()));
                     let is_revoked = matches!(reply, Err(StoreError::Unresponsive { .. }));
-                    if !is_revoked {
+                    if !is_revoked || self.node().now() >= last {
                         return reply;
                     }
                 }
                 Admission::Retry(error) if self.node().now() >= last => return Err(error),
                 Admission::Retry(_) => self.node().sleep(RETRY).await,
                 Admission::Unconfirmed { peers, permit: _permit } => {
-                    let unresponsive = self.confirm(&mut call, peers).await?;
+                    let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
+                    let commands = std::slice::from_ref(&call.command);
+                    let outcome = confirm(self.node(), commands, peers, &mut call.confirmed, timeout).await;
+                    let unresponsive = outcome.map_err(|node| StoreError::NotYet { node })?;
                     if unresponsive.is_empty() {
                         continue;
                     }
@@ -109,24 +111,6 @@ impl Client {
                 }
             }
         }
-    }
-
-    /// Asks peers whether they can decode the command of a call. Returns those that did not respond.
-    async fn confirm(&self, call: &mut Call, peers: Vec<Life>) -> Result<Vec<NodeId>, StoreError> {
-        let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
-        let query = |peer: &Life| {
-            self.node().request(peer.node, CanDecodeQuery { command: call.command.clone() }).timeout(timeout)
-        };
-        let responses = join_all(peers.iter().map(query)).await;
-        let mut unresponsive = Vec::new();
-        for (peer, can_decode) in peers.into_iter().zip(responses) {
-            match can_decode {
-                Ok(true) => call.confirmed.push(peer),
-                Ok(false) => return Err(StoreError::NotYet { node: peer.node }),
-                Err(_) => unresponsive.push(peer.node),
-            }
-        }
-        Ok(unresponsive)
     }
 
     pub(crate) fn time(&self) -> BoxFuture<'_, Result<Duration, StoreError>> {

@@ -3,6 +3,9 @@
 //! The *vocabulary* of a binary is the set of variant and field names in its commands. A name is
 //! *established* if every binary that has recently run the store has it, or if an applied command contains
 //! it. In the second case, a binary without the name cannot run the store anyway. Any other name is *new*.
+//!
+//! A name that was established only by the passing of time is *untried* until an applied command contains it.
+//! The previous binary can still run the store then.
 
 use super::erased::MachineType;
 use super::fields::FieldSet;
@@ -19,13 +22,33 @@ pub(crate) struct Established {
     generation: u64,
     /// The names that all binaries of this generation have. Within a generation, the set only shrinks.
     common: FieldSet,
-    /// The names that were new when a command with them was applied. The set only grows.
+    /// The names that were new or untried when a command with them was applied. The set only grows.
     used: FieldSet,
+    /// The names that were still new when this generation started.
+    #[serde(default, skip_serializing_if = "FieldSet::is_empty")]
+    settled: FieldSet,
+}
+
+/// How likely a node is not to know a name or a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Novelty {
+    #[default]
+    Known,
+    Untried,
+    New,
 }
 
 impl Established {
-    fn contains(&self, name: Field<'_>) -> bool {
-        self.common.contains(name) || self.used.contains(name)
+    fn novelty(&self, name: Field<'_>) -> Novelty {
+        if self.used.contains(name) {
+            Novelty::Known
+        } else if !self.common.contains(name) {
+            Novelty::New
+        } else if self.settled.contains(name) {
+            Novelty::Untried
+        } else {
+            Novelty::Known
+        }
     }
 }
 
@@ -35,8 +58,8 @@ pub(crate) struct Vocabulary {
     machine_type: MachineType,
     local: FieldSet,
     established: Established,
-    /// The local names that are not established. Empty except during an upgrade.
-    new: FieldSet,
+    /// The local names that are new or untried.
+    novel: FieldSet,
     checksum: u32,
 }
 
@@ -49,14 +72,14 @@ impl Vocabulary {
         let established =
             stored.unwrap_or_else(|| Established { common: local.clone(), ..Established::default() });
         let mut vocabulary =
-            Vocabulary { machine_type, local, established, new: FieldSet::default(), checksum: 0 };
+            Vocabulary { machine_type, local, established, novel: FieldSet::default(), checksum: 0 };
         vocabulary.refresh();
         vocabulary
     }
 
     fn refresh(&mut self) {
         self.established.common = self.established.common.filtered(|name| self.local.contains(name));
-        self.new = self.local.filtered(|name| !self.established.contains(name));
+        self.novel = self.local.filtered(|name| self.established.novelty(name) != Novelty::Known);
         self.checksum = crc32c::crc32c(&encode(&self.established));
     }
 
@@ -70,19 +93,32 @@ impl Vocabulary {
     }
 
     pub(crate) fn has_new_names(&self) -> bool {
-        !self.new.is_empty()
+        self.novel.iter().any(|name| self.established.novelty(name) == Novelty::New)
     }
 
-    pub(crate) fn is_new(&self, command: &[u8]) -> bool {
-        self.has_new_names() && !self.new_names_in(command).is_empty()
+    pub(crate) fn has_novel_names(&self) -> bool {
+        !self.novel.is_empty()
     }
 
-    fn new_names_in(&self, command: &[u8]) -> FieldSet {
+    pub(crate) fn novelty(&self, command: &[u8]) -> Novelty {
+        if !self.has_novel_names() {
+            return Novelty::Known;
+        }
+        self.novel_names_in(command).iter().map(|field| self.novelty_of(field)).max().unwrap_or_default()
+    }
+
+    fn novelty_of(&self, field: Field<'_>) -> Novelty {
+        // The parents are not compared, because a schema lists the names of a recursive type only under the
+        // outermost parent.
+        let namesakes = self.novel.iter().filter(|novel| novel.name == field.name);
+        let highest = namesakes.map(|novel| self.established.novelty(novel)).max();
+        highest.map_or(Novelty::Known, |highest| highest.min(self.established.novelty(field)))
+    }
+
+    fn novel_names_in(&self, command: &[u8]) -> FieldSet {
         let found = RefCell::new(FieldSet::default());
         (self.machine_type.visit_command)(command, &|field| {
-            // The parent is not compared with the new names, because a schema lists the names of a recursive
-            // type only under the outermost parent.
-            if !self.established.contains(field) && self.new.iter().any(|new| new.name == field.name) {
+            if self.novelty_of(field) != Novelty::Known {
                 found.borrow_mut().insert(field);
             }
         });
@@ -91,7 +127,7 @@ impl Vocabulary {
 
     /// Establishes the names in a committed command.
     pub(crate) fn mark_used(&mut self, command: &[u8]) {
-        let names = self.new_names_in(command);
+        let names = self.novel_names_in(command);
         if !names.is_empty() {
             names.iter().for_each(|name| self.established.used.insert(name));
             self.refresh();
@@ -103,9 +139,13 @@ impl Vocabulary {
     pub(crate) fn merge(&mut self, peer: Established, has_other_commands: bool) {
         let established = &mut self.established;
         peer.used.iter().for_each(|name| established.used.insert(name));
+        if peer.generation == established.generation {
+            peer.settled.iter().for_each(|name| established.settled.insert(name));
+        }
         if peer.generation > established.generation {
             established.generation = peer.generation;
             established.common = peer.common;
+            established.settled = peer.settled;
         } else if peer.generation == established.generation || has_other_commands {
             established.common = established.common.filtered(|name| peer.common.contains(name));
         }
@@ -115,6 +155,7 @@ impl Vocabulary {
     /// Forgets the earlier binaries, which establishes all names of this one.
     pub(crate) fn settle(&mut self) {
         self.established.generation += 1;
+        self.established.settled = self.novel.filtered(|name| self.established.novelty(name) == Novelty::New);
         self.established.common = self.local.clone();
         self.refresh();
     }
@@ -183,8 +224,14 @@ mod tests {
             Order::Later(Order::Rice.into()),
         ];
         let commands = orders.map(|order| encode(&order).unwrap());
-        assert_eq!(commands.each_ref().map(|command| vocabulary.is_new(command)), [false, false, true, true]);
+        assert_eq!(
+            commands.each_ref().map(|command| vocabulary.novelty(command) == Novelty::New),
+            [false, false, true, true]
+        );
         vocabulary.mark_used(&commands[3]);
-        assert_eq!(commands.map(|command| vocabulary.is_new(&command)), [false, false, true, false]);
+        assert_eq!(
+            commands.map(|command| vocabulary.novelty(&command) == Novelty::New),
+            [false, false, true, false]
+        );
     }
 }

@@ -129,10 +129,14 @@ impl Server {
         self.restart_timer(cx);
     }
 
+    /// Returns whether a member is another node of this kind.
+    pub(super) fn is_peer(&self, member: &Member, cx: &Cx) -> bool {
+        member.kind == self.machine_type.kind && member.id != cx.id()
+    }
+
     /// Returns whether a node of this kind is in the view, but has not introduced its disk yet.
     pub(super) fn awaits_hello(&self, cx: &Cx) -> bool {
-        let is_peer = |member: &&Member| member.kind == self.machine_type.kind && member.id != cx.id();
-        cx.view().iter().filter(is_peer).any(|member| self.members.disk(member.id).is_none())
+        cx.view().iter().any(|member| self.is_peer(member, cx) && self.members.disk(member.id).is_none())
     }
 
     /// Notifies the peers that this disk now belongs to a store.
@@ -156,8 +160,8 @@ impl Server {
         if !self.members.start_review(cx.now()) {
             return;
         }
-        let is_peer = |member: &&Member| member.kind == self.machine_type.kind && member.id != cx.id();
-        let others: Vec<NodeId> = cx.view().iter().filter(is_peer).map(|member| member.id).collect();
+        let others: Vec<NodeId> =
+            cx.view().iter().filter(|member| self.is_peer(member, cx)).map(|member| member.id).collect();
         self.members.retain_nodes(&others);
         self.track_successors(cx);
         let founders = self.replica.as_ref().map(Replica::founders).cloned().unwrap_or_default();

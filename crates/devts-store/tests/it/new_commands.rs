@@ -4,8 +4,9 @@ use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
 use crate::leader_changes::leader;
 use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
 use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
-use devts_store::{At, Machine, StoreError, StoreHandle};
+use devts_store::{At, Machine, Store, StoreError, StoreHandle};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +50,13 @@ fn new_command_waits_for_a_paused_node() {
             let resumed = world.sleep(60 * SECOND);
             let paused = old.remove(paused);
             world.sleep(8 * SECOND).await;
-            let new = upgrade::<Later>(&old, &hosts).await?;
+            let mut new = Vec::new();
+            for host in &hosts {
+                // A graceful stop would wait for the paused voter.
+                world.apply(&Fault::kill(host.id()))?;
+                new.push(start::<Later>(&host.start()).await?);
+                world.sleep(2 * SECOND).await;
+            }
             assert_eq!(new[0].apply(LaterOrder::Tea(1)).await, Ok(1));
             assert_held(new[0].apply(LaterOrder::Rice(1)).await);
             resumed.await;
@@ -167,6 +174,33 @@ fn timer_with_a_new_command_waits_for_a_voter_that_is_down() {
         world.sleep(5 * SECOND).await;
         third.node().stop().await?;
         assert_eq!(rice_after_tea().await, Ok(2));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_an_unused_command_waits_for_a_silent_member_after_a_late_rollback() {
+    with_hosts(8, async |world, hosts| {
+        let new = upgrade::<Later>(&deploy(world, &hosts[..3]).await?, hosts).await?;
+        world.sleep(310 * SECOND).await;
+        stop_all(&new).await?;
+        // The node starts alone, so that no peer learns of its binary.
+        let store = Store::on(Runtime::disk(&hosts[2], "store".as_ref())?).machine::<Stock>();
+        let old: StoreHandle<Stock> = devts::join(Vec::<&str>::new(), store)
+            .expect(1)
+            .bind(4000)
+            .runtime(hosts[2].clone())
+            .await?
+            .into();
+        let hang = old.node().call(|_, cx| Box::pin(cx.sleep(40 * SECOND)));
+        let attempt = async {
+            let new = start_all::<Later>(&hosts[..2]).await?;
+            assert_eq!(new[0].apply(LaterOrder::Tea(1)).await, Ok(1));
+            Result::Ok(new[0].apply(LaterOrder::Rice(1)).await)
+        };
+        assert_held(join(hang, attempt).await.1?);
+        assert_eq!(old.apply(Order::Tea(1)).await, Ok(2));
         Ok(())
     });
 }

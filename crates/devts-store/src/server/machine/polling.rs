@@ -9,7 +9,7 @@ use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::membership::Life;
-use devts::{Event, Member};
+use devts::{Cluster, Event, Member, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct MachineInfoRequest {
     /// The command index for which a sample is requested.
     index: u64,
-    /// The commands of the timers that the sender is about to fire.
+    /// The commands that the sender is about to submit, or to fire from timers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     due_commands: Vec<Bytes>,
     /// The checksum of the sender's established names, if it wants to know those of the receiver.
@@ -49,10 +49,8 @@ pub(crate) struct MachineInfo {
     is_served: bool,
     /// The node's wall clock.
     wall: Duration,
-    /// Whether the node supports timers, and can decode all due commands of the request.
-    pub(super) can_fire: bool,
-    /// False for a node of 0.1.1.
-    has_vocabulary: bool,
+    /// Whether the node can decode all due commands of the request.
+    can_fire: bool,
     /// The node's established names, if they differ from those of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     established: Option<Established>,
@@ -76,11 +74,11 @@ struct Response {
     received: Duration,
 }
 
-/// Queries whether a node can decode this CBOR-encoded command.
+/// Queries whether a node can decode this CBOR-encoded command. Only 0.1.1 sends this.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.knows", codec = "cbor", reply = bool, background)]
 pub(crate) struct CanDecodeQuery {
-    pub(crate) command: Bytes,
+    command: Bytes,
 }
 
 impl CanDecodeQuery {
@@ -94,10 +92,6 @@ impl MachineInfoRequest {
         MachineInfoRequest { index, due_commands: Vec::new(), established: None }
     }
 
-    pub(super) fn for_timers(due_commands: Vec<Bytes>) -> MachineInfoRequest {
-        MachineInfoRequest { index: 0, due_commands, established: None }
-    }
-
     pub(crate) fn respond(&self, server: &Server, cx: &Cx) -> MachineInfo {
         let [command_schema, state_schema] = server.machine.fingerprints();
         let sample = server.machine.compaction().sample(self.index);
@@ -108,12 +102,36 @@ impl MachineInfoRequest {
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
             wall: cx.wall(),
-            has_vocabulary: true,
             established: differs.then(|| server.vocabulary.established().clone()),
             expected_back: server.upgrade.expected_back(cx.now()).collect(),
             can_fire: self.due_commands.iter().all(|command| server.machine_type.can_decode(command)),
         }
     }
+}
+
+/// Asks peers whether they can decode these commands, and adds those that can to `confirmed`. Returns the
+/// peers that did not respond, or fails with one that cannot.
+pub(crate) async fn confirm(
+    node: &Cluster,
+    commands: &[Bytes],
+    peers: Vec<Life>,
+    confirmed: &mut Vec<Life>,
+    timeout: Duration,
+) -> Result<Vec<NodeId>, NodeId> {
+    let query = |peer: &Life| {
+        let request = MachineInfoRequest { index: 0, due_commands: commands.to_vec(), established: None };
+        node.request(peer.node, request).timeout(timeout)
+    };
+    let responses = join_all(peers.iter().map(query)).await;
+    let mut unresponsive = Vec::new();
+    for (peer, response) in peers.into_iter().zip(responses) {
+        match response {
+            Ok(info) if info.can_fire => confirmed.push(peer),
+            Ok(_) => return Err(peer.node),
+            Err(_) => unresponsive.push(peer.node),
+        }
+    }
+    Ok(unresponsive)
 }
 
 impl Server {
@@ -159,9 +177,8 @@ impl Server {
             if is_running && !has_other_commands {
                 self.members.mark_verified(life);
             }
-            // A node of 0.1.1 does not say which commands it has, so it may be missing any of them.
-            let assumed = (has_other_commands && !info.has_vocabulary).then(Established::default);
-            if let Some(established) = info.established.take().or(assumed) {
+            // A node of 0.1.1 reports no names. Treating all as new would make old commands need every voter.
+            if let Some(established) = info.established.take() {
                 self.vocabulary.merge(established, has_other_commands);
             }
             // Counting from the request keeps the nodes from extending each other's deadlines.

@@ -4,7 +4,7 @@
 //! removes that timer in the same step. So a tick that is lost, duplicated by the next leader or overtaken by
 //! a cancellation does no harm, and nothing in this file has to survive a restart.
 
-use super::polling::MachineInfoRequest;
+use super::polling::confirm;
 use super::upgrades::Obstacle;
 use crate::machine::clock::Stall;
 use crate::machine::format::{CommandEnvelope, encode};
@@ -18,7 +18,6 @@ use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::membership::Life;
 use devts::{Cluster, NodeId};
-use futures_util::future::join_all;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
@@ -70,7 +69,7 @@ impl Server {
     fn fire_once_confirmed(
         &mut self,
         commands: Vec<Bytes>,
-        confirmed: Vec<Life>,
+        mut confirmed: Vec<Life>,
         time: Duration,
         cx: &mut Cx,
     ) {
@@ -80,13 +79,17 @@ impl Server {
             Some(Obstacle::Unconfirmed(peers)) => peers,
         };
         self.ticker.is_querying = true;
-        let nodes = peers.iter().map(|peer| peer.node).collect();
-        cx.then(check_peers(Cluster::clone(cx), nodes, commands.clone()), move |server, cx, checked| {
+        let node = Cluster::clone(cx);
+        let query = async move {
+            let outcome = confirm(&node, &commands, peers, &mut confirmed, QUERY_TIMEOUT).await;
+            (describe_objection(outcome), commands, confirmed)
+        };
+        cx.then(query, move |server, cx, (objection, commands, confirmed)| {
             server.ticker.is_querying = false;
-            match checked {
+            match objection {
                 // A node may have restarted with another binary in the meantime.
-                Ok(()) => server.fire_once_confirmed(commands, [confirmed, peers].concat(), time, cx),
-                Err(why) => server.hold_timers(&why, cx),
+                None => server.fire_once_confirmed(commands, confirmed, time, cx),
+                Some(why) => server.hold_timers(&why, cx),
             }
         });
     }
@@ -157,19 +160,13 @@ impl Server {
     }
 }
 
-/// Checks that these peers can apply ticks that fire these commands. A peer that cannot would have to stop.
-async fn check_peers(node: Cluster, peers: Vec<NodeId>, commands: Vec<Bytes>) -> Result<(), String> {
-    let query = |peer: &NodeId| {
-        node.request(*peer, MachineInfoRequest::for_timers(commands.clone())).timeout(QUERY_TIMEOUT)
-    };
-    let responses = join_all(peers.iter().map(query)).await;
-    peers.into_iter().zip(responses).try_for_each(|(peer, response)| match response {
-        Ok(info) if info.can_fire => Ok(()),
-        Ok(_) => Err(format!(
-            "the binary of node {} has no support for timers, or cannot decode the command of a due one. \
-             Upgrade or stop that node",
+/// Returns why the outcome of [`confirm`] holds the timers back, if it does.
+fn describe_objection(outcome: Result<Vec<NodeId>, NodeId>) -> Option<String> {
+    Some(match outcome {
+        Ok(silent) => format!("node {} has not confirmed that it can apply them", short(*silent.first()?)),
+        Err(peer) => format!(
+            "the binary of node {} cannot decode the command of a due one. Upgrade or stop that node",
             short(peer)
-        )),
-        Err(error) => Err(format!("node {} has not confirmed that it can apply them: {error}", short(peer))),
+        ),
     })
 }

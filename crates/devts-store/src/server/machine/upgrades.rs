@@ -2,13 +2,14 @@
 //! to stop. The commands of callers and those of timers follow the same rules:
 //!
 //! * A peer with another command schema confirms each command.
-//! * A [new](crate::machine::vocabulary) command also needs the members that have not sent a `Hello` yet, and
-//!   waits for every absent node that may return. What such a node ran before proves nothing, because it may
-//!   return with the previous binary.
+//! * A [new or untried](crate::machine::vocabulary) command also needs the members that have not sent a
+//!   `Hello` yet.
+//! * A new command waits for every absent node that may return. What such a node ran before proves nothing,
+//!   because it may return with the previous binary.
 
 use crate::machine::format::CommandEnvelope;
 use crate::machine::running::RunningMachine;
-use crate::machine::vocabulary::Vocabulary;
+use crate::machine::vocabulary::{Novelty, Vocabulary};
 use crate::raft::replica::Effect;
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -61,19 +62,20 @@ impl Upgrade {
 impl Server {
     /// Returns what keeps these commands out of the Raft log. The `confirmed` processes can decode them.
     pub(super) fn obstacle(&self, commands: &[Bytes], confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
-        let is_new = commands.iter().any(|command| self.vocabulary.is_new(command));
-        if !is_new && self.members.are_all_verified() {
+        let novelty =
+            commands.iter().map(|command| self.vocabulary.novelty(command)).max().unwrap_or_default();
+        if novelty == Novelty::Known && self.members.are_all_verified() {
             return None;
         }
-        self.find_obstacle(is_new, confirmed, cx)
+        self.find_obstacle(novelty, confirmed, cx)
     }
 
-    fn find_obstacle(&self, is_new: bool, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
+    fn find_obstacle(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let view = cx.view();
         let unconfirmed: Vec<Life> = view
             .iter()
-            .filter(|member| member.kind == self.machine_type.kind && member.id != cx.id())
-            .filter(|member| is_new || self.members.disk(member.id).is_some())
+            .filter(|member| self.is_peer(member, cx))
+            .filter(|member| novelty != Novelty::Known || self.members.disk(member.id).is_some())
             .map(Member::life)
             .filter(|life| !self.members.is_verified(*life) && !confirmed.contains(life))
             .collect();
@@ -81,7 +83,7 @@ impl Server {
             return Some(Obstacle::Unconfirmed(unconfirmed));
         }
         let Configuration { voters, new_voters, learners } =
-            self.replica.as_ref().filter(|_| is_new)?.voters();
+            self.replica.as_ref().filter(|_| novelty == Novelty::New)?.voters();
         let failed = self.upgrade.expected_back(cx.now()).map(|(disk, _)| disk);
         let is_absent = |disk: &DiskId| {
             *disk != self.me && self.members.node(*disk).and_then(|node| view.member(node)).is_none()
@@ -109,7 +111,7 @@ impl Server {
         });
         let is_complete = self.vocabulary.has_new_names()
             && self.sees_quorum()
-            && self.find_obstacle(true, &[], cx).is_none();
+            && self.find_obstacle(Novelty::New, &[], cx).is_none();
         if !is_complete {
             self.upgrade.complete_since = None;
         } else if cx.now() >= *self.upgrade.complete_since.get_or_insert(cx.now()) + SETTLES_AFTER {
@@ -121,7 +123,7 @@ impl Server {
 /// Establishes the command of a committed entry, which `machine` has yet to apply.
 pub(in crate::server) fn establish(vocabulary: &mut Vocabulary, effect: &Effect, machine: &RunningMachine) {
     let Effect::Command(payload) = effect else { return };
-    if !vocabulary.has_new_names() {
+    if !vocabulary.has_novel_names() {
         return;
     }
     match Codec::Cbor.decode(payload) {

@@ -34,7 +34,7 @@ impl Server {
         let is_blank = self.replica.is_none() && self.backup.is_none();
         if let Some(file) = misplaced.first().filter(|_| is_blank) {
             let peers = cx.view();
-            let peers = peers.iter().filter(|peer| peer.kind == self.machine_type.kind && peer.id != cx.id());
+            let peers = peers.iter().filter(|peer| self.is_peer(peer, cx));
             let peers = peers.map(|peer| peer.id).collect();
             if !any_has_store(Cluster::clone(cx), peers).await {
                 return Err(devts::Error::msg(format!(
