@@ -68,8 +68,8 @@ impl Server {
         self.departure.successors.union(&self.members.blank(self.me)).any(is_spare) || self.awaits_hello(cx)
     }
 
-    /// Returns whether the operator has just stopped most voters without starting a replacement. That is how a
-    /// whole cluster is shut down, at once or one instance after another.
+    /// Returns whether the operator has just stopped most voters without starting a replacement. That is how
+    /// a whole cluster is shut down, at once or one instance after another.
     pub(super) fn is_cluster_stopping(&self, replica: &Replica, cx: &Cx) -> bool {
         let voters = replica.voters().voters;
         let stops_too = |disk| self.members.is_leaving(disk) && self.departure.last_seen.contains_key(&disk);
