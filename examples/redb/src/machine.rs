@@ -14,6 +14,13 @@ const CHANGES: TableDefinition<u64, (&str, Option<&str>)> = TableDefinition::new
 const KEYS: TableDefinition<&str, u64> = TableDefinition::new("keys");
 const POSITION: TableDefinition<(), Option<&[u8]>> = TableDefinition::new("position");
 
+/// An enum, so that a later release can add commands.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// A key and its new value. `None` deletes the key.
+    Set(String, Option<String>),
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) index: u64,
@@ -52,8 +59,7 @@ impl Tables {
 
 impl DiskMachine for Tables {
     const NAME: &'static str = "redb";
-    /// A key and its new value. `None` deletes the key.
-    type Command = (String, Option<String>);
+    type Command = Command;
     /// The index of the change.
     type Reply = u64;
 
@@ -64,8 +70,9 @@ impl DiskMachine for Tables {
 
     fn apply(&mut self, batch: Vec<(Self::Command, At)>, position: &[u8]) -> Result<Vec<u64>> {
         let indexes = batch.iter().map(|(_, at)| at.index()).collect();
-        let changes =
-            batch.into_iter().map(|((key, value), at)| Ok(Change { index: at.index(), key, value }));
+        let changes = batch
+            .into_iter()
+            .map(|(Command::Set(key, value), at)| Ok(Change { index: at.index(), key, value }));
         let mut transaction = self.0.begin_write()?;
         // The Raft log keeps these commands until the next `sync`.
         transaction.set_durability(Durability::None)?;

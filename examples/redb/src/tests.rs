@@ -1,6 +1,6 @@
 //! Runs redb on simulated disks: as it is, with planted mistakes, and with a subscriber of its feed.
 
-use crate::machine::{Change, Tables};
+use crate::machine::{Change, Command, Tables};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::host::Rng;
@@ -8,10 +8,13 @@ use devts::sim::{self, Fault, World};
 use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle, kit};
 use futures_util::future::{try_join, try_join_all};
 
-fn command(rng: &mut Rng) -> (String, Option<String>) {
+fn command(rng: &mut Rng) -> Command {
     // Some values are larger than a page.
     let repeats = if rng.percent(5) { 2000 } else { 1 };
-    (format!("key-{}", rng.below(12)), rng.percent(80).then(|| rng.below(1000).to_string().repeat(repeats)))
+    Command::Set(
+        format!("key-{}", rng.below(12)),
+        rng.percent(80).then(|| rng.below(1000).to_string().repeat(repeats)),
+    )
 }
 
 /// Returns the feed, and what a lookup finds for each of its keys.
@@ -41,7 +44,7 @@ struct Flawed(Tables, Mistake);
 
 impl DiskMachine for Flawed {
     const NAME: &'static str = "flawed";
-    type Command = (String, Option<String>);
+    type Command = Command;
     type Reply = u64;
 
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
@@ -120,7 +123,7 @@ fn feed_resumes_on_an_instance_that_started_from_a_snapshot() -> Result {
         let instances = try_join_all(hosts[..3].iter().map(start)).await?;
         let write = async |key: &str, value: Option<&str>| {
             let value = value.map(String::from);
-            let index = instances[0].0.apply((key.into(), value.clone())).await?;
+            let index = instances[0].0.apply(Command::Set(key.into(), value.clone())).await?;
             Ok(Change { index, key: key.into(), value })
         };
         write("tea", Some("green")).await?;

@@ -11,4 +11,5 @@ mod probes;
 mod replacement;
 mod reports;
 mod scripts;
+mod second_release;
 mod stopping;
