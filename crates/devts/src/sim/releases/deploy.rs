@@ -82,7 +82,7 @@ impl Fleet<'_> {
     async fn stop(&mut self, machines: &[MachineId]) -> Result<bool, Broken> {
         self.until_all_can_serve().await?;
         let signalled_at = self.world.now();
-        let was_connected = self.disruptions().is_empty();
+        let was_connected = !self.is_recovering;
         for id in machines {
             let instance = self.instances.get_mut(id).expect("the instance exists");
             self.recorder.note(&format!("{instance} receives SIGTERM"));

@@ -30,6 +30,8 @@ pub(super) struct Fleet<'a> {
     pub(super) next_write_at: Option<Duration>,
     /// The releases that have created their stores, and therefore start with `DEVTS_BOOTSTRAP=never`.
     pub(super) bootstrapped: BTreeSet<Version>,
+    /// Whether the instances have yet to see each other after an outage. Load alone never sets it.
+    pub(super) is_recovering: bool,
     pub(super) faults_end_at: Duration,
     /// How long a wait may take once there are no faults.
     pub(super) settling: Duration,
@@ -63,6 +65,9 @@ impl Fleet<'_> {
     pub(super) fn disruptions(&self) -> Vec<String> {
         if self.hosts.were_disrupted(self.world.now()) {
             return vec!["a fault is active".into()];
+        }
+        if !self.is_recovering {
+            return Vec::new();
         }
         // After a long partition, the next dial can be a minute away.
         let sees_all = |process: &Process| process.fewest_visible_instances() >= self.instances.len();
@@ -99,6 +104,7 @@ impl Fleet<'_> {
         self.hosts.play(&self.instances.keys().copied().collect());
         self.recorder.check_invariants();
         self.supervise()?;
+        self.is_recovering = !self.disruptions().is_empty();
         self.write();
         Ok(())
     }

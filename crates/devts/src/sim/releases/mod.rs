@@ -160,6 +160,7 @@ impl Releases {
             balancer,
             next_write_at: Some(Duration::ZERO),
             bootstrapped: BTreeSet::new(),
+            is_recovering: false,
             faults_end_at: options.lasting().max(plan.ends()),
             settling: options.settling(self.instances),
         };
