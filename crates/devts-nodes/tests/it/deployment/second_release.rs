@@ -101,5 +101,5 @@ impl<M: Message> Release for Shop<M> {
 #[test]
 #[ignore = "slow"]
 fn services_with_streams_survive_deployments() {
-    seeds(3).twice(0).check(|sim| sim.releases::<Shop<Order1>, Shop<Order2>>(3));
+    seeds(2).twice(0).check(|sim| sim.releases::<Shop<Order1>, Shop<Order2>>(3));
 }

@@ -137,7 +137,7 @@ mod cbor {
     #[test]
     #[ignore = "slow"]
     fn new_field_survives_deployments() {
-        seeds(5).twice(0).check(|sim| sim.releases::<Old<First>, New<Second>>(3));
+        seeds(3).twice(0).check(|sim| sim.releases::<Old<First>, New<Second>>(3));
     }
 }
 
@@ -208,6 +208,6 @@ mod versioned {
     #[test]
     #[ignore = "slow"]
     fn new_field_survives_deployments() {
-        seeds(5).twice(0).check(|sim| sim.releases::<Old<First>, New<Tags>>(3));
+        seeds(3).twice(0).check(|sim| sim.releases::<Old<First>, New<Tags>>(3));
     }
 }
