@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The longest delay of a task on a host that is merely busy. Deployments have to succeed on such hosts.
-const BUSY_DELAY: Duration = Duration::from_millis(200);
+const BUSY_DELAY: Duration = Duration::from_millis(400);
 /// How long after its repair a fault can still disrupt a stop.
 const RECOVERY: Duration = Duration::from_secs(10);
 
