@@ -87,13 +87,13 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
         let ours = (text, fingerprint);
         let known = locked.entry((name.into(), version)).or_insert_with(|| ours.clone());
         if let Some(how) = difference(&ours, known) {
-            write!(
+            writeln!(
                 changed,
                 "version {version} of event `{name}` has changed{how}. Nodes that run the previous binary \
                  would reject it: keep the old definition under another Rust name, and give the new one \
                  `version = {next}` and `from({version} = Old)`. If the reply changes, write an `#[on]` \
                  handler for each version instead of `from`. If no such nodes remain, delete the event's \
-                 line.\n",
+                 line.",
                 next = version + 1,
             )
             .expect("writing to a `String` cannot fail");

@@ -1,7 +1,7 @@
 //! Writes to the instances, and compares their replicas with each other and with the acknowledged writes.
 
 use super::instance::Instance;
-use super::release::Replica;
+use super::release::{NO_READ, Replica};
 use crate::sim::shared::Shared;
 use devts_rt::Runtime;
 use devts_sim::Tracer;
@@ -61,6 +61,22 @@ impl Clients {
         }
         let error = self.write_errors.with(|errors| errors.get(&name).cloned());
         Some(format!("{name} acknowledges no write: {}", error.as_deref().unwrap_or("the call hangs")))
+    }
+
+    pub(super) fn acknowledged_keys(&self) -> Vec<u64> {
+        self.acknowledged.with(|writes| writes.keys().copied().collect())
+    }
+
+    /// Returns the reason if the latest read of a rolled-back instance does not have all of `keys`.
+    pub(super) fn lost_in_rollback(&self, instance: &Instance, keys: &[u64]) -> Option<String> {
+        let why = match self.reads.with(|reads| reads.remove(&instance.to_string())) {
+            Some(Ok(replica)) => {
+                format!("key {} is missing", keys.iter().find(|key| !replica.contains_key(key))?)
+            }
+            Some(Err(error)) => Some(error).filter(|error| error != NO_READ)?,
+            None => "the call hangs".into(),
+        };
+        Some(format!("{instance}: {why}"))
     }
 
     /// Checks the latest reads. Returns the name of the first rule that they break, and the evidence.

@@ -21,6 +21,7 @@ impl Fleet<'_> {
         self.start(&(0..self.releases.instances).map(MachineId).collect::<Vec<_>>(), Version::Old);
         self.until_all_work().await?;
         self.bootstrapped.insert(Version::Old);
+        let first_keys = self.clients.acknowledged_keys();
         self.hosts.schedule(plan, self.faults_end_at);
         for rollout in script {
             self.run_for(Duration::from_millis(rng.below(MAX_PAUSE_MS))).await?;
@@ -33,6 +34,9 @@ impl Fleet<'_> {
                 Rollout::Replace { to, order } => self.replace(&machines, to, order).await?,
             }
             self.until_all_can_serve().await?;
+            if matches!(rollout, Rollout::Restart { to: Version::Old, .. }) {
+                self.check_rollback(&first_keys).await?;
+            }
             let is_upgraded = self.instances.values().all(|instance| instance.version == Version::New);
             if is_upgraded && self.objections(Process::ready).is_empty() {
                 self.bootstrapped.insert(Version::New);
@@ -115,6 +119,25 @@ impl Fleet<'_> {
             fleet.instances.values().filter_map(|instance| fleet.clients.refusal(instance, since)).collect()
         })
         .await
+    }
+
+    /// A rollback can hide data that the next upgrade brings back, which the final comparison would miss.
+    async fn check_rollback(&mut self, keys: &[u64]) -> Result<(), Broken> {
+        let deadline = self.world.now().max(self.faults_end_at).saturating_add(self.settling);
+        let is_old = |id: &MachineId| self.instances[id].version == Version::Old;
+        for id in Vec::from_iter(self.instances.keys().copied().filter(is_old)) {
+            loop {
+                self.clients.read(&self.instances[&id]);
+                self.step().await?;
+                let Some(found) = self.clients.lost_in_rollback(&self.instances[&id], keys) else { break };
+                if self.world.now() >= deadline {
+                    let name = "a rollback keeps the old release's data".into();
+                    return Err(Broken::Eventually { name, within: self.settling, found });
+                }
+                self.run_for(READ_INTERVAL).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn compare_replicas(&mut self) -> Result<(), Broken> {

@@ -33,15 +33,19 @@ pub trait Release: Sized + Send + Sync + 'static {
     /// An error means that the write was not acknowledged. It may then end up on all replicas or on none.
     fn write(&self, key: u64) -> impl Future<Output = Result<String>> + Send;
 
-    /// Returns the keys and values in this instance's replica. Only the new release has to implement it.
+    /// Returns the keys and values in this instance's replica. The new release must implement it.
+    ///
+    /// If the old release does too, a rollback must bring back the keys from before the first deployment.
     ///
     /// # Errors
     ///
     /// After an error, the read is retried.
     fn read(&self) -> impl Future<Output = Result<BTreeMap<u64, String>>> + Send {
-        async { Err(Error::msg("the new release must implement `Release::read`")) }
+        async { Err(Error::msg(NO_READ)) }
     }
 }
+
+pub(super) const NO_READ: &str = "the new release must implement `Release::read`";
 
 pub(super) type Replica = BTreeMap<u64, String>;
 

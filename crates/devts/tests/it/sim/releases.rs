@@ -119,6 +119,17 @@ fn report_names_the_mistake() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn key_that_only_the_rolled_back_release_lacks_is_reported() {
+    let outcome = seeds(10).twice(0).unshrunk().run(|sim| {
+        sim.releases::<Program<LOSES_A_KEY>, Program<CORRECT>>(3);
+        sim.faults(Faults::none());
+    });
+    let report = outcome.unwrap_err().to_string();
+    assert!(report.contains("(old): key 2 is missing"), "{report}");
+}
+
+#[test]
 fn faults_that_a_plan_leaves_are_repaired() {
     seeds(1).twice(0).check(|sim| {
         upgrade_to::<CORRECT>(sim, 3);
