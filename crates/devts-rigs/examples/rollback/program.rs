@@ -96,10 +96,10 @@ impl Program {
         kv.delete("scheduled").everywhere().await?;
         for cron in ["* * * * * *", "*/2 * * * * *"] {
             let kv = kv.clone();
-            self.services.lease("schedules").schedule(cron, "UTC")?.spawn(move |_, _| {
-                let kv = kv.clone();
-                async move { Ok(kv.put("scheduled", "").await?) }
-            });
+            self.services
+                .lease("schedules")
+                .schedule(cron, "UTC")?
+                .spawn(async move |_, _| Ok(kv.put("scheduled", "").await?));
         }
         while kv.get("scheduled").await?.is_none() {
             self.batches.sleep(Duration::from_millis(50)).await;
@@ -115,7 +115,7 @@ impl Program {
         queue.push("replacement".into()).delay(HOUR).replace_key("waiting").await?;
         let children = queue.clone();
         queue.workers(1, move |job: String| {
-            let queue = children.clone();
+            let queue = children;
             async move {
                 match job.as_str() {
                     "dead" => return Err(Error::msg("no such address")),

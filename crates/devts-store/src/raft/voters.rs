@@ -68,9 +68,21 @@ struct Step {
     promote: Option<DiskId>,
 }
 
+/// Gives the votes of all stopping nodes to spares, as far as there are any. On overloaded machines, one
+/// change for each vote would outlast the deadline of the stop.
+fn replace_stopping(voters: &mut BTreeSet<DiskId>, spares: &[DiskId], members: &Members, leader: DiskId) {
+    let before = voters.clone();
+    let mut stopping = Vec::from_iter(before.iter().filter(|disk| members.stopping_since(**disk).is_some()));
+    stopping.sort_by_key(|disk| **disk == leader);
+    for (voter, spare) in stopping.into_iter().zip(spares.iter().filter(|spare| !before.contains(spare))) {
+        voters.remove(voter);
+        voters.insert(*spare);
+    }
+}
+
 impl Reconfiguration {
     /// Proposes the next configuration change, if one is needed: adds new disks as learners, and moves one
-    /// vote at a time.
+    /// vote at a time, or those of all stopping nodes.
     pub(crate) fn rebalance(
         &mut self,
         replica: &mut Replica,
@@ -101,7 +113,7 @@ impl Reconfiguration {
             self.probe = None;
         } else {
             spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
-            step = self.next_step(replica, members, spares, handover, node);
+            step = self.next_step(replica, members, spares.clone(), handover, node);
             if self.probe.is_none() || step.promote.is_some() {
                 self.probe = Some(replica.begin_round().0);
             }
@@ -114,7 +126,10 @@ impl Reconfiguration {
         if step.demote.or(step.promote).is_some() {
             let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
             change.new_voters = kept.chain(step.promote).collect();
-            change.learners.retain(|disk| Some(*disk) != step.promote);
+            if handover.is_some() {
+                replace_stopping(&mut change.new_voters, &spares, members, replica.me());
+            }
+            change.learners.retain(|disk| !change.new_voters.contains(disk));
         }
         if change.learners != learners || !change.new_voters.is_empty() {
             replica.propose_config(&change);

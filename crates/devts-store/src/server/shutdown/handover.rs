@@ -1,6 +1,6 @@
 //! A stopping voter hands its vote to a spare, so that the store keeps a full set of voters without it.
 //!
-//! At the stop signal, the node starts to announce its stop to all peers. The leader moves one vote at a time
+//! At the stop signal, the node starts to announce its stop to all peers. The leader moves the votes
 //! to the spares that stay, while the node keeps serving. The node leaves only with the leader's permission.
 //! Because the leader decides for all nodes, any number of them can stop at once.
 
