@@ -78,7 +78,7 @@ impl Server {
             && !self.has_successor_without_vote(replica, cx)
     }
 
-    fn others_have_quorum(&self, replica: &Replica) -> bool {
+    pub(super) fn others_have_quorum(&self, replica: &Replica) -> bool {
         let staying = self.staying();
         replica.is_quorum(|disk| disk != self.me && staying.contains(&disk))
     }

@@ -26,6 +26,9 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
+/// How long after the signal a node waits for a handover on which the quorum does not depend. An overloaded
+/// process needs the rest of its time to leave.
+const OPTIONAL_HANDOVER: Duration = Duration::from_secs(12);
 
 /// Announces that the sender is stopping.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
@@ -120,9 +123,15 @@ pub(super) async fn keep_announcing(node: &Handle) {
 }
 
 /// Waits until the node may leave, for as long as the deadline of the stop allows.
-pub(super) async fn wait_for_release(node: &Handle) {
+pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     let may_leave = async |permission| {
-        node.with(move |server, cx| server.may_leave(&permission, cx)).await.unwrap_or(true)
+        let check = move |server: &mut Server, cx: &mut Cx| {
+            let is_dispensable =
+                server.replica.as_ref().is_some_and(|replica| server.others_have_quorum(replica));
+            server.may_leave(&permission, cx)
+                || (is_dispensable && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
+        };
+        node.with(check).await.unwrap_or(true)
     };
     let released = async {
         while !may_leave(LeavePermission::default()).await && !may_leave(announce(node).await).await {

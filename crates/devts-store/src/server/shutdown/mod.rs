@@ -35,7 +35,7 @@ async fn shut_down(node: Handle, guard: StopGuard) {
         let requested_at = node.now();
         node.work_finished().await;
         standby::support_peers(&node, signalled_at, requested_at).await;
-        handover::wait_for_release(&node).await;
+        handover::wait_for_release(&node, signalled_at).await;
         // The release may be due to the stop of another voter, whose work now needs this one.
         first(standby::support_peers(&node, signalled_at, requested_at), node.standby_expired()).await;
         drop(guard);
