@@ -1,6 +1,6 @@
 //! Persists what a node has learned about its store outside of the Raft log.
 //!
-//! The file `notes` is format 1: that number in one byte, the CRC-32C of the rest (4 bytes), and [`Notes`] in
+//! The file has format 1: that number in one byte, the CRC-32C of the rest (4 bytes), and [`Notes`] in
 //! CBOR. It is replaced atomically, and 0.1.1 ignores it. Peers exchange its contents, so a node whose file is
 //! missing or damaged learns them again.
 
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::notes";
 
-const FILE: &str = "notes";
-const PARTIAL_FILE: &str = "notes.partial";
+const FILE: &str = "devts.notes";
+const PARTIAL_FILE: &str = "devts.notes.partial";
 const FORMAT: u8 = 1;
 /// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -39,6 +39,7 @@ pub(super) struct Notes {
 impl Notes {
     /// Reads the notes of the disk with this id. This blocks.
     pub(super) fn load(disk: &dyn Disk, id: DiskId) -> Result<Option<Notes>, DataError> {
+        _ = disk.make_private(FILE); // a copy may have opened it to other users
         match disk.read(FILE) {
             Ok(file) => Ok(Notes::decode(&file).filter(|notes| notes.disk == id)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

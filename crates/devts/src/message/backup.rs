@@ -35,6 +35,7 @@ pub enum BackupRequest {
     Follow { donor: Position, generation: Generation },
 }
 
+#[diagnostic::do_not_recommend] // otherwise rustc suggests it for every missing derive
 impl Event for BackupRequest {
     const NAME: &'static str = "devts.backup";
     type Reply = BackupResponse;
