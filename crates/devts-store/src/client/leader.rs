@@ -1,7 +1,8 @@
 //! Sends reads and writes to the leader, and follows a change of leader.
 //!
-//! A deposed leader may never respond, for example because it is paused, so no call waits for it alone. A read
-//! is simply sent again. A write is sent again only once the local Raft log proves that it was not applied.
+//! A deposed leader may never respond, for example because it is paused, so no call waits for it alone. A
+//! read is simply sent again. A write is sent again only once the local Raft log proves that it was not
+//! applied.
 
 use super::{Client, RETRY};
 use crate::error::StoreError;

@@ -157,7 +157,8 @@ impl RemoteStore {
                 {
                     Either::Left((result, _)) => result,
                     Either::Right(_) if effect == Effect::Read && self.cluster.now() < deadline => continue,
-                    // A deposed leader forwards a write when it resumes, so a second one could apply it twice.
+                    // A deposed leader forwards a write when it resumes, so a second one could apply it
+                    // twice.
                     Either::Right(((), response)) => response.await,
                 };
                 let error = match result {

@@ -20,7 +20,7 @@ pub(crate) struct EventReader {
     ty: Option<u16>,
     /// The number of events read from `bytes`, including by earlier readers of the same buffer.
     passed: u32,
-    /// Whether an event had a field that its type lacks.
+    /// Whether an event had a field that its type is missing.
     has_dropped_fields: bool,
 }
 

@@ -17,8 +17,8 @@ const LARGE_BUFFER: usize = 16 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Dispatch {
-    /// Takes a snapshot as it is stored and sent, and passes it to `finish` in the same turn. The error is the
-    /// reason for a log line.
+    /// Takes a snapshot as it is stored and sent, and passes it to `finish` in the same turn. The error is
+    /// the reason for a log line.
     pub(super) fn take_snapshot<T>(
         &mut self,
         finish: fn(Snapshot) -> Result<T>,

@@ -80,7 +80,7 @@ pub(crate) struct Dispatch {
     /// The events that have been applied to the node's state. Events that this node emitted itself are
     /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
     event_set: EventSet,
-    /// What the state lacks of those events, because another release has written it.
+    /// What the state is missing of those events, because another release has written it.
     unread: Unread,
     unread_check: UnreadCheck,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.

@@ -41,7 +41,7 @@ pub(crate) struct Targets {
     pub(crate) handlers: Vec<Handler>,
     own: TypeTable,
     origins: Table<Life, TypeTable>,
-    /// The replicas that have a handler which this node lacks.
+    /// The replicas that have a handler which this node is missing.
     other_releases: BTreeSet<Life>,
 }
 

@@ -1,8 +1,8 @@
 //! Detects stored events that the previous process could handle but this binary cannot.
 //!
-//! The changes made by such events may exist nowhere else. After a rollback, the node keeps them for the later
-//! release (see [`super::unread`]). It refuses to start if it cannot keep them, or if it is an upgrade that has
-//! forgotten an earlier schema, because no later release would read them either.
+//! The changes made by such events may exist nowhere else. After a rollback, the node keeps them for the
+//! later release (see [`super::unread`]). It refuses to start if it cannot keep them, or if it is an upgrade
+//! that has forgotten an earlier schema, because no later release would read them either.
 
 use super::table::{Handler, Target};
 use crate::data::record::TypeTables;

@@ -121,8 +121,8 @@ fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Finger
     (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
-/// Compares each version of this node kind's state with its entry in the lock file, or adds the entry. Returns
-/// an error message, which is empty on success.
+/// Compares each version of this node kind's state with its entry in the lock file, or adds the entry.
+/// Returns an error message, which is empty on success.
 ///
 /// Files from builds before 0.1.0 may omit the kind or the whole entry, which is not an error.
 fn compare_state(kind: &str, versions: &StateVersions, locked: &mut Lines, updates: bool) -> String {

@@ -4,7 +4,7 @@
 //! some release can read it. Each event of a state's event set is in one of three conditions:
 //!
 //! - *kept*: no handler has run, and the event is here in its encoded form;
-//! - *partial*: the state may lack some of its effect, and only another state can supply that;
+//! - *partial*: the state may be missing some of its effect, and only another state can supply that;
 //! - *complete*: all others.
 //!
 //! A kept event is handled later, so it must be dropped as soon as the state may contain any of its effect.

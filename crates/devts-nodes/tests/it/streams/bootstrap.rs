@@ -22,7 +22,7 @@ fn with_flag(test: impl AsyncFnOnce(&Instances, Shared<bool>) -> Result) {
     Instances::run_with(3, start, async |instances| test(instances, may_bootstrap).await);
 }
 
-/// Otherwise a deployment would go on to replace the instance that has the last replica.
+/// Otherwise a deployment would then replace the instance that has the last replica.
 #[test]
 fn guarded_instance_does_not_serve_beside_the_last_replica_of_the_streams() {
     with_flag(async |instances, may_bootstrap| {

@@ -13,6 +13,7 @@
 //! - A *search* is one attempt to obtain missed events, started by a join or by a gap. The node requests a
 //!   snapshot from one donor after another, and may restore several in turn if later ones are more complete.
 
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
 use crate::unread::Unread;
@@ -35,7 +36,7 @@ impl Dispatch {
         let baseline = self.transfer.join.baseline.iter();
         let baseline = baseline.filter(|(origin, _)| !self.core.origins.is_ignored(**origin));
         let before_join = baseline.filter_map(move |(origin, last)| unapplied(*origin, *last));
-        let search_gap = self.transfer.search.as_ref().and_then(|search| search.gap);
+        let search_gap = self.transfer.search.as_ref().and_then(Search::gap);
         before_join.chain(search_gap.and_then(|gap| unapplied(gap.origin, gap.last)))
     }
 
@@ -55,14 +56,15 @@ impl Dispatch {
     /// Returns whether it is still worth requesting a snapshot from `donor`, after another donor's snapshot
     /// has been restored.
     ///
-    /// When filling a `gap`, every donor is worth trying while any part of that gap is missing. During a join
-    /// (`gap` is `None`), a donor is tried only if it emitted some of the missing events itself.
-    pub(super) fn may_have_more(&self, donor: Life, gap: Option<Gap>) -> bool {
-        match gap {
-            Some(gap) => {
+    /// When filling a gap, every donor is worth trying while any part of that gap is missing. During a join,
+    /// a donor is tried only if it emitted some of the missing events itself.
+    pub(super) fn may_have_more(&self, donor: Life, purpose: Purpose) -> bool {
+        match purpose {
+            Purpose::Gap(gap) => {
                 self.event_set.missing(gap.origin, gap.last).any(|missing| missing.last >= gap.first)
             }
-            None => self.event_set.gaps.iter().any(|missing| missing.origin == donor),
+            Purpose::Repair | Purpose::Generation => false,
+            Purpose::Join => self.event_set.gaps.iter().any(|missing| missing.origin == donor),
         }
     }
 

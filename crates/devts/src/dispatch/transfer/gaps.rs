@@ -6,7 +6,7 @@
 //! events are missing from its state. A node requests a snapshot from each member whose rank is lower than
 //! its own, once per new link or new rank. A gap that all members share therefore causes no transfers.
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
 use crate::members::announcement::Announcement;
@@ -41,7 +41,7 @@ impl Dispatch {
         // and donors would never catch up if we kept emitting. A merge has no such requirement.
         self.core.set_gate(Gate::Restoring, restores);
         self.transfer.search =
-            Some(Search { gap: Some(gap), donors, merging: !restores, ..Search::default() });
+            Some(Search { purpose: Purpose::Gap(gap), donors, merging: !restores, ..Search::default() });
         self.advance().await;
     }
 
@@ -111,7 +111,8 @@ impl Dispatch {
         let Some(first) = donors.first().map(|donor| donor.node) else { return };
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
-        let mut search = Search { gap: Some(gap), donors, merging, is_reported: true, ..Search::default() };
+        let mut search =
+            Search { purpose: Purpose::Gap(gap), donors, merging, is_reported: true, ..Search::default() };
         self.request_state(first, &mut search);
         self.transfer.search = Some(search);
     }
@@ -125,7 +126,7 @@ impl Dispatch {
     pub(super) fn note_answer(&mut self, donor: NodeId, snapshot: &EventSet) {
         let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
         let mut gaps =
-            self.event_set.gaps.iter().filter(|gap| self.event_set.is_recent(gap)).chain(search.gap);
+            self.event_set.gaps.iter().filter(|gap| self.event_set.is_recent(gap)).chain(search.gap());
         let is_early = gaps.any(|gap| snapshot.last(gap.origin) < gap.last);
         if is_early && search.early_answers < MAX_EARLY_ANSWERS {
             search.early_answers += 1;

@@ -4,9 +4,9 @@
 //! and searches for a snapshot until it has caught up. The donor first handles the events that the replica
 //! has, so events that are concurrent with a restore apply on top of the backup everywhere.
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
-use crate::event_set::{EventSet, Gap, Generation};
+use crate::event_set::{EventSet, Generation};
 use crate::members::announcement::Announcement;
 use crate::members::info::evict_for;
 use crate::queues::command::Command;
@@ -84,9 +84,7 @@ impl Dispatch {
         }
         generations.has_searched = true;
         self.core.set_gate(Gate::Restoring, true);
-        // What is missing is the restore, which is an origin without events.
-        let gap = Gap { origin: generation.markers()[0], first: 1, last: 0 };
-        let mut search = Search { gap: Some(gap), donors, ..Search::default() };
+        let mut search = Search { purpose: Purpose::Generation, donors, ..Search::default() };
         self.request_state(donor.node, &mut search);
         self.transfer.search = Some(search);
         true
@@ -107,7 +105,7 @@ impl Dispatch {
             // A merge would bring back the data that a restore has discarded.
             true => (theirs.replaced != ours.replaced).then_some(false),
             false if theirs.replaced > ours.replaced => Some(snapshot.dominates(&local())),
-            // The donor may lack the backup that this node has merged, although it has the same events.
+            // The donor may be missing the backup that this node has merged, although it has the same events.
             false if self.hooks.merge && ours.merged > 0 => Some(false),
             false => Some(
                 theirs > ours

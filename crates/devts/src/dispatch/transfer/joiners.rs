@@ -15,7 +15,7 @@
 //! A joiner with a recovered state needs no order. It is ready as soon as no other donor is, and its search
 //! always ends.
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
 use crate::members::member::Member;
 use crate::members::views::View;
@@ -32,7 +32,7 @@ impl Dispatch {
 
     /// Stops waiting for a member that has requested a snapshot, if it is a higher joiner.
     pub(super) async fn stop_waiting_for(&mut self, joiner: Life) {
-        let joins = |search: &&mut Search| search.gap.is_none();
+        let joins = |search: &&mut Search| search.purpose == Purpose::Join;
         let is_ready = self.core.views.view().member(joiner.node).is_some_and(|member| member.ready);
         if let Some(search) = self.transfer.search.as_mut().filter(joins)
             && !is_ready // a ready requester has a state, so it remains a valid donor

@@ -3,7 +3,7 @@
 use super::search::Search;
 use crate::diagnostics::awaited::Arriving;
 use crate::dispatch::Dispatch;
-use crate::event_set::{Gap, Generation};
+use crate::event_set::Gap;
 use crate::queues::mailbox::Item;
 use devts_proto::{Life, NodeId};
 use log::Level;
@@ -48,9 +48,6 @@ impl Dispatch {
         // A gap from event 1 is normal: a node that started alone is missing all earlier events of the
         // cluster that it merges with.
         let (level, text) = match first {
-            _ if Generation::is_marker(gap.origin) => {
-                (Level::Info, "got the state that another replica has restored from a backup".into())
-            }
             1 => {
                 (Level::Info, format!("restored a snapshot that contains the earlier events of node {node}"))
             }

@@ -48,7 +48,7 @@ impl Dispatch {
         let blocking =
             self.transfer.search.as_ref().filter(|search| !search.is_reported && !search.has_restored());
         let is_next_of_origin = queued.first == self.event_set.last(queued.origin) + 1;
-        match blocking.and_then(|search| search.gap) {
+        match blocking.and_then(|search| search.gap()) {
             Some(gap)
                 if is_next_of_origin && ![gap.origin.node, self.core.node].contains(&queued.origin.node) =>
             {

@@ -1,6 +1,6 @@
 //! Restores, merges or declines the snapshot that a donor has sent.
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
@@ -38,8 +38,8 @@ impl Dispatch {
             return;
         };
         search.end(request_id);
-        let fills_gap = search.is_in_background() && !search.is_repair;
-        let gap = search.gap;
+        let fills_gap = search.is_in_background() && search.gap().is_some();
+        let purpose = search.purpose;
         let merging = search.merging;
         let Some((mut snapshot, unread, state)) = split(vector, encoded) else {
             let text = format!("node {from} sent an invalid snapshot");
@@ -57,7 +57,7 @@ impl Dispatch {
         }
         if by_generation.is_none() && !merging && self.has_state() && !self.is_better(&snapshot, &unread) {
             return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
-                true => self.finish(gap, false).await, // our state is already as good as the donor's
+                true => self.finish(purpose, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
             };
         }
@@ -77,7 +77,7 @@ impl Dispatch {
     async fn accept_snapshot(&mut self, from: NodeId, (snapshot, unread, state): Parts, forgotten: &[Life]) {
         let Some(search) = &self.transfer.search else { return };
         let Some(donor) = search.donor(from) else { return self.advance().await };
-        let &Search { merging, is_repair, .. } = search;
+        let &Search { merging, purpose, .. } = search;
         let in_background = search.is_in_background();
         let had_state = self.has_state();
         let len = state.len();
@@ -90,7 +90,7 @@ impl Dispatch {
                 return self.exclude_donor(donor, why).await;
             }
         };
-        if is_repair && !merging && incoming.state.fields == Fields::More {
+        if purpose == Purpose::Repair && !merging && incoming.state.fields == Fields::More {
             self.transfer.repairs.too_new.insert(donor);
             return self.advance().await;
         }
@@ -134,7 +134,7 @@ impl Dispatch {
         let Some(search) = &mut self.transfer.search else { return };
         // Keep the value from the first restore: `is_better` checks later snapshots against it.
         search.replaced.get_or_insert(before);
-        if search.gap.is_none() {
+        if search.purpose == Purpose::Join {
             let from = Names::among([]).of(from);
             let size = bytes(len as u64);
             let text = format!("got the state from {from} ({size})");

@@ -8,7 +8,7 @@
 //! If the gap has already been reported and the node has a `merge` hook, the search runs in the background
 //! and pauses nothing: see [`super::gaps`].
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
 use crate::error::Error;
 use crate::event_set::Gap;
@@ -131,7 +131,7 @@ impl Dispatch {
     async fn complete(&mut self, mut donors: Vec<Life>) {
         let is_complete = self.is_complete() && self.unread.is_empty() && !self.transfer.join.was_away;
         if donors.is_empty() || !self.hooks.restore || is_complete {
-            return self.finish(None, false).await;
+            return self.finish(Purpose::Join, false).await;
         }
         donors.sort_by_key(|donor| self.transfer.repairs.rank(donor).key(self.hooks.merge));
         self.transfer.search = Some(Search { donors, ..Search::default() });
@@ -176,10 +176,10 @@ impl Dispatch {
     /// Retries later, merges the donors' states, or ends the search without a snapshot.
     async fn no_donor_left(&mut self, mut search: Search) {
         let has_state = self.has_state();
-        match search.gap {
+        match search.purpose {
             // A snapshot has been restored, and no remaining donor can improve on it.
-            gap if search.has_restored() && (gap.is_none() || search.donors.is_empty()) => {
-                return self.finish(gap, true).await;
+            purpose if search.has_restored() && (purpose == Purpose::Join || search.donors.is_empty()) => {
+                return self.finish(purpose, true).await;
             }
             // Keep retrying while there are donors: a node without a state cannot run without one, and a
             // background search blocks nothing.
@@ -200,10 +200,10 @@ impl Dispatch {
                 self.retry_later(&mut search);
             }
             // The state exists in the cluster, but has a schema that this node cannot restore.
-            None if !search.mismatch.is_empty() && !self.has_events_before_join() => {
+            Purpose::Join if !search.mismatch.is_empty() && !self.has_events_before_join() => {
                 return self.fail_join(Error::msg(search.mismatch));
             }
-            gap => return self.finish(gap, search.has_restored()).await,
+            purpose => return self.finish(purpose, search.has_restored()).await,
         }
         self.transfer.search = Some(search);
     }
@@ -214,11 +214,7 @@ impl Dispatch {
         // The donor responds only once its state covers this version vector, which consists of the events
         // that we have applied and the events that we have missed.
         let mut vector = self.local_events().listed;
-        vector.extend(
-            self.missed_events()
-                .chain(search.gap.filter(|_| !search.is_repair))
-                .map(|gap| (gap.origin, gap.last)),
-        );
+        vector.extend(self.missed_events().chain(search.gap()).map(|gap| (gap.origin, gap.last)));
         let merge = search.merging;
         self.core.command(Command::RequestSnapshot {
             donor,
@@ -248,7 +244,7 @@ impl Dispatch {
     pub(super) fn uses_short_timeout(&self, search: &Search) -> bool {
         let view = self.core.views.view();
         let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
-        search.gap.is_some() && !search.donors.iter().any(is_ready)
+        search.purpose != Purpose::Join && !search.donors.iter().any(is_ready)
     }
 
     /// Schedules another request to each donor.
@@ -301,7 +297,7 @@ impl Dispatch {
         let Some(search) = self.transfer.search.as_ref().filter(|search| !search.is_in_background()) else {
             return false;
         };
-        self.finish(search.gap, search.has_restored()).await;
+        self.finish(search.purpose, search.has_restored()).await;
         true
     }
 
@@ -318,12 +314,11 @@ impl Dispatch {
         self.announce_rank();
     }
 
-    /// Completes the search and resumes the paused handlers. `gap` is `None` if the search was started by a
-    /// join.
-    pub(super) async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
-        let is_repair = self.transfer.search.take().is_some_and(|search| search.is_repair);
+    /// Completes the search and resumes the paused handlers.
+    pub(super) async fn finish(&mut self, purpose: Purpose, restored: bool) {
+        self.transfer.search = None;
         self.core.awaited.end();
-        let skipped = gap.is_none() && self.skip_events_before_join(restored);
+        let skipped = purpose == Purpose::Join && self.skip_events_before_join(restored);
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
         if restored {
             self.read_kept().await; // only now, because another restore would undo its changes
@@ -333,8 +328,9 @@ impl Dispatch {
         if restored || merged {
             self.checkpoint();
         }
-        match gap {
-            None => {
+        self.core.set_gate(Gate::Restoring, false);
+        match purpose {
+            Purpose::Join => {
                 self.enter().await;
                 if self.joined {
                     if skipped {
@@ -343,9 +339,8 @@ impl Dispatch {
                     self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
             }
-            Some(gap) => {
-                self.core.set_gate(Gate::Restoring, false);
-                if restored && !is_repair {
+            Purpose::Gap(gap) => {
+                if restored {
                     self.log_restored(gap);
                     self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
@@ -354,6 +349,13 @@ impl Dispatch {
                 }
                 self.release();
             }
+            Purpose::Generation if restored => {
+                let text = "got the state that another replica has restored from a backup";
+                self.core.log_line(Level::Info, "devts::node", text);
+                self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
+                self.release();
+            }
+            Purpose::Generation | Purpose::Repair => self.release(),
         }
         self.announce_rank();
         self.try_fill_gaps();

@@ -3,9 +3,8 @@
 //! While two releases run, each new event can make the state incomplete again. Unlike the search for a gap,
 //! a repair therefore asks a single donor, and the next one waits for a growing delay.
 
-use super::search::Search;
+use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
-use crate::event_set::Gap;
 use crate::members::info::evict_for;
 use crate::queues::outbox::Gate;
 use crate::sync::backoff::Backoff;
@@ -98,7 +97,9 @@ impl Dispatch {
     }
 
     pub(in crate::dispatch) fn try_repair(&mut self) {
-        let Some(me) = self.life.filter(|_| !self.stopping && self.transfer.search.is_none()) else { return };
+        if self.stopping || self.transfer.search.is_some() {
+            return;
+        }
         let replicas = self.transfer.candidates.readable_donors(&self.core.views.view()).collect();
         let Some(donor) = self.transfer.repairs.next_donor(replicas, self.hooks.merge, self.now) else {
             return;
@@ -106,11 +107,10 @@ impl Dispatch {
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
         let mut search = Search {
-            gap: Some(Gap { origin: me, first: 1, last: 0 }), // no event is missing from the event set
+            purpose: Purpose::Repair,
             donors: vec![donor],
             merging,
             is_reported: true,
-            is_repair: true,
             ..Search::default()
         };
         self.request_state(donor.node, &mut search);

@@ -1,16 +1,28 @@
 //! The state of a *search*: one attempt to fetch a snapshot, in which donors are tried one after another.
 
 use crate::dispatch::Dispatch;
-use crate::event_set::{EventSet, Gap, Generation};
+use crate::event_set::{EventSet, Gap};
 use crate::members::views::View;
 use devts_proto::{Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What a search is for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Purpose {
+    #[default]
+    Join,
+    /// The snapshot should supply these missed events.
+    Gap(Gap),
+    /// See [`super::repair`].
+    Repair,
+    /// See [`super::generations`].
+    Generation,
+}
+
 /// One search for a snapshot, from its first request until the node has a state or gives up.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The missed events that the snapshot should supply. `None` if the search was started by a join.
-    pub(super) gap: Option<Gap>,
+    pub(super) purpose: Purpose,
     /// The possible donors, in request order. They are identified by incarnation, because a restart may lose
     /// the state.
     pub(super) donors: Vec<Life>,
@@ -26,8 +38,6 @@ pub(super) struct Search {
     pub(super) merging: bool,
     /// Whether the gap has already been reported: see [`super::gaps`].
     pub(super) is_reported: bool,
-    /// Whether this is a [repair](super::repair), which asks its donor once.
-    pub(super) is_repair: bool,
     /// How many received snapshots ended before one of our gaps, because their donors were still catching up.
     /// Each one doubles the retry delay.
     pub(super) early_answers: u32,
@@ -38,6 +48,10 @@ pub(super) struct Search {
 }
 
 impl Search {
+    pub(super) fn gap(&self) -> Option<Gap> {
+        if let Purpose::Gap(gap) = self.purpose { Some(gap) } else { None }
+    }
+
     /// Returns the first allowed donor that has neither responded nor timed out.
     pub(super) fn untried(&self, allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let timed_out = |donor: NodeId| self.requests.values().any(|request| *request == (donor, true));
@@ -79,17 +93,19 @@ impl Dispatch {
     /// restored, keeps only the donors that may have more events.
     pub(super) fn update_donors(&self, view: &View, search: &mut Search) {
         let candidates = &self.transfer.candidates;
-        match search.gap {
-            _ if search.is_repair => search
+        match search.purpose {
+            Purpose::Repair => search
                 .donors
                 .retain(|life| candidates.may_be_donor(view, *life) && !search.tried.contains(&life.node)),
             _ if search.is_in_background() => {
                 search.donors = candidates.with_fewer_gaps(view, &self.event_set)
             }
-            Some(gap) if Generation::is_marker(gap.origin) => search.donors = self.newer_replicas(),
+            Purpose::Generation => search.donors = self.newer_replicas(),
             // After a partition heals, the nodes of the other side rejoin one by one, so the list is rebuilt
             // each time.
-            Some(gap) if !search.is_reported => search.donors = candidates.donors_after_gap(view, gap.origin),
+            Purpose::Gap(gap) if !search.is_reported => {
+                search.donors = candidates.donors_after_gap(view, gap.origin)
+            }
             _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
         }
         if !self.has_state() {
@@ -97,7 +113,7 @@ impl Dispatch {
             search.donors.extend(self.further_donors(view).filter(|life| !known.contains(life)));
         }
         if search.has_restored() {
-            search.donors.retain(|life| self.may_have_more(*life, search.gap));
+            search.donors.retain(|life| self.may_have_more(*life, search.purpose));
         }
     }
 }

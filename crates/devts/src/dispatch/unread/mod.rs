@@ -31,7 +31,7 @@ pub(super) struct UnreadCheck {
 }
 
 impl Dispatch {
-    /// Logs that the state lacks something that another release has written.
+    /// Logs that the state is missing something that another release has written.
     fn note_unread(&mut self, what: &str) {
         let text = format!(
             "this replica cannot read {what}: it is incomplete, and is repaired once it runs a release that can"
@@ -90,7 +90,7 @@ impl Dispatch {
         self.transfer.set_own_unread_rank(rank);
         self.core.command(Command::Announce(Announcement::UnreadRank(rank)));
         let name = "devts_events_unread";
-        let text = "events of another release whose effect this replica may lack";
+        let text = "events of another release whose effect this replica may be missing";
         lock(&self.core.metrics.gauges).insert(name, Gauge { name, text, value: self.unread.count() });
     }
 

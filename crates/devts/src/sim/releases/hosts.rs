@@ -102,7 +102,8 @@ impl<'a> Hosts<'a> {
         self.machine(node).start().with_own_clock()
     }
 
-    /// Returns the latest matching fault of the machine's host with its remaining time, unless it has expired.
+    /// Returns the latest matching fault of the machine's host with its remaining time, unless it has
+    /// expired.
     fn latest(&self, machine: MachineId, matches: fn(&Fault) -> bool) -> Option<(&Fault, Duration)> {
         let host = Some(self.host_of(machine));
         let step =
@@ -137,7 +138,8 @@ impl<'a> Hosts<'a> {
         self.active.full.contains(&self.host_of(machine))
     }
 
-    /// Returns whether a fault may have kept instances from handing over their data at any time since `since`.
+    /// Returns whether a fault may have kept instances from handing over their data at any time since
+    /// `since`.
     pub(super) fn were_disrupted(&self, since: Duration) -> bool {
         self.has_outage() || since < self.disrupted_until
     }

@@ -51,9 +51,9 @@ impl Node for Deployments {
 impl Sim<Deployments> {
     /// Deploys two releases of a program in random order, while clients write to its instances.
     ///
-    /// Each run starts on `Old` and ends on `New`. In between are rolling upgrades, rollbacks, and replacements
-    /// with empty disks. The run fails if an instance exits unasked, a stop fails, a deployment stalls, an
-    /// acknowledged write is lost, or the replicas end up different.
+    /// Each run starts on `Old` and ends on `New`. In between are rolling upgrades, rollbacks, and
+    /// replacements with empty disks. The run fails if an instance exits unasked, a stop fails, a deployment
+    /// stalls, an acknowledged write is lost, or the replicas end up different.
     ///
     /// ```no_run
     /// use devts::sim::Release;
@@ -85,9 +85,9 @@ impl Sim<Deployments> {
     /// devts::sim::seeds(20).check(|sim| sim.releases::<Old, New>(3));
     /// ```
     ///
-    /// Call it in place of [`Sim::nodes`]. [`Sim::faults`], [`Sim::plan`] and [`Sim::settling`] work as usual.
-    /// [`Sim::lasting`] defaults to 90 s, and each 30 s of it add a deployment. Observers, workloads and the
-    /// checks of delivery and gaps see no nodes.
+    /// Call it in place of [`Sim::nodes`]. [`Sim::faults`], [`Sim::plan`] and [`Sim::settling`] work as
+    /// usual. [`Sim::lasting`] defaults to 90 s, and each 30 s of it add a deployment. Observers, workloads
+    /// and the checks of delivery and gaps see no nodes.
     ///
     /// # Panics
     ///
@@ -123,7 +123,8 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    /// Generates the usual faults. Those starve one host at a time, so some runs also get busy hosts throughout.
+    /// Generates the usual faults. Those starve one host at a time, so some runs also get busy hosts
+    /// throughout.
     pub(super) fn plan(&self, seed: u64, options: &Options) -> Plan {
         let lasting = options.lasting();
         let plan = options.faults.plan(seed, self.instances, lasting);
