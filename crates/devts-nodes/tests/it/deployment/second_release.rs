@@ -57,8 +57,7 @@ impl<M: Message> Release for Shop<M> {
     async fn start(process: &Process) -> Result<Self> {
         let services = Services::start(process).await?;
         // Wall clocks jump by days, which must not expire the messages.
-        let mut retention = Retention::default();
-        retention.age = Duration::from_secs(30 * 24 * 3600);
+        let retention = Retention { age: Duration::from_secs(30 * 24 * 3600), ..Retention::default() };
         let streams = Streams::start_with(process, retention).await?;
         let store = services.store().clone();
         services.queue::<M>("orders").workers(4, move |order: M| {
