@@ -19,7 +19,7 @@ const STATE: &str = "(state)";
 /// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
 ///
 /// The file records the version and the fields of each event that `N` handles, and the assertion fails if the
-/// fields change without a new version. New events are added to the file automatically, unless the `CI`
+/// fields change without a new version, or if a new version does not accept the previous one. New events are added to the file automatically, unless the `CI`
 /// environment variable is set, in which case they fail the test. Commit the file. Under `cargo test` the
 /// path is relative to the package, and several node types can share one file.
 ///
@@ -101,6 +101,7 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
             *known = ours;
         }
     }
+    changed += &find_dropped_versions(&events, &before);
     changed += &compare_state(N::kind(), &events.state_versions(), &mut locked, updates);
     if !changed.is_empty() {
         return Err(changed);
@@ -110,6 +111,23 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
         Vec::from_iter(lines.iter().map(|(key, (_, fingerprint))| (key.clone(), fingerprint.hash)))
     };
     Ok((hashes(&locked) != hashes(&before)).then(|| lock_file::print(&locked)))
+}
+
+/// Describes the new versions of events whose predecessor the node does not accept.
+///
+/// Earlier lines are not checked, because they stay in the file when a later release drops their versions.
+fn find_dropped_versions<N: Node>(events: &Events<N>, locked: &Lines) -> String {
+    let handled = || events.entries.iter().filter_map(|entry| entry.ty).map(|ty| (ty.name, ty.version));
+    let describe = |(name, version): (&str, u16)| {
+        let last = locked.keys().filter(|(other, _)| other == name).map(|(_, version)| *version).max()?;
+        (last < version && !handled().any(|ty| ty == (name, last))).then(|| {
+            format!(
+                "version {last} of event `{name}` is no longer accepted: add `from({last} = Old)` to version \
+                 {version}. If no node emits or has stored version {last}, delete its line.\n"
+            )
+        })
+    };
+    handled().filter_map(describe).collect()
 }
 
 /// Returns `None` if the recorded entry matches the current schema. Otherwise returns both schemas for the

@@ -47,6 +47,24 @@ fn schema_change_without_new_version_fails() {
     assert!(compare::<New>("payload one", true).is_err_and(|why| why.contains("payload one")));
 }
 
+#[derive(serde::Serialize, serde::Deserialize)]
+struct SecondPayload(String);
+
+impl Event for SecondPayload {
+    const NAME: &'static str = "payload";
+    const VERSION: u16 = 2;
+    type Reply = ();
+}
+
+#[test]
+fn new_version_must_accept_the_previous_one() {
+    let [first, second] = [compare::<Old>("", true), compare::<NodeWith<SecondPayload>>("", true)]
+        .map(|locked| locked.expect("an empty file has no conflicts").expect("an entry is added"));
+    let dropped = compare::<NodeWith<SecondPayload>>(&first, true).expect_err("version 1 is not accepted");
+    assert!(dropped.contains("add `from(1 = Old)` to version 2"), "{dropped}");
+    assert_eq!(compare::<NodeWith<SecondPayload>>(&(first + &second), true), Ok(None));
+}
+
 struct Counter<S>(S);
 
 impl<S: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + 'static> Node for Counter<S> {
