@@ -167,7 +167,8 @@ async fn leave_in_order(nodes: &[&Cluster]) -> std::result::Result<(), StopError
         result = result.and(NodeHandle::<()>::new(node.core.clone()).stop().await);
         // The extra time for a large state or a raised timeout is not taken from the later nodes.
         if !stop_deadline::is_raised(node.core.config.stop_timeout) {
-            remaining -= share.min(node.core.runtime.now().saturating_sub(started));
+            let took = node.core.runtime.now().saturating_sub(started);
+            remaining -= share.min(took.saturating_sub(node.core.extra_time_to_leave()));
         }
     }
     result

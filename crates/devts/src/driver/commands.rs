@@ -140,6 +140,7 @@ impl Driver {
                 let for_state =
                     self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_checkpoint());
                 stopping.deadline = stopping.deadline + for_state;
+                self.core.set_extra_time_to_leave(for_state);
             }
         }
     }

@@ -71,6 +71,8 @@ pub(super) struct Grace {
     deadline: Duration,
     /// This node's share of the time until the deadline. `None` until it is the node's turn to leave.
     pub(super) time_to_leave: Option<Duration>,
+    /// The time that the node gets on top of its share, to write a large state.
+    pub(super) extra_time_to_leave: Duration,
 }
 
 impl Grace {

@@ -111,6 +111,14 @@ impl Core {
         lock(&self.lifecycle).grace.time_to_leave = Some(share);
     }
 
+    pub(crate) fn set_extra_time_to_leave(&self, extra: Duration) {
+        lock(&self.lifecycle).grace.extra_time_to_leave = extra;
+    }
+
+    pub(crate) fn extra_time_to_leave(&self) -> Duration {
+        lock(&self.lifecycle).grace.extra_time_to_leave
+    }
+
     pub(crate) fn leave_timeouts(&self) -> LeaveTimeouts {
         LeaveTimeouts::new(self.config.stop_timeout, lock(&self.lifecycle).grace.time_to_leave)
     }

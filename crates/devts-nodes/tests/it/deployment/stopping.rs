@@ -198,6 +198,42 @@ fn nodes_that_hang_share_one_deadline() {
     });
 }
 
+/// A node whose state is a text.
+struct Text(String);
+
+#[devts::node("text")]
+impl Node for Text {
+    #[snapshot]
+    fn snapshot(&self) -> String {
+        self.0.clone()
+    }
+
+    #[restore]
+    fn restore(&mut self, text: String) {
+        self.0 = text;
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn large_checkpoint_takes_no_time_from_the_nodes_that_stop_later() {
+    with_fleet(10, async |fleet| {
+        let machine = fleet.new_machine();
+        let process = Process::new(()).with_data("data").with_runtime(machine.clone());
+        let last = process.join(SlowStopper(3 * SECOND)).await?;
+        let large = process.join(Text(String::new())).data(process.path("text")?).await?;
+        machine.disk().set_speed(Some(8 << 20));
+        let _job = last.start_work(22 * SECOND);
+        let grow = async {
+            fleet.world.sleep(22 * SECOND - SECOND / 100).await;
+            large.with(|text, _| text.0 = "x".repeat(48 << 20)).await
+        };
+        let (stopped, grown) = join(process.stop(), grow).await;
+        grown?;
+        stopped
+    });
+}
+
 #[test]
 fn longer_grace_period_and_stop_timeout_move_the_deadline() {
     with_fleet(8, async |fleet| {
