@@ -5,6 +5,7 @@ use super::error::BackupError;
 use super::progress::Progress;
 use super::replicas::{STATE_TIMEOUT, node_of, unexpected};
 use bytes::Bytes;
+use devts::NodeId;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode, Position, Report};
 use devts_store::internal::Section;
 use std::cmp::Reverse;
@@ -42,10 +43,12 @@ impl Backups {
         if let Some(error) = replicas.errors.pop() {
             return Err(error);
         }
+        let partial_readers = self.verify_state(&kind, &replicas.reports, &saved).await?;
         // Only some replicas can recognize a state without data, and one with gaps may just have missed it.
         let best = replicas.reports.iter().min_by_key(|report| {
             let doubt = (report.missing_events, !report.knows_initial_state, !report.is_empty);
-            (!report.is_persistent, Reverse(report.generation), doubt)
+            let loses_fields = !report.can_merge && partial_readers.contains(&node_of(report));
+            (!report.is_persistent, loses_fields, Reverse(report.generation), doubt)
         });
         let target = best.ok_or_else(|| BackupError::Down { kind: kind.clone() })?.clone();
         if !target.is_persistent {
@@ -56,15 +59,33 @@ impl Backups {
         if !overwrite && !target.is_empty && !target.can_merge {
             return Err(BackupError::NotEmpty { kind });
         }
-        // The versions of a state are not in its schema, and the replicas may run different releases. These
-        // uploads are not kept, because they could expire while the other kinds are checked.
-        for replica in &replicas.reports {
-            let transfer = self.upload_state(&kind, replica, saved.clone()).await?;
-            self.call(&kind, node_of(replica), &BackupRequest::Verify { transfer }).await?;
-        }
         let generation = replicas.reports.iter().map(|report| report.generation).max().unwrap_or_default();
         let mode = if overwrite { Mode::Replace } else { Mode::Keep };
         Ok(StateRestore { kind, saved, mode, target, after: replicas.emitted(), generation })
+    }
+
+    /// Fails unless all replicas can read the state, and returns those that read only a part of it.
+    ///
+    /// The versions of a state are not in its schema, so each replica needs an upload. These are not kept,
+    /// because they could expire while the other kinds are checked.
+    async fn verify_state(
+        &self,
+        kind: &str,
+        replicas: &[Report],
+        saved: &Bytes,
+    ) -> Result<Vec<NodeId>, BackupError> {
+        let mut partial_readers = Vec::new();
+        for replica in replicas {
+            let node = node_of(replica);
+            let transfer = self.upload_state(kind, replica, saved.clone()).await?;
+            match self.call(kind, node, &BackupRequest::Verify { transfer }).await? {
+                BackupResponse::Verified { is_read_in_part } => {
+                    partial_readers.extend(is_read_in_part.then_some(node))
+                }
+                _ => return Err(unexpected(kind)),
+            }
+        }
+        Ok(partial_readers)
     }
 
     pub(super) async fn restore_state(&self, restore: StateRestore) -> Result<(), BackupError> {

@@ -34,7 +34,7 @@ impl Backups {
         let missing = self.describe_state(saved.clone()).await?.missing_events;
         let omission = (missing > 0).then(|| {
             let reason =
-                format!("the state is INCOMPLETE, because even its best replica is missing {missing} events");
+                format!("a part of the state. It is INCOMPLETE, because even its best replica is missing {missing} events");
             self.warn_of_omission(kind, reason)
         });
         Ok(TakenState { saved: Some(saved), omission })

@@ -425,3 +425,128 @@ fn restore_onto_an_outdated_disk_does_not_repeat_the_events_in_the_backup() {
         Ok(())
     });
 }
+
+impl Service<true> {
+    /// Adds a word that only a snapshot can pass on, because its emitter is replaced and forgotten.
+    async fn add_long_ago(&self, at: usize, word: &str) -> Result {
+        self.add(at, word).await?;
+        self.node(at).stop().await?;
+        self.power_off(at..at + 1)?;
+        self.start(at..at + 1).await?;
+        self.sleep(300 * SECOND).await;
+        Ok(())
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn old_disk_with_an_earlier_replacement_does_not_wipe_a_rebuilt_cluster() {
+    for is_restored in [false, true] {
+        Service::<true>::run(1, 3, async |service| {
+            service.add(2, "first").await?;
+            service.backups().replace(&service.backups().take().await?).await?;
+            service.power_off(2..3)?;
+            service.add(0, "saved").await?;
+            service.sleep(20 * SECOND).await;
+            let backup = service.backups().take().await?;
+            service.power_off(0..2)?;
+            service.wipe(0..2)?;
+            service.start(0..2).await?;
+            if is_restored {
+                service.backups().restore(&backup).await?;
+            }
+            service.add_long_ago(0, "later").await?;
+            service.start(2..3).await?;
+            service.sleep(90 * SECOND).await;
+            service.assert_everywhere(&["first", "later", "saved"][..2 + usize::from(is_restored)]).await;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn backups_that_both_sides_of_a_partition_have_merged_reach_all_replicas() {
+    let backups = ["left", "right"].map(|word| {
+        let mut backup = None;
+        Service::<true>::run(word.len() as u64, 1, async |service| {
+            // Without an event, no gap reveals that a replica is missing this word.
+            service.node(0).with(|words, _| words.0.push(word.into())).await?;
+            backup = Some(service.backups().take().await?);
+            Ok(())
+        });
+        backup.unwrap()
+    });
+    Service::<true>::run(1, 4, async |service| {
+        service.cut(0..2, 2..4)?;
+        service.sleep(20 * SECOND).await;
+        for (at, backup) in [0, 2].into_iter().zip(&backups) {
+            Backups::new(&service.node(at)).restore(backup).await?;
+        }
+        service.cluster.heal();
+        service.sleep(90 * SECOND).await;
+        service.assert_everywhere(&["left", "right"]).await;
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn backup_under_writes_leaves_no_gap_after_its_restore() {
+    Service::<false>::run(1, 1, async |service| {
+        let node = service.node(0);
+        // While a turn is running, the request for the state and then an event are queued.
+        node.spawn({
+            let node = node.clone();
+            async move {
+                while node.emit(Add("word".into())).include_self().await.is_ok() {
+                    let busy = node.call(|_, cx| Box::pin(cx.sleep(SECOND / 10)));
+                    _ = futures_util::future::select(
+                        std::pin::pin!(busy),
+                        std::pin::pin!(node.sleep(SECOND / 20)),
+                    )
+                    .await;
+                }
+            }
+        });
+        service.sleep(SECOND).await;
+        let backup = service.backups().take().await?;
+        service.power_off(0..1)?;
+        service.wipe(0..1)?;
+        service.start(0..1).await?;
+        service.backups().restore(&backup).await?;
+        let next = service.backups().take().await?.to_string();
+        assert!(!next.contains("INCOMPLETE"), "{next}");
+        Ok(())
+    });
+}
+
+/// The release after `Number`, with a copy for it that loses the upper half.
+struct CompatibleNumber(u128);
+
+#[devts::node("words")]
+impl Node for CompatibleNumber {
+    #[snapshot]
+    fn snapshot(&self) -> u128 {
+        self.0
+    }
+
+    #[restore(version = 2, from(1 = u64), into(1 = u64 => |number| number as u64))]
+    fn restore(&mut self, number: u128) {
+        self.0 = number;
+    }
+}
+
+#[test]
+fn backup_is_installed_on_a_replica_that_reads_all_of_it() {
+    let backup = backup_of(CompatibleNumber(u128::MAX));
+    Service::<false>::run(1, 2, async |service| {
+        let [first, second] = [0, 1].map(|at| service.cluster.process(at).unwrap());
+        first.join(Number(0)).name("b").data(first.path("b")?).await?;
+        let new = second.join(CompatibleNumber(0)).name("b").data(second.path("b")?).await?;
+        service.sleep(SECOND).await;
+        service.backups().replace(&backup).await?;
+        assert_eq!(new.with(|number, _| number.0).await?, u128::MAX);
+        Ok(())
+    });
+}

@@ -153,7 +153,10 @@ impl StateVersions {
         let Some(ty) = self.accepted(version) else {
             let advice = match version < ours {
                 true => format!("add `from({version} = Old)` to `#[restore]`"),
-                false => format!("run the later release, with `into({ours} = Old)` in its `#[restore]`"),
+                false => format!(
+                    "run the later release. This one can read only the states that the later one has written with \
+                     `into({ours} = Old)` in its `#[restore]`"
+                ),
             };
             return Err(format!("has version {version}, but this binary restores version {ours}: {advice}"));
         };

@@ -439,6 +439,7 @@ impl Dispatch {
             Some(Ok(())) => {
                 self.joined = true;
                 self.note_initial_state();
+                self.note_age_of_state();
                 self.core.command(Command::SetReady);
                 self.core.joined(Ok(()));
                 self.release();

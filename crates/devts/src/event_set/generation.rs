@@ -47,6 +47,23 @@ impl EventSet {
         Generation { replaced, merged: Some(last(MERGED)).filter(|merged| *merged > replaced).unwrap_or(0) }
     }
 
+    /// Returns the boot numbers of the processes that the set knows of.
+    pub(crate) fn boot_numbers(&self) -> impl Iterator<Item = u64> {
+        let origins = self.listed.keys().copied().chain(self.forgotten.in_order().map(|(origin, _)| origin));
+        origins.filter(|origin| !Generation::is_marker(*origin)).map(|origin| origin.boot)
+    }
+
+    /// Returns a generation beyond that of `donor`, if merging its state is about to hide that this state has
+    /// data which the donor is missing. The donor then fetches the result.
+    pub(crate) fn generation_after_merge(&self, donor: &EventSet) -> Option<Generation> {
+        let ours = self.generation();
+        let theirs = donor.generation();
+        let has_other_backup = ours.merged > 0 && !donor.listed.contains_key(&marker(MERGED, ours.merged));
+        let is_hidden = theirs > ours && (has_other_backup || theirs.replaced > ours.replaced);
+        let last = theirs.replaced.max(theirs.merged).max(ours.merged);
+        is_hidden.then_some(Generation { merged: last.saturating_add(1), ..theirs })
+    }
+
     pub(crate) fn raise_generation(&mut self, generation: Generation) {
         self.listed.extend(generation.markers().map(|origin| (origin, 0)));
     }

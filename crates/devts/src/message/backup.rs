@@ -52,6 +52,10 @@ pub enum BackupResponse {
         len: u64,
     },
     Piece(Bytes),
+    Verified {
+        /// Whether the state has a version or fields that only a later release can read.
+        is_read_in_part: bool,
+    },
 }
 
 /// What a restore does with the current state.
@@ -109,7 +113,7 @@ impl Position {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedState {
     pub schema: String,
-    /// The number of events that the state is missing or has left unread.
+    /// The number of events whose data the backup is missing, in whole or in part.
     pub missing_events: u64,
     /// The version vector of the state.
     pub(crate) positions: Vec<Position>,

@@ -117,6 +117,11 @@ impl Unread {
         self.events.iter().map(KeptEvent::range).collect()
     }
 
+    /// Returns the partial events that no kept state has either, so that no release can complete them.
+    pub(crate) fn uncovered(&self) -> Gaps {
+        self.states.iter().fold(self.partial.clone(), |rest, kept| rest.without(&kept.complete))
+    }
+
     /// Returns the number of events that are not complete, or that of the kept states if it is greater.
     pub(crate) fn count(&self) -> u64 {
         self.partial.count().saturating_add(self.events.len() as u64).max(self.states.len() as u64)
@@ -183,7 +188,12 @@ impl Unread {
         let we_handled = our_events.without(&self.kept());
         let they_handled = their_events.without(&theirs.kept());
         let mut partial = self.partial.without(&they_handled.without(&theirs.partial));
-        partial.extend(theirs.partial.without(&we_handled.without(&self.partial)).iter());
+        // `add` bounds the number of ranges, which would otherwise grow for as long as two releases run.
+        theirs
+            .partial
+            .without(&we_handled.without(&self.partial))
+            .iter()
+            .for_each(|events| partial.add(events));
         self.partial = partial;
         self.drop_events_in(&they_handled);
         theirs.drop_events_in(our_events);
@@ -218,21 +228,22 @@ impl Unread {
     pub(crate) fn would_lose(&self, our_events: &Gaps, theirs: &Unread, can_merge: bool) -> bool {
         let among_ours = |events: Gaps| events.count() - events.without(our_events).count();
         let lost = among_ours(theirs.partial.without(&self.partial));
-        match can_merge {
-            true => lost > 0 || among_ours(theirs.kept().without(&self.kept())) > 0,
-            // Two partial states that refused each other would never become equal, so the smaller loss wins.
-            false => lost > self.partial.without(&theirs.partial).count(),
+        let kept_by_them = theirs.kept().without(&self.kept());
+        if can_merge {
+            return lost > 0 || among_ours(kept_by_them) > 0;
         }
+        // The handlers of these events would run a second time, and after those of later events.
+        let repeated = among_ours(kept_by_them.without(&self.partial));
+        // Two partial states that refused each other would never become equal, so the smaller loss wins.
+        repeated > 0 || lost > self.partial.without(&theirs.partial).count()
     }
 
     pub(crate) fn rank(&self) -> UnreadRank {
         let rank = |events: &Gaps| if events.is_empty() { 0 } else { events.rank() };
-        let uncovered =
-            self.states.iter().fold(self.partial.clone(), |rest, kept| rest.without(&kept.complete));
         UnreadRank {
             kept: rank(&self.kept()),
             partial: rank(&self.partial),
-            uncovered: rank(&uncovered),
+            uncovered: rank(&self.uncovered()),
             late: rank(&self.late),
         }
     }

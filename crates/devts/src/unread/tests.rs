@@ -64,6 +64,21 @@ fn event_beyond_the_bound_becomes_partial() {
 }
 
 #[test]
+fn merges_keep_the_number_of_partial_ranges_bounded() {
+    let mut ours = Unread::default();
+    let mut our_events = Gaps::default();
+    for number in (1..3000).step_by(2) {
+        let events = Gaps::from_iter([event(number).range()]);
+        let mut theirs = Unread::default();
+        theirs.add_partial(event(number).range());
+        ours.merged(&our_events, theirs, &events);
+        our_events.extend([event(number).range(), event(number + 1).range()]);
+    }
+    assert_eq!(ours.partial.iter().count(), 1024);
+    assert!(ours.partial.overlaps(event(2999).range()));
+}
+
+#[test]
 fn only_states_that_add_something_are_kept_up_to_the_bound() {
     let mut ours = Unread::default();
     let mut our_events = Gaps::default();

@@ -2,6 +2,7 @@
 
 use super::Served;
 use crate::api::state_hooks::Snapshot;
+use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::encode_in_background;
 use crate::dispatch::unread::Incoming;
@@ -61,7 +62,7 @@ impl Dispatch {
     }
 
     /// Ends an upload, and converts its state to this binary's version.
-    pub(super) async fn read_backup(&mut self, transfer: u64) -> Result<(SavedState, Incoming), String> {
+    async fn read_backup(&mut self, transfer: u64) -> Result<(SavedState, Incoming), String> {
         let uploaded = self.backups.transfers.finish(transfer)?;
         let split = on_disk(self.core.runtime.clone(), move || SavedState::split(uploaded)).await;
         let (saved, mut state) = split.ok_or("the state is damaged, or is from a later release")?;
@@ -70,6 +71,11 @@ impl Dispatch {
         let events = saved.events().ranges();
         let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error.line())?;
         Ok((saved, incoming))
+    }
+
+    pub(super) async fn verify_backup(&mut self, transfer: u64) -> Served {
+        let (_, incoming) = self.read_backup(transfer).await?;
+        Ok(BackupResponse::Verified { is_read_in_part: incoming.state.fields == Fields::More })
     }
 
     pub(super) async fn install_backup(&mut self, transfer: u64, mode: Mode) -> Served {
@@ -108,7 +114,9 @@ impl Dispatch {
         let current = self.event_set.generation();
         // The wall clock orders this restore after those that only an absent replica knows of.
         let wall = u64::try_from(self.core.runtime.wall().as_micros()).unwrap_or(0);
-        let number = wall.max(current.replaced.max(current.merged).saturating_add(1));
+        // Even if that clock is behind, the restore must follow all that this node knows of.
+        let known = self.event_set.boot_numbers().chain([current.replaced, current.merged]).max();
+        let number = wall.max(known.unwrap_or(0).saturating_add(1));
         if keeps_data {
             self.event_set.raise_generation(Generation { merged: number, ..current });
         } else {

@@ -9,7 +9,7 @@ mod transfers;
 use super::Dispatch;
 use super::encoding::encode_in_background;
 use crate::api::reply::Replier;
-use crate::event_set::EventSet;
+use crate::event_set::{EventSet, Gap};
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
 use crate::queues::mailbox::Item;
@@ -66,9 +66,7 @@ impl Dispatch {
             BackupRequest::Read { transfer, offset } => transfers.read(transfer, offset, self.max_piece()),
             BackupRequest::Create => Ok(transfers.start(&self.core, Vec::new())),
             BackupRequest::Write { transfer, piece } => transfers.append(transfer, &piece),
-            BackupRequest::Verify { transfer } => {
-                self.read_backup(transfer).await.map(|_| BackupResponse::Done)
-            }
+            BackupRequest::Verify { transfer } => self.verify_backup(transfer).await,
             BackupRequest::Install { transfer, mode, .. } => self.install_backup(transfer, mode).await,
             BackupRequest::Follow { donor, generation } => {
                 self.learn_generation(donor.origin(), generation);
@@ -86,16 +84,12 @@ impl Dispatch {
             can_merge: self.hooks.merge,
             is_empty: false,
             knows_initial_state: self.backups.initial.is_some(),
-            missing_events: self.count_missing_events(),
+            missing_events: self.event_set.gaps.count().saturating_add(self.unread.count()),
             emitted,
             generation: self.event_set.generation(),
             is_durable: self.core.log.as_ref().is_none_or(|log| log.has_handled_events()),
             max_piece: self.max_piece() as u64,
         }
-    }
-
-    fn count_missing_events(&self) -> u64 {
-        self.event_set.gaps.count().saturating_add(self.unread.count())
     }
 
     fn max_piece(&self) -> usize {
@@ -111,10 +105,16 @@ impl Dispatch {
     }
 
     fn save_state(&mut self, replier: Replier) {
-        let EventSet { listed, gaps, .. } = self.without_ignored(self.applied_events(false));
+        let mut events = self.without_ignored(self.applied_events(false));
+        // The node's own queued events follow the backup. As gaps, no node could fill them after a restore.
+        if let Some(origin) = self.life {
+            events.trim_trailing_gap(Gap { origin, first: 1, last: events.last(origin) });
+        }
+        let EventSet { listed, gaps, .. } = events;
         let emitters = self.event_set.forgotten.in_order().chain(listed).filter(|(_, last)| *last > 0);
         let positions = emitters.map(|(origin, last)| Position::new(origin, last)).collect();
-        let missing_events = self.count_missing_events();
+        // Kept events and states are a part of the backup.
+        let missing_events = self.event_set.gaps.count().saturating_add(self.unread.uncovered().count());
         let snapshot = match self.take_snapshot(Ok) {
             Ok(snapshot) => snapshot,
             Err(why) => return respond(replier, Err(why)),

@@ -3,6 +3,9 @@
 //! A node announces the [`Generation`] of its state on each link. A replica with a lower one is *outdated*,
 //! and searches for a snapshot until it has caught up. The donor first handles the events that the replica
 //! has, so events that are concurrent with a restore apply on top of the backup everywhere.
+//!
+//! A replacing restore discards only the states that existed before it. If a cluster was rebuilt on empty
+//! disks, and an old disk then returns with such a restore, the two states are merged like any others.
 
 use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;
@@ -12,24 +15,47 @@ use crate::members::info::evict_for;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
+use crate::sync::backoff::Backoff;
 use crate::unread::Unread;
 use devts_proto::Life;
 use log::Level;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The delay after the first search that has failed. It doubles, because each search pauses the handlers.
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const MAX_RETRY: Duration = Duration::from_secs(60);
+/// The delays after searches that have failed. They grow, because each search pauses the handlers.
+const DELAYS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(60));
 
-#[derive(Default)]
 pub(super) struct Generations {
     of_peers: BTreeMap<Life, Generation>,
     announced: Generation,
+    /// The earliest boot number among the origins of the state when this process joined, and 0 until then.
+    /// Like the number of a restore, it is a wall-clock time in microseconds.
+    oldest_boot: u64,
     /// Whether a search has started, and has not resulted in a new generation.
     has_searched: bool,
-    retry_delay: Duration,
+    delays: Backoff,
     retry_at: Duration,
+}
+
+impl Default for Generations {
+    fn default() -> Generations {
+        Generations {
+            of_peers: BTreeMap::new(),
+            announced: Generation::default(),
+            oldest_boot: 0,
+            has_searched: false,
+            delays: DELAYS,
+            retry_at: Duration::ZERO,
+        }
+    }
+}
+
+/// What the generations of two states mean for a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Apply,
+    Decline,
+    CompareEvents,
 }
 
 impl Dispatch {
@@ -45,8 +71,10 @@ impl Dispatch {
         let generation = self.event_set.generation();
         let generations = &mut self.transfer.generations;
         if generations.announced != generation {
-            let of_peers = std::mem::take(&mut generations.of_peers);
-            *generations = Generations { of_peers, announced: generation, ..Generations::default() };
+            generations.announced = generation;
+            generations.has_searched = false;
+            generations.delays.reset();
+            generations.retry_at = Duration::ZERO;
             self.core.command(Command::Announce(Announcement::Generation(generation)));
         }
     }
@@ -73,12 +101,12 @@ impl Dispatch {
         }
         let generation = generations.of_peers[&donor];
         if std::mem::take(&mut generations.has_searched) {
-            let delay = (generations.retry_delay * 2).clamp(FIRST_RETRY, MAX_RETRY);
-            generations.retry_delay = delay;
+            let delay = generations.delays.next_delay();
             generations.retry_at = self.now + delay;
             self.push_after(delay, Item::Generation { of: donor, generation });
             let text = "cannot get the backup that other replicas have restored: this node keeps its previous \
-                        state, and retries";
+                        state, and retries. If this lasts, the node has events that the backup is missing. \
+                        Choose one of the two states with `devts restore --replace`";
             self.core.log_problem(Level::Warn, "devts::node", "generation", text);
             return true;
         }
@@ -90,28 +118,39 @@ impl Dispatch {
         true
     }
 
-    /// Returns whether to apply a snapshot, or `None` if the generations leave that to the events.
-    pub(super) fn judge_generation(
-        &self,
-        snapshot: &EventSet,
-        unread: &Unread,
-        merging: bool,
-    ) -> Option<bool> {
+    /// Records how old the state is, before the events of a returning replica can make it look older.
+    pub(in crate::dispatch) fn note_age_of_state(&mut self) {
+        self.transfer.generations.oldest_boot = self.local_events().boot_numbers().min().unwrap_or(0);
+    }
+
+    /// Returns whether a restore of the generation `theirs` was meant to discard this node's state.
+    pub(super) fn is_discarded_by(&self, theirs: Generation) -> bool {
+        let ours = self.event_set.generation();
+        theirs.replaced > ours.replaced.max(ours.merged).max(self.transfer.generations.oldest_boot)
+    }
+
+    pub(super) fn judge_generation(&self, snapshot: &EventSet, unread: &Unread, merging: bool) -> Verdict {
         let ours = self.event_set.generation();
         let theirs = snapshot.generation();
-        let local = || self.local_events();
-        match merging {
-            _ if theirs == ours || !self.has_state() => None,
-            // A merge would bring back the data that a restore has discarded.
-            true => (theirs.replaced != ours.replaced).then_some(false),
-            false if theirs.replaced > ours.replaced => Some(snapshot.dominates(&local())),
-            // The donor may be missing the backup that this node has merged, although it has the same events.
-            false if self.hooks.merge && ours.merged > 0 => Some(false),
-            false => Some(
-                theirs > ours
-                    && !snapshot.is_missing_any_of(&local())
-                    && !self.unread.would_lose(&local().ranges(), unread, self.hooks.merge),
-            ),
+        if theirs == ours || !self.has_state() {
+            return Verdict::CompareEvents;
         }
+        let local = self.local_events();
+        let should_apply = if self.is_discarded_by(theirs) {
+            // A merge would bring back the discarded data, and positions must never move backwards.
+            !merging && snapshot.dominates(&local)
+        } else if theirs.replaced < ours.replaced {
+            false
+        } else if merging {
+            return Verdict::CompareEvents;
+        } else if self.hooks.merge && ours.merged > 0 {
+            // The donor may be missing the backup that this node has merged, although it has the same events.
+            false
+        } else {
+            theirs > ours
+                && !snapshot.is_missing_any_of(&local)
+                && !self.unread.would_lose(&local.ranges(), unread, self.hooks.merge)
+        };
+        if should_apply { Verdict::Apply } else { Verdict::Decline }
     }
 }

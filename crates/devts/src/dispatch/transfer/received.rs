@@ -1,5 +1,6 @@
 //! Restores, merges or declines the snapshot that a donor has sent.
 
+use super::generations::Verdict;
 use super::search::{Purpose, Search};
 use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
@@ -51,11 +52,12 @@ impl Dispatch {
         self.note_answer(from, &snapshot);
         // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
-        let by_generation = self.judge_generation(&snapshot, &unread, merging);
-        if by_generation == Some(false) {
+        let verdict = self.judge_generation(&snapshot, &unread, merging);
+        if verdict == Verdict::Decline {
             return self.advance().await;
         }
-        if by_generation.is_none() && !merging && self.has_state() && !self.is_better(&snapshot, &unread) {
+        let must_be_better = verdict == Verdict::CompareEvents && !merging && self.has_state();
+        if must_be_better && !self.is_better(&snapshot, &unread) {
             return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
                 true => self.finish(purpose, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
@@ -94,7 +96,7 @@ impl Dispatch {
             self.transfer.repairs.too_new.insert(donor);
             return self.advance().await;
         }
-        incoming.discards_ours = snapshot.generation().replaced > self.event_set.generation().replaced;
+        incoming.discards_ours = self.is_discarded_by(snapshot.generation());
         let result = self.apply_incoming(merging, incoming).await;
         if let (Ok(Ok(())), Some(log)) = (&result, &self.core.log) {
             log.applied_snapshot(len);
@@ -121,9 +123,7 @@ impl Dispatch {
     /// Updates the event set after the `restore` hook has succeeded.
     fn restored(&mut self, from: NodeId, snapshot: EventSet, forgotten: &[Life], len: usize) {
         let before = self.local_events();
-        if snapshot.generation().replaced > before.generation().replaced
-            && snapshot.is_missing_any_of(&before)
-        {
+        if self.is_discarded_by(snapshot.generation()) && snapshot.is_missing_any_of(&before) {
             let count = before.ranges().without(&snapshot.ranges()).count();
             let text = format!("a backup has replaced the state, and {count} events that only this node had");
             self.core.log_line(Level::Warn, "devts::node", text);
@@ -146,7 +146,9 @@ impl Dispatch {
     async fn merged(&mut self, mut snapshot: EventSet, forgotten: &[Life]) {
         self.life.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
         self.skip_contained(&snapshot);
+        let generation = self.event_set.generation_after_merge(&snapshot);
         let gaps = self.event_set.merge(snapshot);
+        generation.into_iter().for_each(|generation| self.event_set.raise_generation(generation));
         self.note_restored(forgotten);
         self.report_state_gaps(gaps).await;
     }

@@ -96,6 +96,13 @@ impl Dispatch {
         }
     }
 
+    /// Returns whether this replica has dropped data, and no other one has announced that it has more.
+    pub(in crate::dispatch) fn is_unrepairable(&self) -> bool {
+        let repairs = &self.transfer.repairs;
+        let ours = repairs.own_rank.uncovered;
+        ours > 0 && repairs.replicas.iter().all(|replica| repairs.rank(replica).uncovered >= ours)
+    }
+
     pub(in crate::dispatch) fn try_repair(&mut self) {
         if self.stopping || self.transfer.search.is_some() {
             return;

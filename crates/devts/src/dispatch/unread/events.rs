@@ -80,7 +80,7 @@ impl Dispatch {
             );
             self.core.log_problem(Level::Error, "devts::node", "too many unread", text);
         }
-        self.note_unread(&what);
+        self.note_unread(&what, has_room);
         self.unread_changed();
     }
 
@@ -100,7 +100,7 @@ impl Dispatch {
                 let number = self.core.outcomes.number_after(position);
                 self.unread.add_partial(Gap { origin: turn.from, first: number, last: number });
             }
-            self.note_unread(what);
+            self.note_unread(what, false);
             self.unread_changed();
         }
     }

@@ -19,6 +19,8 @@ use log::Level;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long no replica must have been able to repair this one before that is logged.
+const UNREPAIRABLE_AFTER: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The periodic check, which runs while anything is unread.
@@ -28,14 +30,22 @@ pub(super) struct UnreadCheck {
     hour_began: Option<Duration>,
     /// Whether the announced rank and the gauge are out of date.
     is_stale: bool,
+    /// When to log that no replica has what this one has dropped. `Duration::MAX` once it is logged.
+    warns_at: Option<Duration>,
 }
 
 impl Dispatch {
     /// Logs that the state is missing something that another release has written.
-    fn note_unread(&mut self, what: &str) {
-        let text = format!(
-            "this replica cannot read {what}: it is incomplete, and is repaired once it runs a release that can"
-        );
+    /// `is_kept` tells whether this replica still has that data in its encoded form.
+    fn note_unread(&mut self, what: &str, is_kept: bool) {
+        let outcome = if self.core.config.keep_unread.is_zero() {
+            "it discards that data, because `keep_unread` is zero"
+        } else if is_kept {
+            "it is incomplete, and is repaired once it runs a release that can"
+        } else {
+            "it is incomplete, and only a replica of the other release can repair it. Keep one of those running"
+        };
+        let text = format!("this replica cannot read {what}: {outcome}");
         self.core.log_problem(Level::Warn, "devts::node", &format!("unread {what}"), text);
         self.unread.idle_hours = 0;
     }
@@ -66,7 +76,22 @@ impl Dispatch {
             self.core.log_problem(Level::Info, "devts::node", "read", "this replica has nothing unread left");
         } else {
             self.try_repair();
+            self.warn_if_unrepairable();
             self.push_after(CHECK_INTERVAL, Item::CheckUnread);
+        }
+    }
+
+    fn warn_if_unrepairable(&mut self) {
+        if !self.is_unrepairable() {
+            self.unread_check.warns_at = None;
+        } else if self.now >= *self.unread_check.warns_at.get_or_insert(self.now + UNREPAIRABLE_AFTER) {
+            self.unread_check.warns_at = Some(Duration::MAX);
+            let text = format!(
+                "an earlier release has dropped fields that it could not read, and no running replica has them. \
+                 Up to {} events stay affected, unless a replica that has only run the later release returns",
+                self.unread.uncovered().count()
+            );
+            self.core.log_problem(Level::Error, "devts::node", "unrepairable", text);
         }
     }
 

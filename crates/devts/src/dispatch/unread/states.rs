@@ -62,7 +62,7 @@ impl Dispatch {
             self.core.log_problem(Level::Error, "devts::node", "too many states", text);
         }
         if fields == Fields::More {
-            self.note_unread("the fields that another release has added to the state");
+            self.note_unread("the fields that another release has added to the state", self.hooks.merge);
         }
         self.unread_changed();
         Ok(result)

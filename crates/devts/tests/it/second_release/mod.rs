@@ -255,6 +255,39 @@ fn complete_replica_catches_up_from_one_that_has_handled_an_event_late() {
     });
 }
 
+/// The first release has only kept the event, so its snapshot would make the handler run a second time.
+#[test]
+fn restarted_replica_does_not_handle_its_events_again() {
+    run(async |site| {
+        let a = site.start::<FirstUnmerged>(0, &[]).await?;
+        let b = site.start::<SecondUnmerged>(1, &[a.address()]).await?;
+        site.add(&b, "1").await;
+        site.add(&b, "2").await;
+        b.stop().await?;
+        site.add(&a, "3").await;
+        let b = site.start::<SecondUnmerged>(1, &[a.address()]).await?;
+        assert_eq!((tags(&b).await, b.stats().await?.custom_counters[0].value), ("1! 2! 3".into(), 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn field_that_no_replica_has_any_more_is_reported() {
+    async fn scenario<Old: Release, New: Release>(site: &Site) -> Result {
+        let a = site.start::<New>(0, &[]).await?;
+        site.settle().await;
+        site.add(&a, "1").await;
+        site.kill(0);
+        site.start::<Old>(0, &[]).await?.stop().await?;
+        let a = site.start::<New>(0, &[]).await?;
+        site.world.sleep(65 * SECOND).await;
+        let is_reported = a.why(a.id()).await?.to_string().contains("no running replica has them");
+        assert_eq!(is_reported, tags(&a).await != "1!");
+        Ok(())
+    }
+    with_pairs!(scenario: First Second, FirstCbor SecondCbor);
+}
+
 /// A node of another kind, which only emits.
 struct Gateway;
 
