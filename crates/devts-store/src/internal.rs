@@ -6,7 +6,7 @@ pub use crate::api::node::store_in_process;
 pub use crate::remote::download::Download;
 pub use crate::server::restore::replace::{Condition, Replace};
 pub use crate::server::restore::survey::{Survey, SurveyRequest};
-pub use crate::server::restore::upload::Upload;
+pub use crate::server::restore::upload::{CheckUpload, Upload};
 pub use crate::status::{status_rank, status_within};
 pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
 pub use crate::support::logging::escape_controls;

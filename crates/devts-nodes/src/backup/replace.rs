@@ -8,8 +8,9 @@ use super::error::BackupError;
 use super::progress::Progress;
 use super::survey::SurveyedNode;
 use super::upload::Source;
-use devts::NodeId;
-use devts_store::internal::{Condition, Replace, Survey, SurveyRequest};
+use devts::errors::RequestError;
+use devts::{Event, NodeId};
+use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
@@ -69,12 +70,29 @@ impl Backups {
         // the last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
         let len = self.upload(kind, source, &targets).await?;
+        coordinator.check_all(&targets, len).await?;
         coordinator.replace_all(&targets, len, condition).await?;
         coordinator.wait_for_leader().await
     }
 }
 
-impl Coordinator<'_> {
+impl<'a> Coordinator<'a> {
+    /// Fails unless all nodes can read their upload of `len` bytes. During an upgrade only some may, and a
+    /// replacement that stopped half-way would leave neither store with a quorum.
+    async fn check_all(&self, nodes: &[&SurveyedNode], len: u64) -> Result<(), BackupError> {
+        for (index, node) in nodes.iter().enumerate() {
+            let others = [&nodes[..index], &nodes[index + 1..]].concat();
+            let mut wait = self.start_check(node);
+            let check = self.request_with_progress(node.member.id, CheckUpload {}, &mut wait);
+            match keep_uploads(self.client, self.kind, &others, len, check).await {
+                // 0.1.1 checks the upload only when it is replaced.
+                Err(BackupError::Request { source: RequestError::NoHandler { .. }, .. }) => {}
+                checked => checked?,
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces the replicas of nodes that have an upload of `len` bytes, one after the other.
     async fn replace_all(
         &mut self,
@@ -84,33 +102,39 @@ impl Coordinator<'_> {
     ) -> Result<(), BackupError> {
         let Coordinator { client, kind, .. } = *self;
         while let Some(node) = nodes.split_off_first() {
-            let mut replaced = pin!(self.replace(node, condition(&node.survey)));
-            loop {
-                let outcome =
-                    client.cluster.with_timeout(KEEP_ALIVE, &mut replaced).await.ok().transpose()?;
-                client.renew_upload(kind, nodes, len).await?;
-                if outcome.is_some() {
-                    break;
-                }
-            }
+            keep_uploads(client, kind, nodes, len, self.replace(node, condition(&node.survey))).await?;
         }
         Ok(())
     }
 
-    /// Replaces the replica of one node, and waits until the node has reopened its directory.
-    async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
-        let Coordinator { client, kind, .. } = *self;
-        let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
-        let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
-        let mut wait = Wait::start(client, kind, format!("checking {kind} at {}", node.member.address));
-        let mut request = client.cluster.request(node.member.id, replace).timeout(CHECK_TIMEOUT);
+    fn start_check(&self, node: &SurveyedNode) -> Wait<'a> {
+        Wait::start(self.client, self.kind, format!("checking {} at {}", self.kind, node.member.address))
+    }
+
+    /// Sends a request for which the node may have to decode its upload.
+    async fn request_with_progress(
+        &self,
+        node: NodeId,
+        request: impl Event<Reply = ()>,
+        wait: &mut Wait<'_>,
+    ) -> Result<(), BackupError> {
+        let cluster = &self.client.cluster;
+        let mut request = cluster.request(node, request).timeout(CHECK_TIMEOUT);
         loop {
-            if let Ok(response) = client.cluster.with_timeout(POLL, &mut request).await {
-                break response.map_err(BackupError::request(kind))?;
+            if let Ok(response) = cluster.with_timeout(POLL, &mut request).await {
+                return response.map_err(BackupError::request(self.kind));
             }
-            wait.observe(node.member.id, &self.survey(node.member.id).await?);
+            wait.observe(node, &self.survey(node).await?);
             wait.pause().await?;
         }
+    }
+
+    /// Replaces the replica of one node, and waits until the node has reopened its directory.
+    async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
+        let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
+        let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
+        let mut wait = self.start_check(node);
+        self.request_with_progress(node.member.id, replace, &mut wait).await?;
         wait.extend();
         loop {
             let survey = self.survey(node.member.id).await?;
@@ -165,6 +189,24 @@ impl Coordinator<'_> {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
         self.replace_all(nodes, len, |_| Condition::NoData).await
+    }
+}
+
+/// Runs `step`, and meanwhile keeps the uploads of `len` bytes on the `waiting` nodes from expiring.
+async fn keep_uploads(
+    client: &Backups,
+    kind: &str,
+    waiting: &[&SurveyedNode],
+    len: u64,
+    step: impl Future<Output = Result<(), BackupError>>,
+) -> Result<(), BackupError> {
+    let mut step = pin!(step);
+    loop {
+        let outcome = client.cluster.with_timeout(KEEP_ALIVE, &mut step).await.ok().transpose()?;
+        client.renew_upload(kind, waiting, len).await?;
+        if outcome.is_some() {
+            return Ok(());
+        }
     }
 }
 

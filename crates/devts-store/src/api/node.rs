@@ -24,7 +24,7 @@ use crate::server::machine::commands::{BatchResponse, CommandBatch};
 use crate::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
 use crate::server::restore::replace::Replace;
 use crate::server::restore::survey::{Survey, SurveyRequest};
-use crate::server::restore::upload::Upload;
+use crate::server::restore::upload::{CheckUpload, Upload};
 use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
 use crate::server::shutdown::standby::{Activity, ActivityRequest};
@@ -363,6 +363,13 @@ impl<M: Machine> devts::Node for Store<M> {
     fn upload(&mut self, upload: Upload, cx: &mut Context<Self>) -> Deferred<()> {
         let (reply, deferred) = cx.defer();
         self.server().on_upload(upload, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn check_upload(&mut self, _: CheckUpload, cx: &mut Context<Self>) -> Deferred<()> {
+        let (reply, deferred) = cx.defer();
+        self.server().on_check_upload(reply, cx);
         deferred
     }
 

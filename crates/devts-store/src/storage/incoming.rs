@@ -20,6 +20,8 @@ pub(crate) struct IncomingBackup {
     name: String,
     appender: Appender,
     verifier: Verifier,
+    /// Whether this binary is known to be able to start a store from the file.
+    pub(crate) is_checked: bool,
 }
 
 impl IncomingBackup {
@@ -27,10 +29,11 @@ impl IncomingBackup {
     pub(crate) fn create(disk: Arc<dyn Disk>, id: u64) -> io::Result<IncomingBackup> {
         let name = format!("{RECEIVED}.{id:016x}{SUFFIX}");
         let appender = Appender::new(disk.open(&name)?)?;
-        Ok(IncomingBackup { disk, name, appender, verifier: Verifier::default() })
+        Ok(IncomingBackup { disk, name, appender, verifier: Verifier::default(), is_checked: false })
     }
 
     pub(crate) fn append(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.is_checked &= piece.is_empty();
         self.verifier.update(piece);
         self.appender.append(piece)
     }

@@ -8,9 +8,6 @@
 
 use super::survey::Survey;
 use super::upload::OpenUpload;
-use crate::disk_machine::image::ImageReader;
-use crate::machine::erased::MachineType;
-use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Hello;
 use crate::raft::replica::Replica;
 use crate::server::Server;
@@ -21,7 +18,6 @@ use crate::storage::incoming::IncomingBackup;
 use crate::storage::journal::JournalState;
 use crate::storage::lost_store;
 use crate::storage::record::{DiskId, Position};
-use crate::storage::scratch::Scratch;
 use crate::support::logging::log_line;
 use crate::support::sync::lock;
 use devts::handlers::Reply;
@@ -105,16 +101,10 @@ impl Server {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
-        self.replacement.is_checking = true;
-        self.replacement.earlier_activity = self.machine.scratch.activity.bytes();
-        let machine_type = self.machine_type;
-        let scratch = self.machine.scratch.clone();
-        let checked = unblock_disk(cx, move || check(machine_type, &scratch, &file).map(|()| file));
-        cx.then(checked, move |server, cx, checked| {
-            server.replacement.is_checking = false;
+        self.check_upload(file, cx, move |server, cx, checked| {
             let survey = server.survey(cx);
             match checked {
-                Err(why) => reply.fail(Error::msg(format!("cannot restore this backup: {why}"))),
+                Err(error) => reply.fail(error),
                 Ok(file) if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) => {
                     discard(cx, file);
                     reply.fail(Error::msg("the store has changed in the meantime; check it, and retry"));
@@ -197,16 +187,4 @@ impl Server {
             }));
         }
     }
-}
-
-/// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, scratch: &Scratch, file: &IncomingBackup) -> Result<(), String> {
-    let archive = file.finish().map_err(|error| error.to_string())?;
-    let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
-    DecodedMachine::load(machine_type, scratch, &mut data.map.machine)?;
-    if machine_type.is_on_disk() {
-        let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
-        ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;
-    }
-    Ok(())
 }

@@ -1,12 +1,16 @@
-//! Receives a backup from another node into a temporary file.
+//! Receives a backup from another node into a temporary file, and checks it.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
+use crate::disk_machine::image::ImageReader;
+use crate::machine::erased::MachineType;
+use crate::machine::replay::DecodedMachine;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::backup::IDLE_TIMEOUT;
+use crate::storage::backup::{self, IDLE_TIMEOUT};
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
+use crate::storage::scratch::Scratch;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -32,13 +36,18 @@ pub struct Upload {
     pub is_last: bool,
 }
 
+/// Fails unless the node can start a store from the finished upload, which it keeps. 0.1.1 has no handler.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.check-upload", codec = "cbor", reply = (), background)]
+pub struct CheckUpload {}
+
 /// An upload in progress. A node keeps only the latest one.
 #[derive(Debug)]
 pub(super) struct OpenUpload {
     id: u64,
     from: NodeId,
     len: u64,
-    /// The file and the time at which it expires. `None` while a piece is being written.
+    /// The file and the time at which it expires. `None` while a piece is being written, and during a check.
     idle: Option<(IncomingBackup, Duration)>,
 }
 
@@ -67,13 +76,49 @@ impl Server {
             if is_last {
                 file.finish()?;
             }
-            Ok(file)
+            io::Result::Ok(file)
         });
-        cx.then(written, move |server, cx, written| server.on_piece_written(id, written, reply, cx));
+        cx.then(written, move |server, cx, written| {
+            let written = written.map_err(|error| Error::msg(format!("cannot store the backup: {error}")));
+            server.resume_upload(id, written, reply, cx);
+        });
     }
 
-    fn on_piece_written(&mut self, id: u64, written: io::Result<IncomingBackup>, reply: Reply<()>, cx: &Cx) {
-        match (written, self.replacement.upload.take_if(|upload| upload.id == id)) {
+    pub(crate) fn on_check_upload(&mut self, reply: Reply<()>, cx: &mut Cx) {
+        let upload = self.replacement.upload.as_mut().filter(|upload| upload.from == cx.from());
+        let Some((id, (file, _))) = upload.and_then(|upload| Some((upload.id, upload.idle.take()?))) else {
+            return reply.fail(aborted());
+        };
+        self.check_upload(file, cx, move |server, cx, checked| server.resume_upload(id, checked, reply, cx));
+    }
+
+    /// Decodes an uploaded file unless that has been done, and then calls `next`.
+    pub(super) fn check_upload(
+        &mut self,
+        mut file: IncomingBackup,
+        cx: &Cx,
+        next: impl FnOnce(&mut Server, &mut Cx, devts::Result<IncomingBackup>) + Send + 'static,
+    ) {
+        self.replacement.is_checking = true;
+        self.replacement.earlier_activity = self.machine.scratch.activity.bytes();
+        let machine_type = self.machine_type;
+        let scratch = self.machine.scratch.clone();
+        let checked = unblock_disk(cx, move || {
+            if !std::mem::replace(&mut file.is_checked, true) {
+                check(machine_type, &scratch, &file)
+                    .map_err(|why| Error::msg(format!("cannot restore this backup: {why}")))?;
+            }
+            Ok(file)
+        });
+        cx.then(checked, move |server, cx, checked| {
+            server.replacement.is_checking = false;
+            next(server, cx, checked);
+        });
+    }
+
+    /// Takes the file back after a blocking step, and responds.
+    fn resume_upload(&mut self, id: u64, file: devts::Result<IncomingBackup>, reply: Reply<()>, cx: &Cx) {
+        match (file, self.replacement.upload.take_if(|upload| upload.id == id)) {
             (Ok(file), Some(upload)) => {
                 let idle = Some((file, cx.now() + IDLE_TIMEOUT));
                 self.replacement.upload = Some(OpenUpload { idle, ..upload });
@@ -83,7 +128,7 @@ impl Server {
                 discard(cx, file);
                 reply.fail(aborted());
             }
-            (Err(error), _) => reply.fail(Error::msg(format!("cannot store the backup: {error}"))),
+            (Err(error), _) => reply.fail(error),
         }
     }
 
@@ -106,4 +151,16 @@ impl Server {
 
 fn aborted() -> Error {
     Error::msg("upload aborted: it stalled, or the node restarted or received another one; retry")
+}
+
+/// Checks that this binary can start a store from a backup file.
+fn check(machine_type: MachineType, scratch: &Scratch, file: &IncomingBackup) -> Result<(), String> {
+    let archive = file.finish().map_err(|error| error.to_string())?;
+    let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
+    DecodedMachine::load(machine_type, scratch, &mut data.map.machine)?;
+    if machine_type.is_on_disk() {
+        let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
+        ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
