@@ -47,9 +47,7 @@ impl FieldSet {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
-        self.0
-            .iter()
-            .flat_map(|(parent, names)| names.iter().map(|name| Field { parent, name, is_known: true }))
+        self.0.iter().flat_map(|(parent, names)| names.iter().map(|name| Field::named(parent, name)))
     }
 }
 

@@ -19,8 +19,17 @@ pub(crate) struct Field<'a> {
     /// The name of the closest field or variant around the struct. Empty at the top level.
     pub(crate) parent: &'a str,
     pub(crate) name: &'a str,
+    /// The number of fields and variants around the struct.
+    pub(crate) depth: usize,
     /// Whether the type being deserialized has this field.
     pub(crate) is_known: bool,
+}
+
+impl<'a> Field<'a> {
+    /// Identifies a field that does not come from an input.
+    pub(crate) fn named(parent: &'a str, name: &'a str) -> Field<'a> {
+        Field { parent, name, depth: 0, is_known: true }
+    }
 }
 
 /// Wraps a seed, deserializer, visitor or accessor, and wraps everything that it hands on.
@@ -35,13 +44,17 @@ struct Scope<'a> {
     /// Whether the callback also sees the variants of enums, which it cannot hide.
     shows_variants: bool,
     parent: &'static str,
+    depth: usize,
     /// The fields of the struct, or the variants of the enum, that the wrapped visitor expects.
     names: Option<Names>,
 }
 
 impl<'a, T> Filtered<'a, T> {
     pub(crate) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
-        Filtered { inner: seed, scope: Scope { hides, shows_variants: false, parent: "", names: None } }
+        Filtered {
+            inner: seed,
+            scope: Scope { hides, shows_variants: false, parent: "", depth: 0, names: None },
+        }
     }
 
     pub(crate) fn showing_variants(mut self) -> Filtered<'a, T> {
@@ -53,6 +66,10 @@ impl<'a, T> Filtered<'a, T> {
 impl<'a> Scope<'a> {
     fn wrap<T>(self, inner: T) -> Filtered<'a, T> {
         Filtered { inner, scope: Scope { names: None, ..self } }
+    }
+
+    fn inside(self, parent: &'static str) -> Scope<'a> {
+        Scope { parent, depth: self.depth + 1, ..self }
     }
 
     fn expecting<V>(self, names: Names, visitor: V) -> Filtered<'a, V> {
@@ -181,11 +198,11 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        let Scope { hides, parent, names: Some(fields), .. } = self.scope else {
+        let Scope { hides, parent, depth, names: Some(fields), .. } = self.scope else {
             return self.map.next_key_seed(self.scope.wrap(seed));
         };
         while let Some(name) = self.map.next_key_seed(Lookup(fields))? {
-            if hides(Field { parent, name: &name, is_known: matches!(name, Cow::Borrowed(_)) }) {
+            if hides(Field { parent, name: &name, depth, is_known: matches!(name, Cow::Borrowed(_)) }) {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
@@ -193,7 +210,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
                 let dot = if parent.is_empty() { "" } else { "." };
                 return Err(A::Error::custom(format_args!("unknown field `{parent}{dot}{name}`")));
             };
-            self.value_scope.parent = name;
+            self.value_scope = self.scope.inside(name);
             return seed.deserialize(StrDeserializer::new(name)).map(Some);
         }
         Ok(None)
@@ -217,9 +234,9 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Filtered<'a, A> {
         let (name, variant) = self.inner.variant_seed(Lookup(scope.names.unwrap_or_default()))?;
         if let Cow::Borrowed(name) = name {
             if scope.shows_variants {
-                (scope.hides)(Field { parent: scope.parent, name, is_known: true });
+                (scope.hides)(Field { parent: scope.parent, name, depth: scope.depth, is_known: true });
             }
-            scope.parent = name;
+            scope = scope.inside(name);
         }
         Ok((seed.deserialize(StrDeserializer::new(&name))?, scope.wrap(variant)))
     }

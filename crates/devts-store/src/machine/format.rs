@@ -159,7 +159,7 @@ mod tests {
     fn head_with_field_usage_keeps_its_format() {
         const HEAD: &[u8] = b"\xa3\x65state\x40\x64time\xa2\x64secs\x00\x65nanos\x00\
             \x66fields\xa2\x68defaults\xa1\x60\x81\x64rice\x66in_use\xa1\x60\x81\x63tea";
-        let field = |name| Field { parent: "", name, is_known: true };
+        let field = |name| Field::named("", name);
         let mut fields = FieldUsage::default();
         fields.defaults.insert(field("rice"));
         fields.in_use.insert(field("tea"));

@@ -1,6 +1,7 @@
 //! Distinguishes new commands from those that every node can apply, including a node that cannot be asked.
 //!
-//! The *vocabulary* of a binary is the set of variant and field names in its commands. A name is
+//! The *vocabulary* of a binary is the set of variant and field names in its commands. The parent of a
+//! name is its whole path, because two commands often have a field or a variant of the same name. A name is
 //! *established* if every binary that has recently run the store has it, or if an applied command contains
 //! it. In the second case, a binary without the name cannot run the store anyway. Any other name is *new*.
 //!
@@ -104,32 +105,47 @@ impl Vocabulary {
         if !self.has_novel_names() {
             return Novelty::Known;
         }
-        self.novel_names_in(command).iter().map(|field| self.novelty_of(field)).max().unwrap_or_default()
-    }
-
-    fn novelty_of(&self, field: Field<'_>) -> Novelty {
-        // The parents are not compared, because a schema lists the names of a recursive type only under the
-        // outermost parent.
-        let namesakes = self.novel.iter().filter(|novel| novel.name == field.name);
-        let highest = namesakes.map(|novel| self.established.novelty(novel)).max();
-        highest.map_or(Novelty::Known, |highest| highest.min(self.established.novelty(field)))
-    }
-
-    fn novel_names_in(&self, command: &[u8]) -> FieldSet {
-        let found = RefCell::new(FieldSet::default());
-        (self.machine_type.visit_command)(command, &|field| {
-            if self.novelty_of(field) != Novelty::Known {
-                found.borrow_mut().insert(field);
-            }
+        let mut highest = Novelty::Known;
+        self.visit_names(command, |names| {
+            highest = names.iter().map(|name| self.established.novelty(*name)).fold(highest, Ord::max);
         });
-        found.into_inner()
+        highest
+    }
+
+    /// Calls `visit` for each field and variant in a command, with the local names that it can stand for.
+    ///
+    /// A schema lists the names of a recursive type only under the outermost path, so an inner occurrence can
+    /// stand for any of its namesakes.
+    fn visit_names(&self, command: &[u8], visit: impl FnMut(&[Field<'_>])) {
+        let state = RefCell::new((Vec::<String>::new(), visit));
+        (self.machine_type.visit_command)(command, &|field| {
+            let (path, visit) = &mut *state.borrow_mut();
+            path.truncate(field.depth);
+            if self.novel.iter().any(|novel| novel.name == field.name) {
+                let parent = path.iter().fold(String::new(), |parent, name| extend_path(&parent, name));
+                let exact = Field::named(&parent, field.name);
+                if self.local.contains(exact) {
+                    visit(&[exact]);
+                } else {
+                    visit(&Vec::from_iter(self.local.iter().filter(|local| local.name == field.name)));
+                }
+            }
+            path.push(field.name.into());
+        });
     }
 
     /// Establishes the names in a committed command.
     pub(crate) fn mark_used(&mut self, command: &[u8]) {
-        let names = self.novel_names_in(command);
-        if !names.is_empty() {
-            names.iter().for_each(|name| self.established.used.insert(name));
+        let mut used = FieldSet::default();
+        self.visit_names(command, |names| {
+            if let [name] = *names
+                && self.novel.contains(name)
+            {
+                used.insert(name);
+            }
+        });
+        if !used.is_empty() {
+            used.iter().for_each(|name| self.established.used.insert(name));
             self.refresh();
         }
     }
@@ -174,10 +190,14 @@ fn collect_names(layout: &Layout, parent: &str, names: &mut FieldSet) {
             continue;
         }
         for name in aliases.split('=') {
-            names.insert(Field { parent, name, is_known: true });
-            collect_names(content, name, names);
+            names.insert(Field::named(parent, name));
+            collect_names(content, &extend_path(parent, name), names);
         }
     }
+}
+
+fn extend_path(parent: &str, name: &str) -> String {
+    format!("{parent}/{name}")
 }
 
 #[cfg(test)]

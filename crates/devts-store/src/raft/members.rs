@@ -104,6 +104,10 @@ impl Members {
         self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders == *founders)
     }
 
+    pub(crate) fn has_other_store(&self, node: NodeId, founders: &BTreeSet<DiskId>) -> bool {
+        self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders != *founders)
+    }
+
     /// Records a peer's introduction. `member` is the peer's entry in the view.
     pub(crate) fn record(&mut self, node: NodeId, member: Option<&Member>, hello: Hello) {
         if let Some(member) = member {

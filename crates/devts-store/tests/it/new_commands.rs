@@ -6,6 +6,7 @@ use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
+use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreError, StoreHandle};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -203,4 +204,80 @@ fn only_an_unused_command_waits_for_a_silent_member_after_a_late_rollback() {
         assert_eq!(old.apply(Order::Tea(1)).await, Ok(2));
         Ok(())
     });
+}
+
+#[derive(Serialize, Deserialize)]
+enum Update<P> {
+    Delivery { status: Status },
+    Payment { status: P },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Status {
+    Open,
+    Cancelled,
+}
+
+#[derive(Serialize, Deserialize)]
+enum FirstPaymentStatus {
+    Open,
+}
+
+macro_rules! shop {
+    ($name:ident, $payment_status:ty) => {
+        #[derive(Default, Serialize, Deserialize)]
+        struct $name;
+
+        impl Machine for $name {
+            const NAME: &'static str = "shop";
+            type Command = Update<$payment_status>;
+            type Reply = u64;
+
+            fn apply(&mut self, _: Self::Command, _: &mut At) -> u64 {
+                0
+            }
+        }
+    };
+}
+shop!(FirstShop, FirstPaymentStatus);
+shop!(SecondShop, Status);
+
+#[test]
+fn new_variant_waits_although_another_command_has_its_name() {
+    with_hosts(9, async |world, hosts| {
+        let old = start_all::<FirstShop>(&hosts[..3]).await?;
+        old[0].get("key").await?;
+        world.sleep(2 * SECOND).await;
+        stop_all(&old).await?;
+        let new = start_all::<SecondShop>(&hosts[..2]).await?;
+        assert_eq!(new[0].apply(Update::Delivery { status: Status::Cancelled }).await, Ok(0));
+        assert_held(new[0].apply(Update::Payment { status: Status::Cancelled }).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_that_one_release_cannot_read_replaces_no_replica() {
+    for rolled_back in 0..3 {
+        with_hosts(10, async |world, hosts| {
+            let mut new = start_all::<Later>(&hosts[..3]).await?;
+            let backups = Backups::new(new[(rolled_back + 1) % 3].node());
+            let empty = backups.take().await?;
+            new[0].apply(LaterOrder::Rice(1)).await?;
+            let with_rice = backups.take().await?;
+            backups.replace(&empty).await?;
+            new[0].apply(LaterOrder::Tea(1)).await?;
+            new.remove(rolled_back).node().stop().await?;
+            let old = start::<Stock>(&hosts[rolled_back]).await?;
+            world.sleep(2 * SECOND).await;
+
+            let error = format!("{:?}", backups.replace(&with_rice).await.unwrap_err());
+            assert!(error.contains("unknown field `rice`"), "{error}");
+            assert_eq!(old.apply(Order::Tea(1)).await, Ok(2));
+            for store in &new {
+                assert_eq!(store.read(|stock| stock.rice).await, Ok(0));
+            }
+            Ok(())
+        });
+    }
 }

@@ -10,7 +10,7 @@
 use crate::machine::format::CommandEnvelope;
 use crate::machine::running::RunningMachine;
 use crate::machine::vocabulary::{Novelty, Vocabulary};
-use crate::raft::replica::Effect;
+use crate::raft::replica::{Effect, Replica};
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::record::{Configuration, DiskId};
@@ -72,9 +72,11 @@ impl Server {
 
     fn find_obstacle(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let view = cx.view();
+        let founders = self.replica.as_ref().map(Replica::founders);
+        let is_of_other_store = |node| founders.is_some_and(|ours| self.members.has_other_store(node, ours));
         let unconfirmed: Vec<Life> = view
             .iter()
-            .filter(|member| self.is_peer(member, cx))
+            .filter(|member| self.is_peer(member, cx) && !is_of_other_store(member.id))
             .filter(|member| novelty != Novelty::Known || self.members.disk(member.id).is_some())
             .map(Member::life)
             .filter(|life| !self.members.is_verified(*life) && !confirmed.contains(life))
