@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::second_store";
 
-/// Another store that is ahead of this node. Of two values, the greater one counts.
+/// Another store that is ahead of this node. Of two values, the greater one counts, so the order of the
+/// fields matters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Rival {
     /// Whether a leader has confirmed that the whole store is behind. Until then, this node may only be a
@@ -44,8 +45,8 @@ impl Server {
             founders: founders.clone(),
             node,
         });
-        // Elections lengthen the Raft log, which would eventually overtake that of a store without a quorum.
-        let can_conclude = seen.is_none() && replica.is_ready() && self.leads_quorum(cx.now(), ELECTION);
+        // Elections lengthen the Raft log, which would eventually overtake that of an idle or stopped store.
+        let can_conclude = replica.is_ready() && self.leads_quorum(cx.now(), ELECTION);
         // Entries that are not applied yet count, or two stores of about the same length could both conclude.
         let last = replica.last().index;
         let founders = replica.founders().clone();
@@ -74,7 +75,7 @@ impl Server {
             "node {} belongs to a second store with a longer log, as it does after a restore or a recovery, so \
              this store refuses all calls, even while that node is down. To keep that node's store, restart \
              this instance without its store's directory. To keep this one, stop the instances of that store, \
-             and run `devts backup --stale` and `devts restore --replace`",
+             run `devts backup --stale`, start them without that directory, and run `devts restore --replace`",
             short(rival.node)
         );
         log_line(cx, Level::Error, LOG_TARGET, text);

@@ -67,3 +67,23 @@ fn superseded_store_refuses_calls_after_the_other_one_has_lost_its_quorum() {
         Ok(())
     });
 }
+
+#[test]
+fn superseded_store_does_not_overtake_an_idle_one_by_restarting() {
+    with_hosts(3, async |world, hosts| {
+        let real = start(&hosts[0], &[]).await?;
+        for _ in 0..6 {
+            real.put("key", "real").await?;
+        }
+        let mut second = start(&hosts[1], &[]).await?;
+        second.put("key", "second").await?;
+        for _ in 0..10 {
+            second.node().stop().await?;
+            second = start(&hosts[1], &["n1:4000"]).await?;
+            world.sleep(5 * SECOND).await;
+        }
+        assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
+        assert_eq!(real.get("key").await?.unwrap().value, "real");
+        Ok(())
+    });
+}
