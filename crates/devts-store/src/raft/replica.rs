@@ -103,6 +103,8 @@ pub(crate) struct Replica {
     round: u64,
     /// The highest round received from a leader.
     leader_round: Round,
+    /// The commit index in the latest append of a current leader.
+    leader_commit: u64,
     /// A leader's term, and its commit index at the time when this follower's log first reached it.
     caught_up_at: Position,
     /// The highest round that each follower has echoed.
@@ -160,6 +162,7 @@ impl Replica {
             since_checkpoint,
             round: 0,
             leader_round: Round::default(),
+            leader_commit: 0,
             caught_up_at: Position::default(),
             confirmed: BTreeMap::new(),
             broadcasts: Broadcasts::default(),
@@ -228,6 +231,11 @@ impl Replica {
     pub(crate) fn has_caught_up(&self, applied: Position) -> bool {
         let is_at_target = self.caught_up_at.term == self.term() && applied.index >= self.caught_up_at.index;
         self.is_current() && applied.term == self.term() && (self.is_leader() || is_at_target)
+    }
+
+    /// Returns whether a leader has committed entries beyond the end of this follower's log.
+    pub(crate) fn is_missing_commits(&self) -> bool {
+        !self.is_leader() && self.last().index < self.leader_commit
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -340,6 +348,7 @@ impl Replica {
                 // leader must have every committed entry.
                 if packet.term >= self.term() {
                     self.check_committed(&list, packet.from)?;
+                    self.leader_commit = commit;
                 }
                 if after.index <= self.last().index {
                     // `noraft` rejects entries after a gap. Their payloads would pile up during a snapshot

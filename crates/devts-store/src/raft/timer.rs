@@ -12,12 +12,18 @@ pub(crate) const ELECTION: Duration = Duration::from_secs(1);
 /// may never campaign.
 const MAX_YIELDED: u32 = 3;
 
+/// How long a node waits in silence for the committed entries that it is missing. It then campaigns, because
+/// the other disks may have lost these entries.
+const MAX_TRANSFER: Duration = Duration::from_secs(120);
+
 #[derive(Debug, Default)]
 pub(crate) struct ElectionTimer {
     /// When the next election starts, or the leader's next heartbeat is due.
     deadline: Duration,
     /// How many elections in a row this node has left to a peer with a more recent log.
     yielded: u32,
+    /// When the Raft core last reset the timer, as it does for each message of a leader.
+    heard_at: Duration,
 }
 
 impl ElectionTimer {
@@ -27,6 +33,15 @@ impl ElectionTimer {
 
     pub(crate) fn set(&mut self, deadline: Duration) {
         self.deadline = deadline;
+    }
+
+    pub(crate) fn note_heard(&mut self, now: Duration) {
+        self.heard_at = now;
+    }
+
+    /// Returns whether missing entries may still be on their way.
+    pub(crate) fn awaits_entries(&self, now: Duration) -> bool {
+        now < self.heard_at + MAX_TRANSFER
     }
 
     /// Returns whether this node should campaign now, given whether a peer has a more recent log.

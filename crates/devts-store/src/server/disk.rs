@@ -234,6 +234,7 @@ impl Server {
             cx.then(written, |server, cx, written| server.on_written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
+            self.timer.note_heard(cx.now());
             self.restart_timer(cx);
         }
         self.retain_log(cx);

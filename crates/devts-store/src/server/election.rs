@@ -85,7 +85,9 @@ impl Server {
         if let Some(text) = awaited_founder {
             return warn_throttled(cx, LOG_TARGET, "founder", text);
         }
-        if !may_campaign {
+        // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued behind
+        // those entries, and deposing the leader would only restart their transfer.
+        if !may_campaign || (replica.is_missing_commits() && self.timer.awaits_entries(cx.now())) {
             return;
         }
         let node = cx.handle();
@@ -152,13 +154,16 @@ impl Server {
         packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
     }
 
+    pub(super) fn may_disk_hang(&self, now: Duration) -> bool {
+        self.journal.is_writing() && self.latency.may_hang(now)
+    }
+
     /// Returns whether this node is able to lead, and has a more recent log than a candidate whose log ends
     /// at `last`.
     pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
-        let may_hang = self.journal.is_writing() && self.latency.may_hang(now);
         let can_lead = |replica: &&Replica| {
             !self.journal.is_full()
-                && !may_hang
+                && !self.may_disk_hang(now)
                 && self.sees_quorum()
                 && replica.voters().voters.contains(&self.me)
         };

@@ -85,8 +85,10 @@ impl Server {
     /// Returns whether the node is waiting for a step that has not timed out.
     fn track_join(&mut self, cx: &Cx) -> bool {
         let step = if self.readiness.has_caught_up { None } else { self.join_step(cx) };
+        // A transfer can take any time, and a deployment that continued without it could lose the data.
+        let is_receiving = step == Some(JoinStep::Data) && self.leader(cx.id()).is_some();
         let tracked = &mut self.readiness.join_step;
-        if tracked.map(|(step, _)| step) != step {
+        if is_receiving || tracked.map(|(step, _)| step) != step {
             *tracked = step.map(|step| (step, cx.now()));
         }
         tracked.is_some_and(|(_, since)| cx.now() < since + JOIN_STEP_TIMEOUT)

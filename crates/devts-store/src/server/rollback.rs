@@ -37,6 +37,9 @@ pub(crate) struct ProgressReport {
     disk: DiskId,
     progress: Progress,
     is_abstaining: bool,
+    /// See [`Server::is_stalled`]. 0.1.1 does not send this.
+    #[serde(default)]
+    is_stalled: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,6 +73,8 @@ struct Exchange {
     next_report: Duration,
     /// Until when the peer counts as abstaining. It repeats its report for as long as it does.
     abstains_until: Duration,
+    /// Likewise, until when the peer counts as stalled.
+    stalled_until: Duration,
 }
 
 /// The state of a node that knows that its disk was rolled back.
@@ -151,6 +156,19 @@ impl Server {
         }
     }
 
+    /// Returns whether a disk, which may be this node's, is known to be of no use for a quorum at the moment.
+    /// It is rolled back, full or hung, or is still missing committed entries.
+    pub(super) fn is_stalled(&self, disk: DiskId, now: Duration) -> bool {
+        self.abstains(disk, now)
+            || if disk == self.me {
+                self.journal.is_full()
+                    || self.may_disk_hang(now)
+                    || self.replica.as_ref().is_some_and(Replica::is_missing_commits)
+            } else {
+                self.rollback.exchanges.get(&disk).is_some_and(|exchange| now < exchange.stalled_until)
+            }
+    }
+
     /// Returns whether this node may support a candidate, or be one, whose log ends at `last`.
     pub(super) fn may_support(&self, last: Position) -> bool {
         let Some(replica) = &self.replica else { return false };
@@ -217,20 +235,23 @@ impl Server {
 
     fn report_to(&mut self, peer: DiskId, is_voter: bool, cx: &mut Cx) {
         let Some(node) = self.members.node(peer) else { return };
+        let is_stalled = is_voter && self.is_stalled(self.me, cx.now());
         let rollback = &mut self.rollback;
         let exchange = rollback.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let is_check = exchange.confirmed.is_none() && rollback.opened_with.is_some();
         let progress = if is_check { rollback.first_report } else { rollback.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
-        let is_needed = is_check || has_news || rollback.abstention.is_some() || self.rival.is_some();
+        let is_needed =
+            is_check || has_news || is_stalled || rollback.abstention.is_some() || self.rival.is_some();
         if !is_needed || cx.now() < exchange.next_report {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
         let disk = self.me;
-        let report = ProgressReport { disk, progress, is_abstaining: rollback.abstention.is_some() };
+        let report =
+            ProgressReport { disk, progress, is_abstaining: rollback.abstention.is_some(), is_stalled };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         let opened_with = rollback.opened_with.filter(|_| is_check);
         cx.then(response, move |server, cx, response| {
@@ -255,10 +276,12 @@ impl Server {
 
     /// Records a peer's report. Returns `None` while the disk is closed, so that the peer retries.
     pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining } = report;
+        let ProgressReport { disk, progress, is_abstaining, is_stalled } = report;
         let replica = self.replica.as_ref()?;
         if let Some(exchange) = self.rollback.exchanges.get_mut(&disk) {
-            exchange.abstains_until = if is_abstaining { now + 3 * INTERVAL } else { Duration::ZERO };
+            let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
+            exchange.abstains_until = until(is_abstaining);
+            exchange.stalled_until = until(is_stalled);
         }
         let known = self.rollback.peers.entry(disk).or_default();
         let before = std::mem::replace(known, known.merged(progress));

@@ -1,6 +1,6 @@
 //! Tests that calls follow a change of leader while the deposed leader remains a member.
 
-use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::mixed_versions::{Order, Stock};
 use devts::sim::{Fault, World};
 use devts::{FeedItem, Result};
@@ -123,6 +123,35 @@ fn write_that_a_deposed_leader_has_committed_is_not_repeated() {
         for key in ["0", "1", "last"] {
             assert!(matches!(changes.next().await, Some(FeedItem::Item(change)) if change.key == key));
         }
+        Ok(())
+    });
+}
+
+/// Each batch occupies the link for longer than the election timeout.
+#[test]
+#[ignore = "slow"]
+fn lagging_follower_on_a_slow_link_does_not_depose_the_leader_that_it_needs() {
+    with_hosts(2, async |world, hosts| {
+        let stores = start_all::<Stock>(&hosts[..3]).await?;
+        let first = leader(&stores).await?;
+        let [second, lagging] = [(first + 1) % 3, (first + 2) % 3];
+        world.apply(&Fault::kill(hosts[lagging].id()))?;
+        for key in 0..100 {
+            stores[first].put(key.to_string(), "x".repeat(30_000)).await?;
+        }
+        world.apply(&Fault::Slow {
+            from: [hosts[first].id(), hosts[second].id()].into_iter().collect(),
+            to: hosts[lagging].id().into(),
+            both: false,
+            latency: SECOND / 1000,
+            jitter: SECOND / 1000,
+            rate: Some(80_000),
+        })?;
+        start::<Stock>(&hosts[lagging].start()).await?;
+        world.sleep(SECOND).await;
+        world.apply(&Fault::kill(hosts[first].id()))?;
+        world.sleep(120 * SECOND).await;
+        assert!(stores[second].get("99").await?.is_some());
         Ok(())
     });
 }

@@ -143,3 +143,48 @@ fn stop_soon_after_that_of_another_voter_warns() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn stop_beside_a_voter_whose_disk_is_full_or_hangs_fails() {
+    for is_full in [true, false] {
+        with_fleet(10, async |fleet| {
+            let instances = fleet.deploy(3, Settings::THREE).await;
+            let disk = instances[0].machine.disk();
+            if is_full {
+                disk.set_full(true)
+            } else {
+                disk.set_speed(Some(1))
+            }
+            _ = instances[1].services.store().put("key", vec![7; 1000]).await;
+            fleet.world.sleep(5 * SECOND).await;
+            assert_stops_fail(fleet, &instances[1..2]).await;
+            Ok(())
+        });
+    }
+}
+
+/// The new node knows only the founders as voters until it has the snapshot, so it sees no quorum.
+#[test]
+#[ignore = "slow"]
+fn replacement_does_not_serve_during_a_long_transfer() {
+    with_fleet(11, async |fleet| {
+        let founders = fleet.deploy(3, Settings::THREE).await;
+        let running = fleet.deploy(3, Settings::THREE).await;
+        fleet.terminate_all(&founders, KUBERNETES).await;
+        running[0].services.store().put("key", vec![7; 900_000]).await?;
+        let machine = fleet.new_machine();
+        fleet.world.apply(&Fault::Slow {
+            from: running.iter().map(|instance| instance.machine.id()).collect(),
+            to: machine.id().into(),
+            both: false,
+            latency: Duration::ZERO,
+            jitter: Duration::ZERO,
+            rate: Some(15_000),
+        })?;
+        let new = fleet.start_on(machine, Settings::THREE).await;
+        assert!(fleet.throughout(50 * SECOND, || new.process.can_serve().is_err()).await);
+        assert!(fleet.within(100 * SECOND, || new.process.ready().is_ok()).await);
+        Ok(())
+    });
+}

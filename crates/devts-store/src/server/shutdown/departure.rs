@@ -78,9 +78,11 @@ impl Server {
             && !self.has_successor_without_vote(replica, cx)
     }
 
-    pub(super) fn others_have_quorum(&self, replica: &Replica) -> bool {
+    /// Returns whether the other voters that stay, and are able to vote, form a quorum.
+    pub(super) fn keeps_quorum_without(&self, leaving: DiskId, replica: &Replica, cx: &Cx) -> bool {
         let staying = self.staying();
-        replica.is_quorum(|disk| disk != self.me && staying.contains(&disk))
+        replica
+            .is_quorum(|disk| disk != leaving && staying.contains(&disk) && !self.is_stalled(disk, cx.now()))
     }
 
     /// Returns whether nodes that are meant to keep running would lose their quorum if this one left now.
@@ -92,7 +94,7 @@ impl Server {
         let may_be_voter = replica.is_voter(self.me) || !replica.is_config_stable();
         can_hand_over
             && may_be_voter
-            && !self.others_have_quorum(replica)
+            && !self.keeps_quorum_without(self.me, replica, cx)
             && !self.is_cluster_stopping(replica, cx)
     }
 

@@ -1,7 +1,7 @@
 //! A stopping voter hands its vote to a spare, so that the store keeps a full set of voters without it.
 //!
 //! At the stop signal, the node starts to announce its stop to all peers. The leader moves the votes
-//! to the spares that stay, while the node keeps serving. The node leaves only with the leader's permission.
+//! to the spares that stay, while the node keeps serving. If a vote may have to move, the node leaves only with the leader's permission.
 //! Because the leader decides for all nodes, any number of them can stop at once.
 
 use super::LATE_TURN;
@@ -53,13 +53,12 @@ impl Server {
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
             self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_config_stable());
-        let staying = self.staying();
         LeavePermission {
             may_leave: is_stable && self.handover(cx).is_none(),
             keeps_quorum: self
                 .replica
                 .as_ref()
-                .is_some_and(|replica| replica.is_quorum(|disk| staying.contains(&disk))),
+                .is_some_and(|replica| self.keeps_quorum_without(disk, replica, cx)),
         }
     }
 
@@ -124,17 +123,20 @@ pub(super) async fn keep_announcing(node: &Handle) {
 
 /// Waits until the node may leave, for as long as the deadline of the stop allows.
 pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
-    let may_leave = async |permission| {
+    let is_released = async |permission| {
         let check = move |server: &mut Server, cx: &mut Cx| {
-            let is_dispensable =
-                server.replica.as_ref().is_some_and(|replica| server.others_have_quorum(replica));
+            let is_dispensable = server
+                .replica
+                .as_ref()
+                .is_some_and(|replica| server.keeps_quorum_without(server.me, replica, cx));
             server.may_leave(&permission, cx)
                 || (is_dispensable && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
         };
         node.with(check).await.unwrap_or(true)
     };
     let released = async {
-        while !may_leave(LeavePermission::default()).await && !may_leave(announce(node).await).await {
+        // A node that needs no permission does not wait for the responses.
+        while !is_released(LeavePermission::default()).await && !is_released(announce(node).await).await {
             node.sleep(RETRY).await;
         }
     };
