@@ -8,7 +8,8 @@
 //! --lib replicas_agree`.
 
 use super::message::Packet;
-use super::replica::{Effect, Output, Replica};
+use super::replica::output::Output;
+use super::replica::{Effect, Effects, Replica};
 use crate::from_seeds::from_seeds;
 use crate::storage::excerpt::Excerpt;
 use crate::storage::map::{Precondition, Write};
@@ -69,8 +70,8 @@ impl Machine {
 
     /// Simulates a power loss. `is_stored` decides whether the write in progress reached the disk.
     fn crash(&mut self, is_stored: bool) {
-        if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
-            self.store(output.take_records().into_commit().unwrap(), checkpoint);
+        if let Some((output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
+            self.store(output.records.into_commit().unwrap(), checkpoint);
         }
         *self = Machine {
             disk: std::mem::take(&mut self.disk),
@@ -171,34 +172,35 @@ impl World {
             if machine.writing.is_some() {
                 return;
             }
-            let output = replica.take_output();
+            let mut output = replica.take_output();
             let retained = machine.retained.back().map(Excerpt::last_index).filter(|_| id > 1);
             let checkpoint = replica.needs_checkpoint(MAX_LOG).then(|| encode(&replica.checkpoint(retained)));
             replica.trim_log(MAX_LOG / 4, MAX_LOG, retained.or(replica.needed_after(|disk| disk % 2 == 0)));
-            if output.has_records() || checkpoint.is_some() {
+            if !output.records.is_empty() || checkpoint.is_some() {
+                let during_write = std::mem::take(&mut output.during_write);
                 machine.writing = Some((output, checkpoint));
-                return;
+                return self.perform(id, during_write);
             }
-            self.perform(id, output);
+            self.perform(id, output.after_write);
         }
     }
 
     /// Completes the write in progress.
     fn stored(&mut self, id: DiskId) {
         let machine = self.machines.get_mut(&id).expect("the host exists");
-        if let Some((mut output, checkpoint)) = machine.writing.take() {
-            machine.store(output.take_records().into_commit().unwrap(), checkpoint);
-            self.perform(id, output);
+        if let Some((output, checkpoint)) = machine.writing.take() {
+            machine.store(output.records.into_commit().unwrap(), checkpoint);
+            self.perform(id, output.after_write);
             self.advance(id);
         }
     }
 
-    fn perform(&mut self, id: DiskId, output: Output) {
+    fn perform(&mut self, id: DiskId, effects: Effects) {
         let machine = self.machines.get_mut(&id).expect("the host exists");
         let Some(replica) = &mut machine.replica else { return };
-        assert!(output.lost_data.is_empty(), "no disk loses acknowledged entries in this test");
-        self.network.extend(output.packets);
-        while let Some(applied) = replica.apply_next(output.commit) {
+        assert!(effects.lost_data.is_empty(), "no disk loses acknowledged entries in this test");
+        self.network.extend(effects.packets);
+        while let Some(applied) = replica.apply_next(effects.commit) {
             let entry = (applied.position.term, applied.effect);
             let known = self.history.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
             assert_eq!(*known, entry, "two different entries were committed at {}", applied.position.index);
@@ -207,7 +209,7 @@ impl World {
                 self.history.acknowledged = self.history.acknowledged.max(applied.position.index);
             }
         }
-        let packets = output.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?)));
+        let packets = effects.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?)));
         self.network.extend(packets);
     }
 

@@ -1,13 +1,7 @@
 //! One replica of the Raft log and the map, without I/O. It wraps the `noraft` core, and stores the payloads
 //! of its entries.
 //!
-//! Every input changes the replica in memory and adds to its [`Output`]. The caller must handle an output in
-//! this order:
-//!
-//! 1. Persist the records. Raft is only safe if a vote or an acknowledgement survives a crash of its sender.
-//! 2. Send the packets. A message therefore never claims more than the disk has.
-//! 3. Apply the committed entries. The leader counts itself towards the quorum, so its own copy must be
-//!    durable first.
+//! Every input changes the replica in memory and adds to its [`output`], which the caller performs.
 //!
 //! On top of `noraft`, the replica numbers the leader's messages with *rounds*, which followers echo. A round
 //! proves that a response was sent after a given moment. That confirms leadership for reads, limits
@@ -15,7 +9,6 @@
 
 use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
-use crate::storage::journal::Records;
 use crate::storage::map::Map;
 use crate::storage::progress::Progress;
 use crate::storage::proposal::Proposal;
@@ -26,6 +19,8 @@ use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use lagging::Lagging;
 use noraft::{Log, LogIndex, Message, Node, Term};
+pub(crate) use output::Effects;
+use output::Pending;
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -40,33 +35,6 @@ const MAX_UNWRITTEN: usize = 8 << 20;
 /// The maximum number of packets that wait for the disk. Further ones are dropped, which Raft tolerates like
 /// any message loss.
 const MAX_UNSENT: usize = 4096;
-
-/// The side effects that the replica requests, in the order in which they must be performed.
-#[derive(Debug, Default)]
-pub(crate) struct Output {
-    /// The records to persist, as one group commit.
-    records: Records,
-    pub(crate) packets: Vec<(DiskId, Packet)>,
-    /// The followers that need a snapshot.
-    pub(crate) snapshots: BTreeSet<DiskId>,
-    /// The followers that have lost acknowledged entries and are being repaired.
-    pub(crate) lost_data: BTreeSet<DiskId>,
-    /// Entries up to this index can be applied once the records are stored.
-    pub(crate) commit: u64,
-    /// What the disk holds once the records are stored.
-    pub(crate) progress: Progress,
-}
-
-impl Output {
-    /// Returns whether there is anything to persist.
-    pub(crate) fn has_records(&self) -> bool {
-        self.records.state.is_some() || !self.records.encoded.is_empty()
-    }
-
-    pub(crate) fn take_records(&mut self) -> Records {
-        std::mem::take(&mut self.records)
-    }
-}
 
 /// A sequence number for a leader's heartbeats and appends, which followers echo in their responses. It is
 /// only meaningful within its term.
@@ -90,7 +58,9 @@ pub(crate) struct Replica {
     /// The commit index that was recovered from the journal. `noraft` does not restore it, but relearns it
     /// from the leader.
     recovered_commit: u64,
-    output: Output,
+    pending: Pending,
+    /// The commit index of the most recently taken output. No node has learned a later one from this replica.
+    released_commit: u64,
     /// The last log position that is durable while the most recently taken output is being written.
     on_disk: Position,
     /// The last log position that will be durable once that write completes.
@@ -133,7 +103,7 @@ impl Replica {
         let voters = Configuration { voters: founders.clone(), ..Configuration::default() };
         let saved = DurableState { founders, voters, ..initial };
         let mut replica = Replica::restart(me, saved.clone().into(), 0);
-        replica.output.records.state = Some(saved);
+        replica.pending.records.state = Some(saved);
         replica
     }
 
@@ -155,7 +125,8 @@ impl Replica {
             applied: saved.applied,
             digests: VecDeque::new(),
             recovered_commit: committed,
-            output: Output { commit: committed, ..Output::default() },
+            pending: Pending::default(),
+            released_commit: committed,
             on_disk: last,
             being_written: last,
             resets_timer: false,
@@ -321,7 +292,7 @@ impl Replica {
 
     /// Returns whether too much output is waiting for the disk. This bounds memory while a disk hangs.
     fn is_overloaded(&self) -> bool {
-        self.output.records.encoded.len() > MAX_UNWRITTEN || self.output.packets.len() >= MAX_UNSENT
+        self.pending.records.encoded.len() > MAX_UNWRITTEN || self.pending.packets.len() >= MAX_UNSENT
     }
 
     /// Handles a Raft message. If it installs a snapshot, returns the map that was replaced.
@@ -404,8 +375,8 @@ impl Replica {
         self.proposals.forget(at);
         // The new state supersedes the pending records. The pending responses are dropped as well: they
         // report the old, short log, and would make the leader send the snapshot again.
-        self.output = Output::default();
-        self.output.records.state = Some(self.saved(at.index));
+        self.pending = Pending::default();
+        self.pending.records.state = Some(self.saved(at.index));
         self.drain();
         Some(old)
     }
@@ -426,7 +397,7 @@ impl Replica {
             && committed.is_some_and(|(_, config)| config == self.raft.config())
     }
 
-    /// Returns the highest index that this replica knows to be committed.
+    /// Returns the highest index that is committed, provided that the write in progress completes.
     pub(crate) fn committed(&self) -> u64 {
         self.raft.commit_index().get().max(self.recovered_commit)
     }
@@ -441,36 +412,9 @@ impl Replica {
         self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
     }
 
-    // ---- output ----
-
     /// Returns whether the timer has to be reset, and clears that flag.
     pub(crate) fn take_timer_reset(&mut self) -> bool {
         std::mem::take(&mut self.resets_timer)
-    }
-
-    /// Takes the pending output. The previous output must have been persisted, which is what lets `on_disk`
-    /// advance here.
-    pub(crate) fn take_output(&mut self) -> Output {
-        self.drain();
-        let records = &self.output.records;
-        if records.streamed_state().is_some() {
-            self.since_checkpoint = 0;
-        } else if let Some(DurableState { map, .. }) = &records.state {
-            self.since_checkpoint += map.bytes() + map.machine.state_len();
-        }
-        self.since_checkpoint += records.encoded.len();
-        self.on_disk = std::mem::replace(&mut self.being_written, from_core(self.raft.log().last_position()));
-        Output { progress: self.progress(), ..std::mem::take(&mut self.output) }
-    }
-
-    /// Returns whether there is anything to persist, send or apply.
-    pub(crate) fn has_output(&self) -> bool {
-        let Output { packets, snapshots, .. } = &self.output;
-        !self.raft.actions().is_empty()
-            || self.output.has_records()
-            || !packets.is_empty()
-            || !snapshots.is_empty()
-            || self.committed() > self.applied
     }
 }
 
@@ -481,6 +425,7 @@ mod damage;
 mod heartbeat;
 mod lagging;
 mod messages;
+pub(super) mod output;
 mod pace;
 mod proposals;
 mod rounds;

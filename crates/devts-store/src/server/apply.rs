@@ -1,11 +1,10 @@
-//! Handles the replica's output once its records are durable: sends its packets, and applies committed
-//! entries.
+//! Performs the effects of the replica's output: sends its packets, and applies committed entries.
 
 use super::Server;
 use super::context::{Cx, TooLarge};
 use super::machine::upgrades::establish;
 use crate::raft::message::Packet;
-use crate::raft::replica::Output;
+use crate::raft::replica::Effects;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
@@ -19,14 +18,14 @@ const TURN_BYTES: usize = 8 << 20;
 const MIN_ENTRY_BYTES: usize = 4 << 10;
 
 impl Server {
-    /// Sends the packets and applies the entries of a persisted output. Returns `Break` if the turn's budget
-    /// is used up, after scheduling another turn.
-    pub(super) fn handle_output(&mut self, output: Output, cx: &mut Cx) -> ControlFlow<()> {
-        self.rollback.persisted(output.progress);
-        for (to, packet) in output.packets {
+    /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after
+    /// scheduling another turn.
+    pub(super) fn perform(&mut self, effects: Effects, cx: &mut Cx) -> ControlFlow<()> {
+        self.rollback.persisted(effects.progress);
+        for (to, packet) in effects.packets {
             self.send(to, packet, cx);
         }
-        for disk in output.lost_data {
+        for disk in effects.lost_data {
             let text = format!(
                 "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \
                  restored from an old copy, or does not honor fsync. Find the cause: if two disks do this at \
@@ -36,9 +35,9 @@ impl Server {
             log_line(cx, Level::Warn, LOG_TARGET, text);
             self.report_rollback(disk, cx);
         }
-        self.apply(output.commit, cx);
-        output.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
-        if self.replica.as_ref().is_some_and(|replica| replica.applied() < output.commit) {
+        self.apply(effects.commit, cx);
+        effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
+        if self.replica.as_ref().is_some_and(|replica| replica.applied() < effects.commit) {
             cx.then(async {}, |server, cx, ()| server.advance(cx));
             return ControlFlow::Break(());
         }

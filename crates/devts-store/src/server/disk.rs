@@ -6,7 +6,7 @@ use super::context::Cx;
 use super::open::{Contents, Opened, open};
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::Members;
-use crate::raft::replica::{Output, Replica};
+use crate::raft::replica::{Effects, Replica};
 use crate::raft::voters::Reconfiguration;
 use crate::storage::backup;
 use crate::storage::discard::discard;
@@ -218,20 +218,20 @@ impl Server {
             if !replica.has_output() {
                 break;
             }
-            let mut output = replica.take_output();
+            let output = replica.take_output();
             let journal = journal.clone();
             let state = self.compact_log();
-            if !output.has_records() && state.is_none() {
-                match self.handle_output(output, cx) {
+            if output.records.is_empty() && state.is_none() {
+                match self.perform(output.after_write, cx) {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(()) => break,
                 }
             }
             self.journal = JournalState::Writing(journal.clone());
             self.latency.begin(cx.now());
-            let records = output.take_records();
-            let written = unblock_disk(cx, move || write(&journal, records, state));
-            cx.then(written, |server, cx, written| server.on_written(written, output, cx));
+            let written = unblock_disk(cx, move || write(&journal, output.records, state));
+            cx.then(written, |server, cx, written| server.on_written(written, output.after_write, cx));
+            _ = self.perform(output.during_write, cx); // the write ends this loop anyway
         }
         if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
             self.timer.note_heard(cx.now());
@@ -263,8 +263,8 @@ impl Server {
         });
     }
 
-    /// Handles the result of a journal write. `output` is only acted on once its records are durable.
-    fn on_written(&mut self, written: io::Result<Option<StartedCheckpoint>>, output: Output, cx: &mut Cx) {
+    /// Handles the result of a journal write. `effects` are performed only once the records are durable.
+    fn on_written(&mut self, written: io::Result<Option<StartedCheckpoint>>, effects: Effects, cx: &mut Cx) {
         // The journal may have been closed during the write, and even reopened.
         let is_pending = self.journal.is_writing() || self.journal.is_full();
         let Some(journal) = self.journal.get().cloned().filter(|_| is_pending) else { return };
@@ -280,7 +280,7 @@ impl Server {
                 if !std::mem::replace(&mut self.has_joined_store, true) {
                     self.announce(cx);
                 }
-                if self.handle_output(output, cx).is_continue() {
+                if self.perform(effects, cx).is_continue() {
                     self.advance(cx);
                 }
             }
@@ -300,7 +300,7 @@ impl Server {
                     delay.await;
                     retry.await
                 };
-                cx.then(written, |server, cx, written| server.on_written(written, output, cx));
+                cx.then(written, |server, cx, written| server.on_written(written, effects, cx));
             }
             Err(error) => self.on_disk_error(&error, cx),
         }

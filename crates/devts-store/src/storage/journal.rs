@@ -56,6 +56,10 @@ pub(crate) struct Records {
 }
 
 impl Records {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.is_none() && self.encoded.is_empty()
+    }
+
     /// Returns `state`, if it is large enough to be written as a checkpoint.
     pub(crate) fn streamed_state(&self) -> Option<&DurableState> {
         let len = |DurableState { map, .. }: &DurableState| {

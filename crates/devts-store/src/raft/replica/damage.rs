@@ -71,10 +71,10 @@ impl Replica {
             (None, None) => None,
         };
         if let Some(lost) = lost.filter(|_| !self.lagging.contains_key(&to)) {
-            self.output.packets.push((to, self.append(lost)));
+            self.pending.packets.push((to, self.append(lost)));
         }
         if self.under_repair.insert(to) {
-            self.output.lost_data.insert(to);
+            self.pending.lost_data.insert(to);
         }
     }
 

@@ -143,7 +143,7 @@ impl Replica {
         }
         work.reads.extend(self.fill_buffer(follower, find).map(|part| (to, part)));
         if follower.buffer.entries.is_empty() && !follower.is_reading {
-            self.output.snapshots.insert(to);
+            self.pending.snapshots.insert(to);
         }
         if !follower.buffer.continues(follower.last.index) {
             return None;
@@ -190,7 +190,7 @@ impl Replica {
         self.catch_up_rounds.insert(to, Round { term: self.term(), number: self.round });
         let entries = self.entries(&rest, MAX_BURST);
         let body = Body::AppendEntries { after, entries, commit: self.committed(), round: self.round };
-        self.output.packets.push((to, self.packet_with(body)));
+        self.pending.packets.push((to, self.packet_with(body)));
     }
 
     fn append_excerpt(&self, Excerpt { after, entries }: Excerpt) -> Packet {

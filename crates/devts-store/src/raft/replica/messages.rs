@@ -22,23 +22,23 @@ impl Replica {
                     // entries without a leader. This record truncates the log at `after`, just as the append
                     // does.
                     if self.committed() >= after {
-                        Record::Committed { until: after }.add_to(&mut self.output.records.encoded);
+                        Record::Committed { until: after }.add_to(&mut self.pending.records.encoded);
                     }
                     let entries = self.entries(&list, usize::MAX);
-                    Record::Append { after, entries }.add_to(&mut self.output.records.encoded);
+                    Record::Append { after, entries }.add_to(&mut self.pending.records.encoded);
                 }
                 Action::BroadcastMessage(message) => self.broadcast(message),
                 Action::SendMessage(to, message) => self.send(to.get(), &message),
                 Action::InstallSnapshot(_) => {} // `catch_up` decides, because it knows the retained log
             }
         }
-        self.output.packets.truncate(MAX_UNSENT);
+        self.pending.packets.truncate(MAX_UNSENT);
         if voted {
+            self.pending.has_vote = true;
             let vote = self.raft.voted_for().map(|id| id.get());
             Record::Vote { term: self.raft.current_term().get(), vote }
-                .add_to(&mut self.output.records.encoded);
+                .add_to(&mut self.pending.records.encoded);
         }
-        self.output.commit = self.committed();
     }
 
     /// Sends a message to all peers. Entries that exceed [`MAX_APPEND`] continue in further messages, because
@@ -61,7 +61,7 @@ impl Replica {
                 {
                     *entries = Vec::new();
                 }
-                self.output.packets.push((to, packet));
+                self.pending.packets.push((to, packet));
             }
             let Message::AppendEntriesCall { entries: unsent, .. } = &mut message else { return };
             let Some((last_sent, _)) = unsent.iter_with_positions().take(count).last() else { return };
@@ -85,7 +85,7 @@ impl Replica {
             }
         }
         let packet = self.packet(message);
-        self.output.packets.push((to, packet));
+        self.pending.packets.push((to, packet));
     }
 
     /// Returns whether another catch-up message may be sent to a follower. If so, starts a new round for it.

@@ -1,14 +1,23 @@
 //! Unit tests that pass messages between replicas by hand.
 
-use super::{Output, Replica};
+use super::output::Output;
+use super::{Effects, Replica};
 use crate::raft::message::{Body, Packet};
 use crate::storage::map::{Map, Precondition, Write};
 use crate::storage::proposal::Proposal;
-use crate::storage::record::{Entry, Position};
+use crate::storage::record::{Configuration, Entry, Position};
 use bytes::Bytes;
 
 fn write(value: Option<Bytes>) -> Proposal {
     Write { key: "a".into(), value, precondition: Precondition::Always }.into()
+}
+
+impl Replica {
+    /// Returns all effects of the pending output, as if its write took no time.
+    fn persist(&mut self) -> Effects {
+        let Output { during_write, after_write, .. } = self.take_output();
+        Effects { packets: [during_write.packets, after_write.packets].concat(), ..after_write }
+    }
 }
 
 /// A snapshot can take so long on a slow link that the follower has moved on to a later term.
@@ -17,7 +26,7 @@ fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
     leader.on_timeout();
     leader.propose(write(Some("1".into()))).expect("the replica is the leader");
-    let commit = leader.take_output().commit;
+    let commit = leader.persist().commit;
     while leader.apply_next(commit).is_some() {}
     let map = leader.snapshot().expect("the leader has applied the write");
     let mut follower = Replica::new_store(2, [1].into());
@@ -40,7 +49,7 @@ fn messages_in_flight_stay_bounded_under_continuous_writes() {
             replicas[to as usize - 1].receive(packet).unwrap();
         }
         for replica in &mut replicas {
-            let output = replica.take_output();
+            let output = replica.persist();
             while replica.apply_next(output.commit).is_some() {}
             packets.extend(output.packets);
         }
@@ -63,13 +72,13 @@ fn settled_pair() -> (Replica, Replica) {
 }
 
 fn deliver(from: &mut Replica, to: &mut Replica) {
-    from.take_output().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
+    from.persist().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
 }
 
 /// Appends a write, and returns its broadcast.
 fn broadcast_write(leader: &mut Replica) -> Packet {
     leader.propose(write(Some("1".into())));
-    leader.take_output().packets.remove(0).1
+    leader.persist().packets.remove(0).1
 }
 
 #[test]
@@ -78,7 +87,7 @@ fn entries_in_flight_are_not_retransmitted() {
     for packet in [(); 3].map(|()| broadcast_write(&mut leader)) {
         follower.receive(packet).unwrap();
         deliver(&mut follower, &mut leader);
-        assert!(leader.take_output().packets.is_empty());
+        assert!(leader.persist().packets.is_empty());
     }
     assert_eq!(leader.committed(), leader.last().index);
 }
@@ -90,7 +99,7 @@ fn lost_entries_are_retransmitted_after_the_response_to_any_later_message() {
         let (mut leader, mut follower) = settled_pair();
         let mut packets = Vec::from([(); 3].map(|()| broadcast_write(&mut leader)));
         leader.on_timeout();
-        packets.push(leader.take_output().packets.remove(0).1);
+        packets.push(leader.persist().packets.remove(0).1);
         packets.remove(lost);
         for packet in packets.into_iter().take(lost + 1) {
             follower.receive(packet).unwrap();
@@ -110,11 +119,11 @@ fn follower_drops_appends_while_its_disk_is_behind() {
         let value = Some(vec![0; 1 << 20].into());
         leader.propose(write(value));
         leader.on_timeout();
-        for (_, packet) in leader.take_output().packets.into_iter().filter(|(to, _)| *to == 2) {
+        for (_, packet) in leader.persist().packets.into_iter().filter(|(to, _)| *to == 2) {
             follower.receive(packet).unwrap();
         }
         if is_stored {
-            for (_, packet) in follower.take_output().packets {
+            for (_, packet) in follower.persist().packets {
                 leader.receive(packet).unwrap();
             }
         }
@@ -123,7 +132,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     while exchange(&mut follower, true) == 0 {}
     let before = exchange(&mut follower, true);
     (0..50).for_each(|_| _ = exchange(&mut follower, false));
-    let waiting = follower.output.records.encoded.len();
+    let waiting = follower.pending.records.encoded.len();
     assert!(waiting < 10 << 20, "{waiting} bytes wait for the disk");
     assert!(waiting > 1 << 20);
     while exchange(&mut follower, true) < before + 50 {}
@@ -165,7 +174,7 @@ fn entries_covered_by_a_snapshot_are_dropped() {
 fn pending_output_is_bounded_while_the_disk_hangs() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
     leader.on_timeout();
-    let vote = leader.take_output().packets.remove(0).1;
+    let vote = leader.persist().packets.remove(0).1;
     leader.receive(Packet { from: 2, body: Body::RequestVoteResponse { granted: true }, ..vote }).unwrap();
     assert!(leader.is_leader());
     let mut candidate = Replica::new_store(2, [1, 2, 3].into());
@@ -175,7 +184,8 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
         candidate.on_timeout();
     }
     for mut replica in [leader, candidate] {
-        let Output { packets, records, .. } = replica.take_output();
+        let Output { records, during_write, after_write } = replica.take_output();
+        let packets = [during_write.packets, after_write.packets].concat();
         assert!(packets.len() < 5000, "{} packets wait for the disk", packets.len());
         assert!(records.encoded.len() < 1 << 20, "{} bytes wait for the disk", records.encoded.len());
     }
@@ -200,11 +210,55 @@ fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
         leader.receive(packet).unwrap();
     }
     assert!(leader.confirmed_round() >= round);
-    assert!(leader.take_output().lost_data.is_empty());
+    assert!(leader.persist().lost_data.is_empty());
 
     let mut older = Replica::new_store(2, [1, 2].into());
     leader.begin_round();
     deliver(&mut leader, &mut older);
     deliver(&mut older, &mut leader);
-    assert_eq!(leader.take_output().lost_data, [2].into());
+    assert_eq!(leader.persist().lost_data, [2].into());
+}
+
+#[test]
+fn leader_sends_entries_during_its_write_and_follower_responds_after_its_own() {
+    let (mut leader, mut follower) = settled_pair();
+    leader.propose(write(Some("1".into())));
+    let Output { mut during_write, after_write, .. } = leader.take_output();
+    assert!(after_write.packets.is_empty());
+    follower.receive(during_write.packets.remove(0).1).unwrap();
+    assert_eq!(follower.last(), leader.last());
+
+    let Output { during_write, after_write, .. } = follower.take_output();
+    assert_eq!((during_write.packets.len(), after_write.packets.len()), (0, 1));
+}
+
+#[test]
+fn entry_counts_as_committed_only_after_the_leaders_write() {
+    let (mut leader, mut follower) = settled_pair();
+    let entry = leader.propose(write(Some("1".into()))).expect("the replica is the leader");
+    let Output { mut during_write, after_write, .. } = leader.take_output();
+    follower.receive(during_write.packets.remove(0).1).unwrap();
+    deliver(&mut follower, &mut leader);
+
+    assert!(after_write.commit < entry.index);
+    assert!(leader.begin_round().1 < entry.index, "a read waits for an entry that may be lost");
+    for (_, heartbeat) in leader.heartbeat_during_write() {
+        follower.receive(heartbeat).unwrap();
+    }
+    assert!(follower.committed() < entry.index);
+    assert_eq!(leader.persist().commit, entry.index);
+}
+
+/// The only voter wins its election and commits its entries without any message.
+#[test]
+fn only_voter_sends_nothing_to_a_learner_before_its_write() {
+    let mut leader = Replica::new_store(1, [1].into());
+    leader.on_timeout();
+    assert!(leader.propose_config(&Configuration { learners: [2].into(), ..leader.voters() }));
+    for _ in 0..2 {
+        leader.propose(write(Some("1".into())));
+        let Output { during_write, after_write, .. } = leader.take_output();
+        assert_eq!((during_write.packets.len(), during_write.commit), (0, 0));
+        assert!(!after_write.packets.is_empty());
+    }
 }

@@ -62,7 +62,7 @@ impl Server {
             return;
         }
         let journal = journal.clone();
-        let records = replica.take_output().take_records();
+        let records = replica.take_output().records;
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
             for (to, packet) in replica.final_appends() {
                 if let Some(node) = self.members.node(to) {
