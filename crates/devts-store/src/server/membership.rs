@@ -43,21 +43,23 @@ impl Server {
         }
     }
 
-    fn hello(&self, wants_response: bool) -> Hello {
+    fn hello(&self, wants_response: bool, cx: &Cx) -> Hello {
         let founders = self.replica.as_ref().filter(|_| self.has_joined_store).map(Replica::founders);
         let blank = if self.replica.is_some() { BTreeSet::new() } else { self.members.blank(self.me) };
         Hello {
             disk: self.me,
             founders: founders.cloned().unwrap_or_default(),
             blank,
-            serving_index: self.serving_index(),
+            serving_index: self.serving_index(cx),
             wants_response,
         }
     }
 
     /// Returns the applied index, if this node belongs to a store that can serve requests.
-    fn serving_index(&self) -> Option<u64> {
-        (self.has_joined_store && self.is_serving()).then(|| self.applied())
+    ///
+    /// Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost store.
+    fn serving_index(&self, cx: &Cx) -> Option<u64> {
+        (self.has_quorum(cx) && !self.is_superseded()).then(|| self.applied())
     }
 
     /// Returns whether a quorum is present, and this store has not yielded to a second store in the cluster.
@@ -77,7 +79,7 @@ impl Server {
             return;
         }
         if hello.disk == self.me {
-            cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
+            cx.send(cx.from(), Outgoing::Hello(self.hello(false, cx)));
             if hello.wants_response {
                 // This may be a delayed message from the previous process with this directory. Only a
                 // response proves that a second copy is running.
@@ -106,7 +108,7 @@ impl Server {
         let wants_response = hello.wants_response;
         self.members.record(cx.from(), cx.view().member(cx.from()), hello);
         if wants_response {
-            cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
+            cx.send(cx.from(), Outgoing::Hello(self.hello(false, cx)));
         }
         if self.should_start_first_election() {
             self.timer.set(cx.now());
@@ -142,7 +144,7 @@ impl Server {
     /// Notifies the peers that this disk now belongs to a store.
     pub(crate) fn announce(&self, cx: &mut Cx) {
         for node in self.members.nodes() {
-            cx.send(node, Outgoing::Hello(self.hello(false)));
+            cx.send(node, Outgoing::Hello(self.hello(false, cx)));
         }
     }
 
@@ -169,7 +171,7 @@ impl Server {
             // Keep sending until the peer has joined this store. A blank peer needs to learn about this store
             // or the other blank disks, and a peer of another store needs our applied index.
             if !self.members.has_joined(*node, &founders) {
-                cx.send(*node, Outgoing::Hello(self.hello(true)));
+                cx.send(*node, Outgoing::Hello(self.hello(true, cx)));
             }
         }
         let missing = match &self.replica {

@@ -64,7 +64,7 @@ impl Server {
     }
 
     /// Returns whether the voters that are present, and whose votes are not suspended, form a quorum.
-    fn has_quorum(&self, cx: &Cx) -> bool {
+    pub(super) fn has_quorum(&self, cx: &Cx) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|_| self.has_joined_store) else { return false };
         let may_vote = |disk| disk == self.me || self.members.may_vote(disk, replica.founders());
         replica.is_quorum(|disk| may_vote(disk) && !self.abstains(disk, cx.now()))
