@@ -6,6 +6,7 @@ use crate::lease_state::runs::Runs;
 use crate::machine::Machine;
 use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType, STORE, is_store_kind};
+use crate::raft::lateness::TICK;
 use crate::raft::message::{
     ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition, Propose,
     ProposeInTerm, Refusal, WaitForApplied,
@@ -19,7 +20,6 @@ use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::server::context::Cx;
 use crate::server::disk_machine::leadership::CampaignRequest;
 use crate::server::disk_machine::repair::SnapshotRequest;
-use crate::server::election::CONFIRMED;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
 use crate::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
 use crate::server::restore::replace::Replace;
@@ -31,7 +31,6 @@ use crate::server::shutdown::standby::{Activity, ActivityRequest};
 use crate::server::snapshot::SnapshotOffer;
 use crate::status::{RunsRequest, Status, StatusRequest};
 use crate::storage::backup::Piece;
-use crate::support::network::scale_timeout;
 use bytes::Bytes;
 use devts::handlers::Deferred;
 use devts::membership::PeerEvent;
@@ -44,8 +43,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The interval at which the server checks its timers.
-const TICK: Duration = Duration::from_millis(50);
 /// The interval at which gauges are updated and abandoned runs are detected.
 const GAUGES: Duration = Duration::from_secs(1);
 
@@ -295,7 +292,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn leads(&mut self, _: LeadershipQuery, cx: &mut Context<Self>) -> bool {
-        self.server().leads_quorum(cx.now(), scale_timeout(cx, CONFIRMED))
+        self.server().still_leads(cx)
     }
 
     #[on]

@@ -2,6 +2,7 @@
 
 mod convert;
 pub(crate) mod latency;
+pub(crate) mod lateness;
 pub(crate) mod members;
 pub(crate) mod message;
 #[cfg(test)]

@@ -307,6 +307,11 @@ impl Replica {
         let from = noraft::NodeId::new(packet.from);
         let term = Term::new(packet.term);
         let message = match packet.body {
+            // A removed voter is not sent the entry that removes it, and keeps campaigning. It would not get
+            // this vote, but its term would depose the leader.
+            Body::RequestVote { last } if last < self.last() && !self.is_voter(packet.from) => {
+                return Ok(None);
+            }
             Body::RequestVote { last } => {
                 Message::RequestVoteCall { from, term, last_position: to_core(last) }
             }

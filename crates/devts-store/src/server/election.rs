@@ -6,7 +6,7 @@ use super::context::Cx;
 use crate::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::raft::replica::Replica;
 use crate::raft::timer::{ELECTION, HEARTBEAT};
-use crate::storage::record::{DiskId, Position};
+use crate::storage::record::{Configuration, DiskId, Position};
 use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
 use devts::NodeId;
@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "devts_nodes::store::server::election";
 
 /// A leader reports that it still leads if a quorum has confirmed it within this time. It is also the timeout
 /// for the queries before an election.
-pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
+const CONFIRMED: Duration = Duration::from_millis(500);
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
@@ -25,9 +25,19 @@ const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
 const STEP_DOWN: Duration = Duration::from_millis(50);
 
 impl Server {
+    /// Adapts the timeout of a round trip on an idle local network to this network and to the load.
+    fn adapt_timeout(&self, timeout: Duration, cx: &Cx) -> Duration {
+        scale_timeout(cx, timeout) + self.lateness.per_round_trip()
+    }
+
+    /// Responds to a [`LeadershipQuery`].
+    pub(crate) fn still_leads(&self, cx: &Cx) -> bool {
+        self.leads_quorum(cx.now(), self.adapt_timeout(CONFIRMED, cx))
+    }
+
     pub(super) fn restart_timer(&mut self, cx: &mut Cx) {
         let is_leader = self.replica.as_ref().is_some_and(Replica::is_leader);
-        let election = scale_timeout(cx, ELECTION);
+        let election = self.adapt_timeout(ELECTION, cx);
         let jitter = Duration::from_micros(cx.random() % election.as_micros() as u64);
         let timeout = if is_leader { HEARTBEAT } else { election + jitter + self.latency.vote_delay() };
         self.timer.set(cx.now() + timeout);
@@ -54,7 +64,8 @@ impl Server {
 
     /// Schedules an election no later than `delay` from now, plus this node's share of the stagger.
     fn campaign_without(&mut self, leader: NodeId, delay: Duration, cx: &Cx) {
-        let delay = delay + CAMPAIGN_STAGGER * self.voters_before_me(leader);
+        let stagger = CAMPAIGN_STAGGER + self.lateness.per_round_trip();
+        let delay = delay + stagger * self.voters_before_me(leader);
         self.timer.set(self.timer.deadline().min(cx.now() + delay));
     }
 
@@ -74,6 +85,7 @@ impl Server {
         let leader = self.leader(cx.id());
         let sees_quorum = self.sees_quorum();
         let awaited_founder = self.awaited_founder();
+        let timeout = self.adapt_timeout(CONFIRMED, cx);
         let may_campaign = self.replica.as_ref().is_some_and(|replica| self.may_support(replica.last()));
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
@@ -93,9 +105,9 @@ impl Server {
         let node = cx.handle();
         let deadline = self.timer.deadline();
         let last = replica.last();
+        let Configuration { voters, new_voters, .. } = replica.voters();
         let voters: Vec<NodeId> =
-            replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
-        let timeout = scale_timeout(cx, CONFIRMED);
+            voters.union(&new_voters).filter_map(|disk| self.members.node(*disk)).collect();
         let queries = async move {
             let has_newer_log =
                 voters.iter().map(|to| node.request(*to, NewerLogQuery { last }).timeout(timeout));

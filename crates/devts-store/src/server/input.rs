@@ -8,6 +8,7 @@ use crate::raft::message::Packet;
 impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
         self.latency.observe(cx.now());
+        self.lateness.on_tick(cx.now());
         if cx.now() >= self.timer.deadline() {
             self.restart_timer(cx);
             self.on_timeout(cx);

@@ -37,6 +37,7 @@ use crate::machine::replay::DecodedMachine;
 use crate::machine::running::RunningMachine;
 use crate::machine::vocabulary::Vocabulary;
 use crate::raft::latency::DiskLatency;
+use crate::raft::lateness::Lateness;
 use crate::raft::members::Members;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
@@ -83,6 +84,7 @@ pub(crate) struct Server {
     journal: JournalState,
     retention: Retention,
     latency: DiskLatency,
+    lateness: Lateness,
     me: DiskId,
     /// `None` until the disk belongs to a store.
     replica: Option<Replica>,
@@ -135,6 +137,7 @@ impl Server {
             journal: JournalState::Closed,
             retention: Retention::default(),
             latency: DiskLatency::default(),
+            lateness: Lateness::default(),
             me: 0,
             replica: None,
             backup: None,

@@ -56,6 +56,24 @@ fn votes_move_to_starved_replacements_under_continuous_writes() {
     });
 }
 
+/// The votes move together, so the replacements have to elect a leader while all their tasks run late.
+#[test]
+#[ignore = "slow"]
+fn starved_instances_are_replaced_all_at_once() {
+    for seed in 0..6 {
+        with_fleet(seed, async |fleet| {
+            let old = fleet.deploy(3, Settings::THREE).await;
+            let new = fleet.deploy(3, Settings::THREE).await;
+            for node in old.iter().chain(&new).map(|instance| instance.machine.id()) {
+                fleet.world.apply(&Fault::Starve { node, delay: SECOND * 2 / 5, time: 2 * KUBERNETES })?;
+            }
+            fleet.world.sleep(5 * SECOND).await;
+            assert!(!fleet.terminate_all(&old, KUBERNETES).await.contains(&None), "seed {seed}");
+            Ok(())
+        });
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn stop_fails_in_time_if_the_replacements_never_take_the_votes() {

@@ -262,3 +262,14 @@ fn only_voter_sends_nothing_to_a_learner_before_its_write() {
         assert!(!after_write.packets.is_empty());
     }
 }
+
+#[test]
+fn removed_voter_does_not_depose_the_leader() {
+    let (mut leader, _) = settled_pair();
+    let mut removed = Replica::new_store(3, [1, 2, 3].into());
+    (0..5).for_each(|_| removed.on_timeout());
+    let (_, request) = removed.persist().packets.pop().unwrap();
+    assert!(request.term > leader.term());
+    leader.receive(request).unwrap();
+    assert!(leader.is_leader());
+}

@@ -157,9 +157,12 @@ pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
 
 /// Announces the stop to all nodes of the store, including this one. Returns the leader's permission, if any.
 async fn announce(node: &Handle) -> LeavePermission {
-    let find = |server: &mut Server, cx: &mut Cx| server.members.nodes().chain([cx.id()]).collect::<Vec<_>>();
-    let audience = node.with(find).await.unwrap_or_default();
-    let query = async |to: &NodeId| node.request(*to, StopAnnouncement {}).timeout(REQUEST_TIMEOUT).await;
+    let find = |server: &mut Server, cx: &mut Cx| {
+        let audience: Vec<NodeId> = server.members.nodes().chain([cx.id()]).collect();
+        (audience, REQUEST_TIMEOUT + server.lateness.per_round_trip())
+    };
+    let (audience, timeout) = node.with(find).await.unwrap_or_default();
+    let query = async |to: &NodeId| node.request(*to, StopAnnouncement {}).timeout(timeout).await;
     let responses = join_all(audience.iter().map(query)).await;
     responses.into_iter().flatten().find(|permission| permission.may_leave).unwrap_or_default()
 }
