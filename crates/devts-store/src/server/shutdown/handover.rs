@@ -5,6 +5,7 @@
 //! Because the leader decides for all nodes, any number of them can stop at once.
 
 use super::LATE_TURN;
+use crate::raft::replica::Replica;
 use crate::raft::voters::{VoteHandover, quorum_of};
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
@@ -35,7 +36,7 @@ const OPTIONAL_HANDOVER: Duration = Duration::from_secs(12);
 #[event("raft-store.stopping", codec = "cbor", reply = LeavePermission, background)]
 pub(crate) struct StopAnnouncement {}
 
-/// Whether a stopping node may leave. Only the leader grants this.
+/// Whether a stopping node may leave.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LeavePermission {
@@ -43,6 +44,9 @@ pub(crate) struct LeavePermission {
     may_leave: bool,
     /// Whether the voters that stay form a quorum. 0.1.1 does not send this.
     keeps_quorum: bool,
+    /// A commit index at which the stopping node has no vote. A voter is not sent the entry that removes it,
+    /// and would otherwise have to wait for the next leader. 0.1.1 does not send this.
+    removed_at: Option<u64>,
 }
 
 impl Server {
@@ -53,12 +57,16 @@ impl Server {
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
             self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_config_stable());
+        let keeping = self.replica.as_ref().filter(|replica| self.keeps_quorum_without(disk, replica, cx));
+        let has_removed = |replica: &&Replica| {
+            self.members.has_joined(cx.from(), replica.founders())
+                && replica.is_config_stable()
+                && !replica.is_voter(disk)
+        };
         LeavePermission {
             may_leave: is_stable && self.handover(cx).is_none(),
-            keeps_quorum: self
-                .replica
-                .as_ref()
-                .is_some_and(|replica| self.keeps_quorum_without(disk, replica, cx)),
+            keeps_quorum: keeping.is_some(),
+            removed_at: keeping.filter(has_removed).map(Replica::committed),
         }
     }
 
@@ -106,8 +114,19 @@ impl Server {
         !replica.is_config_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
     }
 
+    /// Returns whether a commit without this node's vote ends the change of voters in which its log stops.
+    fn is_removed_at(&self, index: u64) -> bool {
+        self.replica.as_ref().is_some_and(|replica| {
+            let new_voters = replica.voters().new_voters;
+            !new_voters.is_empty() && !new_voters.contains(&self.me) && replica.last().index < index
+        })
+    }
+
     fn may_leave(&mut self, permission: &LeavePermission, cx: &Cx) -> bool {
         self.track_successors(cx);
+        if permission.removed_at.is_some_and(|index| self.is_removed_at(index)) {
+            return true;
+        }
         (permission.may_leave || !self.needs_release(cx))
             && (permission.keeps_quorum || !self.is_quorum_at_stake(cx))
     }
@@ -155,7 +174,8 @@ pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     first(released, expired).await;
 }
 
-/// Announces the stop to all nodes of the store, including this one. Returns the leader's permission, if any.
+/// Announces the stop to all nodes of the store, including this one. Returns the leader's permission, or else
+/// the latest report of this node's removal.
 async fn announce(node: &Handle) -> LeavePermission {
     let find = |server: &mut Server, cx: &mut Cx| {
         let audience: Vec<NodeId> = server.members.nodes().chain([cx.id()]).collect();
@@ -164,5 +184,7 @@ async fn announce(node: &Handle) -> LeavePermission {
     let (audience, timeout) = node.with(find).await.unwrap_or_default();
     let query = async |to: &NodeId| node.request(*to, StopAnnouncement {}).timeout(timeout).await;
     let responses = join_all(audience.iter().map(query)).await;
-    responses.into_iter().flatten().find(|permission| permission.may_leave).unwrap_or_default()
+    let permissions = responses.into_iter().flatten();
+    let relevant = permissions.filter(|permission| permission.may_leave || permission.removed_at.is_some());
+    relevant.max_by_key(|permission| (permission.may_leave, permission.removed_at)).unwrap_or_default()
 }
