@@ -119,9 +119,17 @@ impl Session {
                 json!({ "last_insert_id": self.connection.last_insert_rowid(), "rows_affected": changes }),
             );
         }
-        let columns: Value = statement.column_names().collect();
-        let types = statement.columns().map(|column| column.decl_type().unwrap_or("").to_lowercase());
-        Ok(Value::from_iter([("columns", columns), ("types", types.collect()), ("values", values.into())]))
+        let mut names = Vec::new();
+        let mut types = Vec::new();
+        for column in statement.columns() {
+            names.push(column.name().to_owned());
+            types.push(column.decl_type().unwrap_or("").to_lowercase());
+        }
+        Ok(Value::from_iter([
+            ("columns", Value::from(names)),
+            ("types", types.into()),
+            ("values", values.into()),
+        ]))
     }
 
     fn rows(&self, statement: &mut Statement<'_>) -> Result<Vec<Value>> {
