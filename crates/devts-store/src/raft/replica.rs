@@ -285,6 +285,7 @@ impl Replica {
     pub(crate) fn on_timeout(&mut self) {
         self.drain();
         if !self.is_overloaded() {
+            self.leader_commit = 0; // a candidate has stopped waiting for these entries
             self.raft.handle_election_timeout();
             self.drain();
         }
@@ -396,8 +397,8 @@ impl Replica {
 
     /// Returns whether the last configuration change is committed and joint consensus has ended.
     pub(crate) fn is_config_stable(&self) -> bool {
-        let log = self.raft.log();
-        let committed = log.get_position_and_config(self.raft.commit_index());
+        let released = LogIndex::new(self.released_commit.max(self.applied));
+        let committed = self.raft.log().get_position_and_config(self.raft.commit_index().min(released));
         !self.raft.config().is_joint_consensus()
             && committed.is_some_and(|(_, config)| config == self.raft.config())
     }

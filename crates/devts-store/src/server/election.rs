@@ -97,8 +97,8 @@ impl Server {
         if let Some(text) = awaited_founder {
             return warn_throttled(cx, LOG_TARGET, "founder", text);
         }
-        // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued behind
-        // those entries, and deposing the leader would only restart their transfer.
+        // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued
+        // behind those entries, and deposing the leader would only restart their transfer.
         if !may_campaign || (replica.is_missing_commits() && self.timer.awaits_entries(cx.now())) {
             return;
         }

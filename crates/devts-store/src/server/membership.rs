@@ -57,7 +57,8 @@ impl Server {
 
     /// Returns the applied index, if this node belongs to a store that can serve requests.
     ///
-    /// Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost store.
+    /// Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost
+    /// store.
     fn serving_index(&self, cx: &Cx) -> Option<u64> {
         (self.has_quorum(cx) && !self.is_superseded()).then(|| self.applied())
     }

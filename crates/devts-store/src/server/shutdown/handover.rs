@@ -1,8 +1,9 @@
 //! A stopping voter hands its vote to a spare, so that the store keeps a full set of voters without it.
 //!
 //! At the stop signal, the node starts to announce its stop to all peers. The leader moves the votes
-//! to the spares that stay, while the node keeps serving. If a vote may have to move, the node leaves only with the leader's permission.
-//! Because the leader decides for all nodes, any number of them can stop at once.
+//! to the spares that stay, while the node keeps serving. If a vote may have to move, the node leaves only
+//! with the leader's permission, or once its removal is committed. Because the leader decides for all nodes,
+//! any number of them can stop at once.
 
 use super::LATE_TURN;
 use crate::raft::replica::Replica;
