@@ -441,7 +441,7 @@ impl Service<true> {
 #[test]
 #[ignore = "slow"]
 fn old_disk_with_an_earlier_replacement_does_not_wipe_a_rebuilt_cluster() {
-    for is_restored in [false, true] {
+    for (is_restored, restarts) in [(false, false), (false, true), (true, false)] {
         Service::<true>::run(1, 3, async |service| {
             service.add(2, "first").await?;
             service.backups().replace(&service.backups().take().await?).await?;
@@ -456,12 +456,33 @@ fn old_disk_with_an_earlier_replacement_does_not_wipe_a_rebuilt_cluster() {
                 service.backups().restore(&backup).await?;
             }
             service.add_long_ago(0, "later").await?;
-            service.start(2..3).await?;
+            let first_stopped = if restarts { 0 } else { 2 };
+            service.power_off(first_stopped..2)?;
+            service.start(first_stopped..3).await?;
             service.sleep(90 * SECOND).await;
             service.assert_everywhere(&["first", "later", "saved"][..2 + usize::from(is_restored)]).await;
             Ok(())
         });
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn earlier_replacement_does_not_overwrite_a_later_restore() {
+    Service::<false>::run(1, 3, async |service| {
+        let empty = service.backups().take().await?;
+        service.add(2, "saved").await?;
+        let backup = service.backups().take().await?;
+        service.backups().replace(&empty).await?;
+        service.power_off(0..3)?;
+        service.wipe(0..2)?;
+        service.start(0..2).await?;
+        service.backups().restore(&backup).await?;
+        service.start(2..3).await?;
+        service.sleep(90 * SECOND).await;
+        assert_eq!(service.words(0).await, ["saved"]);
+        Ok(())
+    });
 }
 
 #[test]

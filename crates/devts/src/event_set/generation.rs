@@ -61,7 +61,9 @@ impl EventSet {
         let has_other_backup = ours.merged > 0 && !donor.listed.contains_key(&marker(MERGED, ours.merged));
         let is_hidden = theirs > ours && (has_other_backup || theirs.replaced > ours.replaced);
         let last = theirs.replaced.max(theirs.merged).max(ours.merged);
-        is_hidden.then_some(Generation { merged: last.saturating_add(1), ..theirs })
+        // Replicas that hide different backups must not arrive at the same generation.
+        let step = 1 + ours.merged % (1 << 16);
+        is_hidden.then_some(Generation { merged: last.saturating_add(step), ..theirs })
     }
 
     pub(crate) fn raise_generation(&mut self, generation: Generation) {

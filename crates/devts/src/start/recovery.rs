@@ -107,7 +107,7 @@ pub(super) fn prefers_events(
     let events = &stored.event_set;
     let is_complete = !events.is_empty() && !events.gaps.iter().any(|gap| events.is_recent(&gap));
     let bytes = stored.len + stored.state.as_ref().map_or(0, |state| state.bytes.len());
-    // The other replicas may run an earlier release, whose snapshot this node could neither restore nor merge.
+    // The others may run an earlier release, whose snapshot this node could neither restore nor merge.
     let mut handled = definitions::types_in(definitions::handled(own_types).unwrap_or_default());
     let may_refuse_snapshot = !hooks.merge && handled.any(|(ty, _)| ty.version > 1);
     has_same_handlers && is_complete && (hooks.events_commute || may_refuse_snapshot || bytes >= SMALL_DATA)

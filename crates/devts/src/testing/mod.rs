@@ -19,9 +19,10 @@ const STATE: &str = "(state)";
 /// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
 ///
 /// The file records the version and the fields of each event that `N` handles, and the assertion fails if the
-/// fields change without a new version, or if a new version does not accept the previous one. New events are added to the file automatically, unless the `CI`
-/// environment variable is set, in which case they fail the test. Commit the file. Under `cargo test` the
-/// path is relative to the package, and several node types can share one file.
+/// fields change without a new version, or if a new version does not accept the previous one. New events are
+/// added to the file automatically, unless the `CI` environment variable is set, in which case they fail the
+/// test. Commit the file. Under `cargo test` the path is relative to the package, and several node types can
+/// share one file.
 ///
 /// For CBOR events, only fields without a default are recorded. Other fields can be added or removed freely.
 ///

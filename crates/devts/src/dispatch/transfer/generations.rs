@@ -28,9 +28,9 @@ const DELAYS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_
 pub(super) struct Generations {
     of_peers: BTreeMap<Life, Generation>,
     announced: Generation,
-    /// The earliest boot number among the origins of the state when this process joined, and 0 until then.
-    /// Like the number of a restore, it is a wall-clock time in microseconds.
-    oldest_boot: u64,
+    /// The earliest boot number among the origins of the first state that this process had. Like the number
+    /// of a restore, it is a wall-clock time in microseconds.
+    oldest_boot: Option<u64>,
     /// Whether a search has started, and has not resulted in a new generation.
     has_searched: bool,
     delays: Backoff,
@@ -42,7 +42,7 @@ impl Default for Generations {
         Generations {
             of_peers: BTreeMap::new(),
             announced: Generation::default(),
-            oldest_boot: 0,
+            oldest_boot: None,
             has_searched: false,
             delays: DELAYS,
             retry_at: Duration::ZERO,
@@ -120,13 +120,16 @@ impl Dispatch {
 
     /// Records how old the state is, before the events of a returning replica can make it look older.
     pub(in crate::dispatch) fn note_age_of_state(&mut self) {
-        self.transfer.generations.oldest_boot = self.local_events().boot_numbers().min().unwrap_or(0);
+        let oldest_boot = self.local_events().boot_numbers().min();
+        let generations = &mut self.transfer.generations;
+        generations.oldest_boot = generations.oldest_boot.or(oldest_boot);
     }
 
     /// Returns whether a restore of the generation `theirs` was meant to discard this node's state.
     pub(super) fn is_discarded_by(&self, theirs: Generation) -> bool {
         let ours = self.event_set.generation();
-        theirs.replaced > ours.replaced.max(ours.merged).max(self.transfer.generations.oldest_boot)
+        theirs.replaced
+            > ours.replaced.max(ours.merged).max(self.transfer.generations.oldest_boot.unwrap_or(0))
     }
 
     pub(super) fn judge_generation(&self, snapshot: &EventSet, unread: &Unread, merging: bool) -> Verdict {
@@ -143,8 +146,8 @@ impl Dispatch {
             false
         } else if merging {
             return Verdict::CompareEvents;
-        } else if self.hooks.merge && ours.merged > 0 {
-            // The donor may be missing the backup that this node has merged, although it has the same events.
+        } else if ours.merged > 0 && (self.hooks.merge || ours.merged > theirs.replaced.max(theirs.merged)) {
+            // The donor may be missing the backup that this node has, although it has the same events.
             false
         } else {
             theirs > ours

@@ -45,6 +45,7 @@ impl Dispatch {
         join.state_existed = self.has_state() || (join.state_existed && self.hooks.restore);
         self.transfer.join = join;
         if self.has_state() {
+            self.note_age_of_state();
             self.core.command(Command::SetAvailable(false));
             self.transfer.withholds_state = true;
             self.offer_state_if_needed();
