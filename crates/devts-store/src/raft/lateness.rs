@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// The upper bound for the lateness of one tick.
 const MAX_LATENESS: Duration = Duration::from_millis(500);
-/// About how many times as long as a tick a request and its response wait for the scheduler.
+/// The estimated scheduling delay of a round trip, as a multiple of the lateness of one tick.
 const WAITS_PER_ROUND_TRIP: u32 = 4;
 
 #[derive(Debug, Default)]

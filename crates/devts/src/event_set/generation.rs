@@ -53,15 +53,15 @@ impl EventSet {
         origins.filter(|origin| !Generation::is_marker(*origin)).map(|origin| origin.boot)
     }
 
-    /// Returns a generation beyond that of `donor`, if merging its state is about to hide that this state has
-    /// data which the donor is missing. The donor then fetches the result.
+    /// Returns the generation to adopt after merging `donor`, if this state has data that the donor is
+    /// missing. With equal generations, the donor would never fetch the merged state.
     pub(crate) fn generation_after_merge(&self, donor: &EventSet) -> Option<Generation> {
         let ours = self.generation();
         let theirs = donor.generation();
         let has_other_backup = ours.merged > 0 && !donor.listed.contains_key(&marker(MERGED, ours.merged));
         let is_hidden = theirs > ours && (has_other_backup || theirs.replaced > ours.replaced);
         let last = theirs.replaced.max(theirs.merged).max(ours.merged);
-        // Replicas that hide different backups must not arrive at the same generation.
+        // The step depends on the backup, so that replicas with different ones rarely reach one generation.
         let step = 1 + ours.merged % (1 << 16);
         is_hidden.then_some(Generation { merged: last.saturating_add(step), ..theirs })
     }

@@ -3,9 +3,9 @@
 //! An [`Output`] has records to persist, and [`Effects`]: packets to send and entries to apply. Raft is only
 //! safe if a vote or an acknowledgement survives a crash of its sender, so effects wait for their records.
 //!
-//! The exception makes a commit cost one fsync instead of two. If the records only extend the log, the leader
-//! sends the new entries while it writes them, and any replica applies the entries that it has persisted
-//! before. A leader that loses these entries in a crash is like any node that has not received them.
+//! One exception lets a commit cost one fsync instead of two. If the records only extend the log, the leader
+//! sends the new entries while it writes them, and any replica applies the entries that are already durable.
+//! A leader that loses the new entries in a crash is like any node that has not received them.
 //!
 //! The leader must still count towards a quorum only with durable entries, but `noraft` counts its whole log.
 //! While a write is in progress, a follower's response can therefore raise the commit index too early. That

@@ -115,7 +115,7 @@ impl Server {
         !replica.is_config_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
     }
 
-    /// Returns whether a commit without this node's vote ends the change of voters in which its log stops.
+    /// Returns whether this node's log ends before `index`, in a joint configuration that removes its vote.
     fn is_removed_at(&self, index: u64) -> bool {
         self.replica.as_ref().is_some_and(|replica| {
             let new_voters = replica.voters().new_voters;
