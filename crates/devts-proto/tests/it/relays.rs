@@ -1,7 +1,7 @@
 //! Tests tunnels. Two members that cannot connect directly must stay in each other's view as long as other
 //! members can relay. Their messages must arrive once and in order, even when relays fail.
 
-use crate::world::{World, id};
+use crate::world::{World, address, id};
 use devts_proto::engine::{ChangeKind, RequestError};
 use devts_proto::rng::Rng;
 use devts_proto::wire::LONGEST_WAY;
@@ -415,4 +415,24 @@ fn mtu_black_hole_without_relay_fails_requests() {
     assert!(world.run_until(80 * SECOND, World::views_agree));
     world.run(SECOND);
     assert_eq!(world.events(1, 0), [1]);
+}
+
+/// Behind such a firewall, every dial of the shared port is refused, although the process is running.
+#[test]
+fn member_behind_a_rejecting_firewall_outlives_a_node_of_its_process() {
+    let mut world = cluster(5);
+    let (failing, sibling) = (3, 4);
+    world.hosts[sibling].engine.set_address(address(failing));
+    world.drive(sibling);
+    world.run(SECOND);
+    world.rejected = [(0, failing), (0, sibling)].into();
+    world.break_streams(0, sibling);
+    world.run(20 * SECOND);
+    assert_no_failures(&world);
+
+    world.kill(failing);
+    world.run(20 * SECOND);
+    for host in world.alive() {
+        assert_eq!(world.failed(host), [id(4)], "host {host}");
+    }
 }

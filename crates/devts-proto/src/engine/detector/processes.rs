@@ -105,10 +105,11 @@ impl Detector {
     }
 
     /// Returns a verdict if another member at the address of `member` has just crashed, and the shared port
-    /// has refused this node's own dial of `member`.
+    /// has refused this node's own dial of `member`. A tunnel to `member` shows that a firewall has refused it.
     pub(super) fn crash_verdict(&self, env: &Env, member: &Claim) -> Option<(Rule, Tally)> {
         let crash = self.crashes.get(&member.address).filter(|crash| env.now < crash.until)?;
-        let is_refused = env.peers.get(&member.life.node)?.direct_link.is_gone();
-        is_refused.then(|| (Rule::MostLost, crash.tally.clone()))
+        let peer = env.peers.get(&member.life.node)?;
+        let is_gone = peer.link.is_none() && peer.direct_link.is_gone();
+        is_gone.then(|| (Rule::MostLost, crash.tally.clone()))
     }
 }

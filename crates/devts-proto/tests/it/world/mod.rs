@@ -29,6 +29,8 @@ pub struct World {
     pub latency: Duration,
     /// Pairs of hosts between which all packets are dropped: streams stall, and dials fail.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// Pairs of hosts between which a firewall rejects dials, as if the port were closed.
+    pub rejected: BTreeSet<(usize, usize)>,
     /// Hosts behind a firewall. They can dial out, but dials to them time out.
     pub firewalled: Vec<usize>,
     /// Directed paths that drop large packets. A stream on such a path stalls at its first large write.
@@ -80,6 +82,7 @@ impl World {
             rng: Rng::new(seed),
             latency: Duration::from_millis(1),
             blocked: BTreeSet::new(),
+            rejected: BTreeSet::new(),
             firewalled: Vec::new(),
             mtu_black_holes: BTreeSet::new(),
             certificates: BTreeMap::new(),

@@ -102,6 +102,10 @@ impl World {
         is_gone(a) || is_gone(b) || self.blocked.contains(&(a, b)) || self.blocked.contains(&(b, a))
     }
 
+    fn is_rejected(&self, a: usize, b: usize) -> bool {
+        self.rejected.contains(&(a, b)) || self.rejected.contains(&(b, a))
+    }
+
     pub(super) fn is_firewalled(&self, address: SocketAddr) -> bool {
         self.firewalled.iter().any(|host| self.hosts.get(*host).is_some_and(|host| host.address == address))
     }
@@ -125,7 +129,8 @@ impl World {
         if !self.hosts[end.host].alive {
             return;
         }
-        match target.filter(|target| self.hosts[*target].alive && !blocked) {
+        let is_open = |target: &usize| self.hosts[*target].alive && !self.is_rejected(end.host, *target);
+        match target.filter(|target| is_open(target) && !blocked) {
             Some(target) => {
                 let from = self.hosts[end.host].address;
                 let link = self.hosts[target].engine.handle_accepted(now, from);
