@@ -496,9 +496,9 @@ fn handler_that_blocks_the_only_thread_is_logged() {
     });
 }
 
-/// Defines two application versions whose states differ only in the name of a field.
+/// Defines releases of an application whose states differ only in the name of a field.
 macro_rules! shops {
-    ($($shop:ident $stock:ident $field:ident)*) => {$(
+    (#[$restore:meta] $($shop:ident $stock:ident $field:ident)*) => {$(
         #[derive(Clone, Default, Serialize, Deserialize)]
         struct $stock { $field: u32 }
 
@@ -510,7 +510,7 @@ macro_rules! shops {
             fn snapshot(&self) -> $stock {
                 self.0.clone()
             }
-            #[restore]
+            #[$restore]
             fn restore(&mut self, stock: $stock) {
                 self.0 = stock;
             }
@@ -518,7 +518,8 @@ macro_rules! shops {
     )*};
 }
 
-shops! { Old Stock reserved New Renamed sold }
+shops! { #[restore] Old Stock reserved New Renamed sold }
+shops! { #[restore(version = 2)] OldV2 StockV2 ordered NewV2 RenamedV2 shipped }
 
 /// The encoding is positional, so a renamed field cannot be distinguished from a different field.
 #[test]
@@ -531,6 +532,23 @@ fn renamed_state_field_is_logged() {
             let new = new.must_join().await.unwrap();
             assert_eq!(new.with(|shop, _| shop.0.sold).await, Ok(7));
             until_logged(&runtime, |line| line.contains("`reserved` in the state is restored as `sold`"))
+                .await;
+            new.stop().await.unwrap();
+            old.stop().await.unwrap();
+        })
+    });
+}
+
+#[test]
+fn renamed_field_of_a_state_with_a_version_is_logged() {
+    capture_log();
+    common::tokio(|runtime| {
+        Box::pin(async move {
+            let old = devts::join((), OldV2(StockV2 { ordered: 7 })).runtime(runtime.clone()).await.unwrap();
+            let new = devts::join(old.address(), NewV2(RenamedV2 { shipped: 0 })).runtime(runtime.clone());
+            let new = new.must_join().await.unwrap();
+            assert_eq!(new.with(|shop, _| shop.0.shipped).await, Ok(7));
+            until_logged(&runtime, |line| line.contains("`ordered` in the state is restored as `shipped`"))
                 .await;
             new.stop().await.unwrap();
             old.stop().await.unwrap();

@@ -64,6 +64,9 @@ pub(crate) struct Readable {
     pub(crate) bytes: Bytes,
     /// The fields of the original.
     pub(crate) fields: Fields,
+    /// Describes a field or variant that appears to have been renamed. For a state of version 1 only the
+    /// announced schema shows that: see [`StateVersions::renamed`].
+    pub(crate) renamed: Option<String>,
 }
 
 impl StateVersions {
@@ -140,7 +143,7 @@ impl StateVersions {
         {
             bytes = with_state_depth(&mut || convert(&bytes, current))?.into();
         }
-        Ok(Readable { bytes, fields })
+        Ok(Readable { bytes, fields, renamed: schema::state_renamed(&schema, &ty.schema) })
     }
 
     fn accepted(&self, version: u16) -> Option<&StateType> {

@@ -31,7 +31,9 @@ impl Dispatch {
             let read = catch_unwind(AssertUnwindSafe(|| versions.read(state)));
             read.unwrap_or_else(|panic| Err(Error::msg(format!("it panicked: {}", text(&*panic)))))
         };
-        if is_slow { on_disk(self.core.runtime.clone(), read).await } else { read() }
+        let readable = if is_slow { on_disk(self.core.runtime.clone(), read).await } else { read() }?;
+        self.warn_if_renamed(readable.renamed.as_deref());
+        Ok(readable)
     }
 
     pub(super) async fn apply_state(&mut self, merging: bool, state: Bytes) -> Outcome {

@@ -77,7 +77,7 @@ impl Dispatch {
         if let Some(why) = self.hooks.versions.mismatch(&stored.schema) {
             return Err(Error::msg(format!("the stored state {why}")));
         }
-        self.note_renamed(&stored.schema);
+        self.warn_if_renamed(self.hooks.versions.renamed(&stored.schema).as_deref());
         let unread = Unread::take_from(&mut stored.bytes)?;
         let incoming = self.read_incoming(stored.bytes, events, unread).await?;
         let result = self.apply_incoming(false, incoming).await;

@@ -11,7 +11,7 @@ impl Dispatch {
         self.transfer.candidates.clear_mismatch(peer);
         match self.hooks.versions.mismatch(schema) {
             Some(why) => self.exclude_donor(peer, format!("the state of node {} {why}", peer.node)).await,
-            None => self.note_renamed(schema),
+            None => self.warn_if_renamed(self.hooks.versions.renamed(schema).as_deref()),
         }
     }
 
@@ -23,10 +23,10 @@ impl Dispatch {
         }
     }
 
-    /// Logs a warning if a field or variant of the state appears to have been renamed.
-    pub(in crate::dispatch) fn note_renamed(&self, schema: &str) {
-        if let Some(text) = self.hooks.versions.renamed(schema) {
-            self.core.log_problem(Level::Warn, "devts::node", &text, &text);
+    /// Logs the description of a field or variant of the state that appears to have been renamed.
+    pub(in crate::dispatch) fn warn_if_renamed(&self, description: Option<&str>) {
+        if let Some(text) = description {
+            self.core.log_problem(Level::Warn, "devts::node", text, text);
         }
     }
 }

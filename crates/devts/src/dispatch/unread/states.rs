@@ -39,7 +39,7 @@ impl Dispatch {
 
     /// Restores or merges a state. The caller updates the event set afterwards.
     pub(in crate::dispatch) async fn apply_incoming(&mut self, merging: bool, incoming: Incoming) -> Outcome {
-        let Incoming { state: Readable { bytes, fields }, discards_ours, events, unread } = incoming;
+        let Incoming { state: Readable { bytes, fields, .. }, discards_ours, events, unread } = incoming;
         let [ours, theirs] = [&self.unread, &unread].map(|side| side.partial().count());
         let result = match fields {
             // Even a restore merges, because the defaults of an earlier release must not replace real values.
@@ -96,7 +96,7 @@ impl Dispatch {
             && self.ended.is_none()
             && let Some((index, original)) = self.unread.next_untried_state()
         {
-            let Ok(Readable { bytes, fields: Fields::Same | Fields::Fewer }) =
+            let Ok(Readable { bytes, fields: Fields::Same | Fields::Fewer, .. }) =
                 self.convert_state(original).await
             else {
                 continue;
