@@ -66,6 +66,8 @@
 //!   signal, or for as long as their drain timeout and grace periods need.
 //! - A recovery waits 10 s for an election before the store counts as having no quorum.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod api;
 mod client;
 mod compat;
@@ -78,6 +80,7 @@ mod id;
 #[doc(hidden)]
 pub mod internal;
 #[cfg(feature = "sim")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod kit;
 mod lease;
 mod lease_state;
