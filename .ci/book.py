@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """An mdBook preprocessor for the links that leave `docs`, such as those to examples. They work in the repository, but their
-targets are not in the book. Each becomes a link to the `repository` of Cargo.toml, or its text and path if that is empty."""
+targets are not in the book. Each becomes a link to the `repository` of Cargo.toml, or its text and path if that is empty.
+
+It also repairs the links to a `README.md` in `docs`: mdBook renames that page to `index.html`, but not the links to it."""
 import json
 import pathlib
 import posixpath
@@ -10,15 +12,17 @@ from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 # A code block is matched too, so that the links in it stay as they are.
-LINK = re.compile(r"```.*?```|\[([^\[\]]+)\]\((\.\./[^)\s]+)\)", re.S)
+LINK = re.compile(r"```.*?```|\[([^\[\]]+)\]\((\.\./[^)\s]+|README\.md[^)\s]*)\)", re.S)
 
 
 def rewrite(content: str, page: str, repository: str) -> str:
     def replace(match: re.Match[str]) -> str:
         text, target = match.groups()
         path = target and posixpath.normpath(posixpath.join("docs", posixpath.dirname(page), target))
-        if not path or path.startswith("docs/"):
+        if not path:
             return match[0]
+        if path.startswith("docs/"):
+            return f"[{text}]({target.replace('README.md', 'index.md')})"
         if repository:
             return f"[{text}]({repository}/blob/main/{path})"
         file = path.partition("#")[0]
