@@ -19,8 +19,10 @@ impl Engine {
     /// Sets the positions to `vector`, the version vector of the restored state. Must be called before
     /// [`Engine::join`].
     ///
-    /// This node's previous processes are treated like any other origin.
+    /// This node's previous processes are treated like any other origin. An empty vector means that they
+    /// have stored no event.
     pub fn restore(&mut self, vector: &Vector) {
+        self.join.is_restored = true;
         for (origin, last) in vector {
             self.events.history.skip_to(*origin, *last);
             self.events.departed.entry(*origin).or_insert(self.env.forget_at(Duration::ZERO));
@@ -81,8 +83,10 @@ impl Engine {
         let kind = &self.env.members.me().kind;
         let is_donor =
             |claim: &Claim| claim.kind == *kind && arriving.welcome.donors.contains(&claim.life.node);
-        let has_stored = self.events.history.vector().len() > 1;
-        has_stored && !self.env.members.others().chain(&arriving.claims).any(is_donor)
+        let has_events = self.events.history.vector().len() > 1;
+        // A previous process that was a member before anyone emitted an event has had nothing to store.
+        let was_member = self.join.is_restored && !self.join.was_away;
+        (has_events || was_member) && !self.env.members.others().chain(&arriving.claims).any(is_donor)
     }
 
     /// Makes this node continue from its restored positions when it joins, instead of skipping to those of

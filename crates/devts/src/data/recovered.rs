@@ -26,6 +26,8 @@ pub(crate) struct Recovered {
     pub(crate) types: TypeTables,
     /// The total size of the records, in bytes.
     pub(crate) len: usize,
+    /// Whether this process has created the directory.
+    pub(crate) is_new: bool,
 }
 
 impl Recovered {

@@ -39,8 +39,9 @@ pub(super) async fn open(
     let location = runtime.disk_location(path);
     let opened =
         when_unused(runtime, &location, lock_timeout, move || read(&*files, &directory, &owner, new)).await;
-    let (journal, stored) =
+    let (journal, mut stored) =
         opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
+    stored.is_new = journal.identity().disk == new.disk;
     journal.warn_of_leftovers(&location);
     // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
     // this line is the only hint.
@@ -117,6 +118,9 @@ pub(super) fn prefers_events(
 /// events.
 fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.keep_data();
+    if stored.is_new {
+        return; // even if the members remember a process with this node's id, its state is lost
+    }
     for Run { origin, first, count, events } in stored.events.drain(..) {
         if !engine.restore_events(origin, first, count, &events) {
             engine.restore(&[(origin, first - 1)].into()); // the stored state covers the earlier events

@@ -209,6 +209,30 @@ fn node_killed_during_a_reaction_recovers_consistently_with_its_peers() {
 }
 
 #[test]
+fn node_that_has_stored_no_event_recovers_those_since_its_first_join() {
+    for earlier_events in [0, 5] {
+        let world = World::new(1);
+        let cluster = shop(&world);
+        let outcome = world.block_on(async {
+            let audit = audit(&world).await;
+            for _ in 0..earlier_events {
+                audit.emit(Placed(0)).await.unwrap();
+            }
+            world.sleep(SECOND).await;
+            restart(&cluster).await;
+            cluster.apply(&Fault::kill(MachineId(0))).unwrap();
+            world.sleep(SECOND).await;
+            for _ in 0..3 {
+                audit.emit(Placed(0)).await.unwrap();
+            }
+            let shop = restart(&cluster).await;
+            assert_eq!(counts(&shop, &audit).await, [3, 3], "with {earlier_events} earlier events");
+        });
+        outcome.unwrap();
+    }
+}
+
+#[test]
 fn change_before_a_panic_is_applied_exactly_once() {
     assert_applied_once(Placed(0));
     assert_applied_once(Ordered);

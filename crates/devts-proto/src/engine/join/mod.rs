@@ -69,6 +69,8 @@ pub(super) struct Join {
     pub(super) partial_welcomes: BTreeMap<LinkId, PartialWelcome>,
     /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
+    /// Whether [`crate::Engine::restore`] has been called, even with an empty vector.
+    pub(super) is_restored: bool,
     /// See [`crate::Engine::prefer_missed_events`].
     pub(super) prefers_events: bool,
     /// See [`crate::Engine::fetches_missed_events`].
@@ -93,6 +95,7 @@ impl Join {
             dial_back_by: None,
             partial_welcomes: BTreeMap::new(),
             was_away: false,
+            is_restored: false,
             prefers_events: false,
             fetches_events: false,
             baseline: Vector::new(),
