@@ -18,7 +18,7 @@ pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use lagging::Lagging;
-use noraft::{Log, LogIndex, Message, Node, Term};
+use noraft::{ClusterConfig, Log, LogIndex, Message, Node, Term};
 pub(crate) use output::Effects;
 use output::Pending;
 use proposals::Proposals;
@@ -397,10 +397,21 @@ impl Replica {
 
     /// Returns whether the last configuration change is committed and joint consensus has ended.
     pub(crate) fn is_config_stable(&self) -> bool {
+        self.are_voters_stable() && self.committed_config() == Some(self.raft.config())
+    }
+
+    /// Returns whether the last change of voters is committed. The learners may still be changing.
+    pub(crate) fn are_voters_stable(&self) -> bool {
+        let latest = self.raft.config();
+        let is_latest =
+            |config: &ClusterConfig| !config.is_joint_consensus() && config.voters == latest.voters;
+        !latest.is_joint_consensus() && self.committed_config().is_some_and(is_latest)
+    }
+
+    fn committed_config(&self) -> Option<&ClusterConfig> {
         let released = LogIndex::new(self.released_commit.max(self.applied));
         let committed = self.raft.log().get_position_and_config(self.raft.commit_index().min(released));
-        !self.raft.config().is_joint_consensus()
-            && committed.is_some_and(|(_, config)| config == self.raft.config())
+        committed.map(|(_, config)| config)
     }
 
     /// Returns the highest index that is committed, provided that the write in progress completes.

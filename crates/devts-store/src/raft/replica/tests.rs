@@ -273,3 +273,15 @@ fn removed_voter_does_not_depose_the_leader() {
     leader.receive(request).unwrap();
     assert!(leader.is_leader());
 }
+
+/// A new leader adds the removed voters as learners at once, which must not hold up their stops.
+#[test]
+fn voters_are_stable_during_a_change_of_learners_only() {
+    let (mut leader, _) = settled_pair();
+    leader.persist();
+    assert!(leader.propose_config(&Configuration { learners: [3].into(), ..leader.voters() }));
+    assert_eq!((leader.are_voters_stable(), leader.is_config_stable()), (true, false));
+
+    assert!(leader.propose_config(&Configuration { new_voters: [1].into(), ..leader.voters() }));
+    assert!(!leader.are_voters_stable());
+}

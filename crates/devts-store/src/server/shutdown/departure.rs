@@ -91,7 +91,7 @@ impl Server {
         let signalled_at = self.departure.signalled_at.unwrap_or(cx.now());
         let had_quorum = self.departure.last_quorum_at.is_some_and(|at| signalled_at < at + RECENT);
         let can_hand_over = self.is_serving() || (had_quorum && self.has_successor_without_vote(replica, cx));
-        let may_be_voter = replica.is_voter(self.me) || !replica.is_config_stable();
+        let may_be_voter = replica.is_voter(self.me) || !replica.are_voters_stable();
         can_hand_over
             && may_be_voter
             && !self.keeps_quorum_without(self.me, replica, cx)

@@ -28,7 +28,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
-/// How long after the signal a node waits for a handover on which the quorum does not depend. An overloaded
+/// How long after the signal a node that the store can do without waits for a handover. An overloaded
 /// process needs the rest of its time to leave.
 const OPTIONAL_HANDOVER: Duration = Duration::from_secs(12);
 
@@ -57,11 +57,11 @@ impl Server {
         self.members.set_stopping(cx.from(), disk, cx.now());
         // During a change of voters, even a spare may already be needed for the joint quorum.
         let is_stable =
-            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_config_stable());
+            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.are_voters_stable());
         let keeping = self.replica.as_ref().filter(|replica| self.keeps_quorum_without(disk, replica, cx));
         let has_removed = |replica: &&Replica| {
             self.members.has_joined(cx.from(), replica.founders())
-                && replica.is_config_stable()
+                && replica.are_voters_stable()
                 && !replica.is_voter(disk)
         };
         LeavePermission {
@@ -112,7 +112,7 @@ impl Server {
         let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
         let voters = replica.voters().voters;
         let can_move = !self.present().is_subset(&voters) || voters.len() > cx.expected();
-        !replica.is_config_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
+        !replica.are_voters_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
     }
 
     /// Returns whether this node's log ends before `index`, in a joint configuration that removes its vote.
@@ -120,6 +120,15 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| {
             let new_voters = replica.voters().new_voters;
             !new_voters.is_empty() && !new_voters.contains(&self.me) && replica.last().index < index
+        })
+    }
+
+    /// Returns whether the store can do without this node. A leader that is changing the voters is not
+    /// dispensable, because the other stopping nodes would have to wait for an election.
+    fn is_dispensable(&self, cx: &Cx) -> bool {
+        self.replica.as_ref().is_some_and(|replica| {
+            let is_changing_voters = replica.is_leader() && !replica.are_voters_stable();
+            !is_changing_voters && self.keeps_quorum_without(self.me, replica, cx)
         })
     }
 
@@ -145,12 +154,8 @@ pub(super) async fn keep_announcing(node: &Handle) {
 pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     let is_released = async |permission| {
         let check = move |server: &mut Server, cx: &mut Cx| {
-            let is_dispensable = server
-                .replica
-                .as_ref()
-                .is_some_and(|replica| server.keeps_quorum_without(server.me, replica, cx));
             server.may_leave(&permission, cx)
-                || (is_dispensable && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
+                || (server.is_dispensable(cx) && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
         };
         node.with(check).await.unwrap_or(true)
     };
