@@ -156,20 +156,33 @@ pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), Stop
     leave_in_order(nodes).await
 }
 
-/// Stops the nodes one after another, each within its share of the time until the deadline.
+/// Makes the nodes leave one after another, each within its share of the time until the deadline. Then waits
+/// until all have stopped.
+///
+/// A node that has left needs no other node, so the next one does not wait while it closes its streams. On a
+/// busy host, or with a peer that does not respond, closing takes longer than leaving.
 async fn leave_in_order(nodes: &[&Cluster]) -> std::result::Result<(), StopError> {
     let mut remaining = nodes.iter().map(|node| node.core.until_stop_deadline()).max().unwrap_or_default();
-    let mut result = Ok(());
+    let stop = async |node: &Cluster| NodeHandle::<()>::new(node.core.clone()).stop().await;
+    let mut is_in_turn = false;
     for (node, later) in nodes.iter().zip((0..nodes.len()).rev()) {
         let share = stop_deadline::share(remaining, later);
         node.core.set_time_to_leave(share);
         let started = node.core.runtime.now();
-        result = result.and(NodeHandle::<()>::new(node.core.clone()).stop().await);
+        let (stopped, left) = (pin!(stop(node)), pin!(node.core.wait_until_left()));
+        is_in_turn |= matches!(select(stopped, left).await, Either::Left((Err(StopError::InTurn), _)));
         // The extra time for a large state or a raised timeout is not taken from the later nodes.
         if !stop_deadline::is_raised(node.core.config.stop_timeout) {
             let took = node.core.runtime.now().saturating_sub(started);
             remaining -= share.min(took.saturating_sub(node.core.extra_time_to_leave()));
         }
+    }
+    if is_in_turn {
+        return Err(StopError::InTurn); // the node is waiting for this turn to end
+    }
+    let mut result = Ok(());
+    for node in nodes {
+        result = result.and(stop(node).await);
     }
     result
 }

@@ -64,8 +64,8 @@ pub(crate) struct Readable {
     pub(crate) bytes: Bytes,
     /// The fields of the original.
     pub(crate) fields: Fields,
-    /// Describes a field or variant that appears to have been renamed. For a state of version 1 only the
-    /// announced schema shows that: see [`StateVersions::renamed`].
+    /// Describes a field or variant that appears to have been renamed. It is `None` for a state of version 1,
+    /// which does not contain its schema. [`StateVersions::renamed`] checks the announced one.
     pub(crate) renamed: Option<String>,
 }
 

@@ -77,19 +77,14 @@ impl Driver {
     /// connection limit, the oldest pending handshake of a non-member is closed. A connection from a member's
     /// address may evict any pending handshake, since members complete theirs quickly.
     pub(super) fn may_accept(&mut self, now: Instant, source: IpAddr) -> bool {
-        let leaving = self.stopping.as_ref().is_some_and(|stopping| stopping.left);
         // The other nodes of this process connect over loopback, whatever address they advertise.
         let is_sibling = source.is_loopback() && self.core.addresses.shared_port.get().is_some();
         let is_member = is_sibling || self.engine.view().any(|claim| claim.address.ip() == source);
-        if leaving {
-            self.core.counted().connections_refused += 1;
-            return false;
-        }
         if self.secure.is_some() && !is_member && !self.handshakes.take(now) {
             self.over_limit(&format!("{RATE} handshakes per second with non-member addresses"));
             return false;
         }
-        let full = self.links.len() + self.closing.count() >= self.core.config.connections;
+        let full = self.links.len() + self.core.closing_streams.count() >= self.core.config.connections;
         let pending = self.links.iter().filter(|(id, link)| link.accepted && !self.engine.is_greeted(**id));
         let pending: Vec<(LinkId, IpAddr)> = pending.map(|(id, link)| (*id, link.peer.ip())).collect();
         if !full && pending.iter().filter(|(_, ip)| *ip == source).count() < self.core.config.ungreeted {

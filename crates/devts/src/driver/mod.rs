@@ -48,7 +48,6 @@ use advertised::NameWatcher;
 use answers::Answers;
 use buffer::Buffer;
 use calls::Calls;
-use close::Closing;
 use devts_proto::engine::Engine;
 use devts_proto::table::Table;
 use devts_proto::{Instant, Life, LinkId};
@@ -120,7 +119,6 @@ pub(crate) struct Driver {
     routing: Routing,
     calls: Calls,
     state_requests: StateRequests,
-    closing: Closing,
     timer: Option<(Instant, BoxFuture<()>)>,
     /// The time at which the engine must be called again.
     engine_deadline: Instant,
@@ -184,7 +182,6 @@ impl Stopping {
     /// Returns the next deadline of the shutdown.
     fn next(&self) -> Instant {
         match self {
-            Stopping { left: true, .. } => Instant::NEVER,
             Stopping { is_stop_sent: false, drained: false, .. } => self.reply_deadline,
             _ => self.deadline,
         }
@@ -239,7 +236,6 @@ impl Driver {
             routing: Routing::default(),
             calls: Calls::default(),
             state_requests: StateRequests::default(),
-            closing: Closing::default(),
             timer: None,
             engine_deadline: Instant::ZERO,
             joined: false,
@@ -386,9 +382,6 @@ impl Driver {
             self.stopping.get_or_insert(stopping).deadline = now;
         }
         let Some(stopping) = &mut self.stopping else { return };
-        if stopping.left {
-            return;
-        }
         let overdue = now >= stopping.deadline;
         let written = self.unsynced.is_none() && self.core.log.as_ref().is_none_or(|log| log.is_idle());
         let all_sent = stopping.drained && written && self.core.outbox().is_empty() && self.calls.is_empty();
@@ -446,7 +439,7 @@ impl Driver {
     }
 
     fn is_done(&self) -> bool {
-        self.stopping.as_ref().is_some_and(|stopping| stopping.left) && self.closing.count() == 0
+        self.stopping.as_ref().is_some_and(|stopping| stopping.left)
     }
 }
 

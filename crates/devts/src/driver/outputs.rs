@@ -221,7 +221,7 @@ impl Driver {
         let Some(link) = self.links.remove(&id).filter(|link| !link.is_broken()) else { return };
         let (stream, rest) = link.into_rest(last);
         if !rest.is_empty() {
-            self.closing.close(&self.core, stream, rest);
+            super::close::close(&self.core, stream, rest);
         }
     }
 

@@ -15,7 +15,7 @@ impl Driver {
         let engine = &self.engine;
         let counted = NodeCounters { engine: engine.counters(), ..*core.counted() };
         let channel = core.config.engine.channel_window;
-        let connections = self.links.len() + self.closing.count();
+        let connections = self.links.len() + self.core.closing_streams.count();
         let [batch, calls, itself] = core.outbox().queues();
         let mut queues = vec![
             batch,

@@ -37,7 +37,7 @@ impl Driver {
             _ => rest,
         };
         if !answer.is_empty() {
-            self.closing.close(&self.core, stream, answer);
+            super::close::close(&self.core, stream, answer);
         }
         let direction = if accepted { "from" } else { "to" };
         let why = fault.why(proof, self.core.runtime.wall());

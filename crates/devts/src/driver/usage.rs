@@ -10,7 +10,7 @@ const MAX_PEER_CHANNELS: u64 = 1024;
 impl Driver {
     pub(super) fn report_usage(&self) {
         let core = &self.core;
-        let connections = self.links.len() + self.closing.count();
+        let connections = self.links.len() + self.core.closing_streams.count();
         core.report_usage("connections", connections as u64, core.config.connections as u64, || {
             "At the limit, new connections are closed. Raise `connections`, and `ulimit -n` with it".into()
         });

@@ -50,8 +50,10 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     stage: Stage,
+    /// Whether the node has left the cluster, and only has to close its streams.
+    has_left: bool,
     pub(super) grace: Grace,
-    /// Woken when the stage or the grace period changes.
+    /// Woken when any of the other fields changes.
     pub(super) waiters: Waiters,
 }
 
@@ -165,6 +167,15 @@ impl Core {
         self.command(Command::Drained);
     }
 
+    /// Records that the node has left the cluster, and that none of its code runs any more.
+    pub(crate) fn mark_left(&self) {
+        let mut lifecycle = lock(&self.lifecycle);
+        lifecycle.has_left = true;
+        let woken = lifecycle.waiters.take();
+        drop(lifecycle);
+        woken.wake();
+    }
+
     /// Records that the driver and all tasks have exited. All remaining callers get an error.
     pub(crate) fn stopped(&self) {
         self.mailbox.close();
@@ -194,6 +205,11 @@ impl Core {
         let woken = lifecycle.waiters.take();
         drop(lifecycle);
         woken.wake();
+    }
+
+    /// Waits until the node has left the cluster. Never completes if the runtime drops its tasks first.
+    pub(crate) async fn wait_until_left(&self) {
+        self.wait_for(|life| life.has_left.then_some(())).await;
     }
 
     /// Waits until the node has stopped, and returns the cause.

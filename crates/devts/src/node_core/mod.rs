@@ -107,6 +107,8 @@ pub(crate) struct Core {
     /// The events that this node handles.
     pub(crate) handled: Vec<HandledEvent>,
     pub(crate) tasks: Tasks,
+    /// The tasks that close streams. They outlast the others, so that peers receive the node's last bytes.
+    pub(crate) closing_streams: Tasks,
     pub(crate) problems: Problems,
     pub(crate) lines: Lines,
     pub(crate) turn_counter: TurnCounter,
@@ -207,6 +209,7 @@ impl Core {
             infos: Arc::default(),
             handled: parts.handled,
             tasks: Tasks::new(parts.runtime.clone()),
+            closing_streams: Tasks::new(parts.runtime.clone()),
             problems: Problems::default(),
             lines: Lines::default(),
             turn_counter: TurnCounter::default(),

@@ -1,4 +1,4 @@
-//! Tracks all tasks of a node except the driver, so that they can be aborted and awaited at shutdown.
+//! Tracks the tasks of a node other than the driver, so that they can be aborted and awaited at shutdown.
 
 use crate::sync::lock;
 use devts_rt::Runtime;
@@ -75,6 +75,10 @@ impl Tasks {
             let _ended = future.await;
         }));
         handle
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.live).handles.len()
     }
 
     /// Detaches a task, so that it can outlive the node.

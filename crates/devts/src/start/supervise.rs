@@ -33,12 +33,14 @@ impl Drop for Running {
         self.core.abandoned();
         self.driver = None;
         self.core.tasks.abort();
+        self.core.closing_streams.abort();
         self.core.log_last_repeated();
         self.core.stopped();
     }
 }
 
-/// Runs the driver to completion, then aborts all other tasks of the node and marks it as stopped.
+/// Runs the driver to completion and aborts the other tasks of the node. Marks the node as stopped once its
+/// streams are closed.
 async fn drive(mut running: Running) {
     let core = running.core.clone();
     let driver = running.driver.as_mut().expect("the driver is only removed below");
@@ -54,6 +56,8 @@ async fn drive(mut running: Running) {
         );
         core.set_stop_error(Cause::Overdue);
     }
+    core.mark_left();
+    core.closing_streams.ended().await;
     core.log_last_repeated();
     core.flush_log().await;
     running.has_finished = true;

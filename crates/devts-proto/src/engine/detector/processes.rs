@@ -105,7 +105,8 @@ impl Detector {
     }
 
     /// Returns a verdict if another member at the address of `member` has just crashed, and the shared port
-    /// has refused this node's own dial of `member`. A tunnel to `member` shows that a firewall has refused it.
+    /// has refused this node's own dial of `member`. If a tunnel reaches `member`, the refusal came from a
+    /// firewall instead.
     pub(super) fn crash_verdict(&self, env: &Env, member: &Claim) -> Option<(Rule, Tally)> {
         let crash = self.crashes.get(&member.address).filter(|crash| env.now < crash.until)?;
         let peer = env.peers.get(&member.life.node)?;

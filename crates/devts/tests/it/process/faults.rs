@@ -87,6 +87,37 @@ fn killed_process_is_out_of_all_views_within_100_ms() {
     }
 }
 
+/// Each node waits a second for a peer to close its end of their stream.
+#[test]
+fn nodes_of_a_stopping_process_close_their_streams_at_the_same_time() {
+    simulate(async |world, service, _| {
+        service.grow_to(world, 5).await;
+        world.apply(&Fault::Pause { node: service.machines[2].id(), time: Duration::from_secs(60) }).unwrap();
+        let started = world.now();
+        service.instances[0].process.stop().await.unwrap();
+        let took = world.now() - started;
+        assert!(took < Duration::from_millis(1500), "{took:?}");
+    });
+}
+
+#[test]
+fn tasks_of_a_node_end_before_the_nodes_that_it_uses_stop() {
+    simulate(async |world, service, _| {
+        let instance = &service.instances[0];
+        let user = instance.process.join(Chat).await.unwrap();
+        let (node, used) = (Cluster::clone(&user), instance.nodes()[0].clone());
+        user.spawn(async move {
+            while used.stats().await.is_ok() {
+                node.sleep(Duration::from_millis(10)).await;
+            }
+            node.stop_with_error("the node that it uses has stopped");
+        });
+        world.sleep(Duration::from_secs(3)).await;
+        world.apply(&Fault::Pause { node: service.machines[2].id(), time: Duration::from_secs(60) }).unwrap();
+        instance.process.stop().await.unwrap();
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn processes_that_are_killed_together_are_out_of_all_views_within_500_ms() {
