@@ -13,6 +13,22 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: .ci/release
+  soak:
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+      - name: ten thousand seeds of 5 to 20 nodes
+        run: cargo run --release -p devts-rigs --example soak -- 10000
+      - name: twenty seeds of 64 nodes
+        run: cargo run --release -p devts-rigs --example soak -- 20 large
+  store:
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+      - name: a thousand seeds of the store
+        run: DEVTS_SIM_RUNS=1000 cargo test --release --no-fail-fast -p devts-store --lib --test it -- --include-ignored
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 180

@@ -4,8 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Runs a test once per random seed, and returns the number of seeds.
 ///
-/// The default is one seed, or 20 if `DEVTS_ALL_SEEDS` is set, as in `.ci/release`. `DEVTS_SIM_RUNS` sets
-/// their number, and `DEVTS_SEED` selects a single one. A failure prints the command that reproduces it.
+/// The default is one seed, or 20 if `DEVTS_ALL_SEEDS` is set. `DEVTS_SIM_RUNS` sets their number, and
+/// `DEVTS_SEED` selects a single one. A failure prints the command that reproduces it.
 pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
     let default = if std::env::var_os("DEVTS_ALL_SEEDS").is_some() { 20 } else { 1 };
     let seeds = match number("DEVTS_SEED") {

@@ -1,0 +1,86 @@
+"""Builds the test binaries with cargo, and runs them directly.
+
+Cargo cannot pass different arguments to each binary, and it rebuilds the dependencies for each selection of packages."""
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import threading
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+
+
+def output_of(*command, **options):
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, **options).stdout
+
+
+def follow(process):
+    """Shows the output of a process until it exits, and returns that output."""
+    lines = []
+
+    def read():
+        for line in process.stdout:
+            print(line, end="", flush=True)
+            lines.append(line)
+
+    reader = threading.Thread(target=read, daemon=True)
+    reader.start()
+    process.wait()
+    reader.join(timeout=10)  # a process that a failed test leaves behind can keep the pipe open
+    return "".join(lines)
+
+
+# The binaries get the environment that cargo would give them.
+LIBRARIES = output_of("rustc", "--print", "target-libdir").strip()  # the tests of macros link std dynamically
+THREADS = re.search(r'RUST_TEST_THREADS = "(\d+)"', (ROOT / ".cargo/config.toml").read_text())[1]
+
+
+class Binary:
+    """A test binary that cargo has built."""
+
+    def __init__(self, artifact):
+        self.path = artifact["executable"]
+        self.directory = pathlib.Path(artifact["manifest_path"]).parent
+        # A binary `quick` has a part of the tests of `it`, under the same names.
+        self.suite = f"{self.directory.name}/{artifact['target']['name']}".replace("/quick", "/it")
+        self.environment = {"RUST_TEST_THREADS": THREADS} | os.environ | {
+            "CARGO_MANIFEST_DIR": str(self.directory),
+            "CARGO_PKG_NAME": re.search(r'name = "(.*)"', (self.directory / "Cargo.toml").read_text())[1],
+            "LD_LIBRARY_PATH": LIBRARIES,
+            "DYLD_FALLBACK_LIBRARY_PATH": LIBRARIES,
+            # Any value unlocks `--report-time`. This one names no crate, so compilers that a test starts stay stable.
+            "RUSTC_BOOTSTRAP": "report_time",
+        }
+
+    def tests(self, *arguments):
+        listing = output_of(self.path, "--list", *arguments, env=self.environment)
+        return set(re.findall(r"^(.*): test$", listing, re.M))
+
+    def run(self, tests):
+        """Returns the duration of each test, and what has failed."""
+        print(f"\n-- {self.suite}", flush=True)
+        command = [self.path, "--include-ignored", "-Zunstable-options", "--report-time", "--exact", *tests]
+        process = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=subprocess.PIPE, errors="replace")
+        results = re.findall(r"^test (\S+) .*(ok|FAILED) <([\d.]+)s>", follow(process), re.M)
+        durations = [(float(seconds), f"{self.suite} {test}") for test, _, seconds in results]
+        failures = [f"{self.suite} {test}" for test, outcome, _ in results if outcome == "FAILED"]
+        if process.returncode != 0 and not failures:
+            failures.append(f"{self.suite} exited with {process.returncode}")
+        return durations, failures
+
+
+def build(*command):
+    messages = output_of("cargo", *command, "--no-run", "--message-format=json-render-diagnostics", cwd=ROOT)
+    artifacts = map(json.loads, messages.splitlines())
+    binaries = [Binary(artifact) for artifact in artifacts if artifact.get("executable") and artifact["profile"]["test"]]
+    return sorted(binaries, key=lambda binary: binary.suite)
+
+
+def report(durations, failures, slowest):
+    """Lists the slowest and the failed tests, and exits."""
+    print(f"\n-- the slowest of {len(durations)} tests")
+    for seconds, name in sorted(durations, reverse=True)[:slowest]:
+        print(f"{seconds:6.1f} s  {name}")
+    sys.exit("\n".join(f"FAILED: {failure}" for failure in failures) or None)
