@@ -421,7 +421,8 @@ fn mtu_black_hole_without_relay_fails_requests() {
 #[test]
 fn member_behind_a_rejecting_firewall_outlives_a_node_of_its_process() {
     let mut world = cluster(5);
-    let (failing, sibling) = (3, 4);
+    let failing = 3;
+    let sibling = 4;
     world.hosts[sibling].engine.set_address(address(failing));
     world.drive(sibling);
     world.run(SECOND);

@@ -169,7 +169,8 @@ async fn leave_in_order(nodes: &[&Cluster]) -> std::result::Result<(), StopError
         let share = stop_deadline::share(remaining, later);
         node.core.set_time_to_leave(share);
         let started = node.core.runtime.now();
-        let (stopped, left) = (pin!(stop(node)), pin!(node.core.wait_until_left()));
+        let stopped = pin!(stop(node));
+        let left = pin!(node.core.wait_until_left());
         is_in_turn |= matches!(select(stopped, left).await, Either::Left((Err(StopError::InTurn), _)));
         // The extra time for a large state or a raised timeout is not taken from the later nodes.
         if !stop_deadline::is_raised(node.core.config.stop_timeout) {

@@ -105,7 +105,8 @@ fn tasks_of_a_node_end_before_the_nodes_that_it_uses_stop() {
     simulate(async |world, service, _| {
         let instance = &service.instances[0];
         let user = instance.process.join(Chat).await.unwrap();
-        let (node, used) = (Cluster::clone(&user), instance.nodes()[0].clone());
+        let node = Cluster::clone(&user);
+        let used = instance.nodes()[0].clone();
         user.spawn(async move {
             while used.stats().await.is_ok() {
                 node.sleep(Duration::from_millis(10)).await;
