@@ -272,7 +272,7 @@ impl Server {
             && !self.members.knows_store()
     }
 
-    /// Describes what a node without a replica is waiting for.
+    /// Describes what a node without the store's data is waiting for.
     pub(super) fn missing_store_reason(&self, cx: &Cx) -> String {
         if self.members.knows_store() && self.replacement.has_abandoned_store() {
             return "a restore has replaced the data of this node, but not yet of all others. If it was \

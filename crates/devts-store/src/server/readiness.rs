@@ -130,7 +130,7 @@ impl Server {
                 .awaited_founder()
                 .filter(|_| self.readiness.is_startup_over && self.leader(cx.id()).is_none());
             stuck.unwrap_or_else(|| "the store is electing a leader or catching up with it".into())
-        } else if self.replica.is_some() {
+        } else if self.replica.is_some() && self.join_step(cx) != Some(JoinStep::Data) {
             "the store has no quorum".into()
         } else {
             self.missing_store_reason(cx)
