@@ -84,7 +84,7 @@ impl Engine {
         let is_donor =
             |claim: &Claim| claim.kind == *kind && arriving.welcome.donors.contains(&claim.life.node);
         let has_events = self.events.history.vector().len() > 1;
-        // A previous process that was a member before anyone emitted an event has had nothing to store.
+        // A previous process that received no event stored none, but the node must not skip the later ones.
         let was_member = self.join.is_restored && !self.join.was_away;
         (has_events || was_member) && !self.env.members.others().chain(&arriving.claims).any(is_donor)
     }

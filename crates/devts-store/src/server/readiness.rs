@@ -133,6 +133,7 @@ impl Server {
         } else if self.replica.is_some() && self.join_step(cx) != Some(JoinStep::Data) {
             "the store has no quorum".into()
         } else {
+            // A joiner can have an empty replica, if a leader admitted it just before losing its quorum.
             self.missing_store_reason(cx)
         })
     }

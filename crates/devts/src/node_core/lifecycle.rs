@@ -167,7 +167,7 @@ impl Core {
         self.command(Command::Drained);
     }
 
-    /// Records that the node has left the cluster, and that none of its code runs any more.
+    /// Records that the node has left the cluster, and that its tasks have been aborted.
     pub(crate) fn mark_left(&self) {
         let mut lifecycle = lock(&self.lifecycle);
         lifecycle.has_left = true;

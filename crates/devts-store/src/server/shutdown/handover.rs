@@ -28,8 +28,8 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
-/// How long after the signal a node that the store can do without waits for a handover. An overloaded
-/// process needs the rest of its time to leave.
+/// How long after the signal a [dispensable](Server::is_dispensable) node waits for a handover. An
+/// overloaded process needs the rest of its time to leave.
 const OPTIONAL_HANDOVER: Duration = Duration::from_secs(12);
 
 /// Announces that the sender is stopping.
@@ -123,7 +123,7 @@ impl Server {
         })
     }
 
-    /// Returns whether the store can do without this node. A leader that is changing the voters is not
+    /// Returns whether the other voters form a quorum. A leader that is changing the voters is still not
     /// dispensable, because the other stopping nodes would have to wait for an election.
     fn is_dispensable(&self, cx: &Cx) -> bool {
         self.replica.as_ref().is_some_and(|replica| {
