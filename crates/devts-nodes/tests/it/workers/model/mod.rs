@@ -23,6 +23,9 @@ use std::time::Duration;
 
 /// Enough for about 200 operations.
 const DURATION: Duration = Duration::from_secs(40);
+/// Covers the start of the cluster and the last operation. At its end, a run sets back the clocks that
+/// `skip_delays` has advanced, which the model does not expect.
+const MARGIN: Duration = Duration::from_secs(20);
 
 type Child = HashMap<u64, u64, BuildHasherDefault<DefaultHasher>>;
 
@@ -53,7 +56,7 @@ struct Driver {
 fn random_operations_on_a_queue_agree_with_a_model() {
     seeds(1).check(|sim: &mut Sim<Store<Queues>>| {
         three(sim);
-        completes_within(sim, DURATION.as_secs() + 5, async |run| {
+        completes_within(sim, (DURATION + MARGIN).as_secs(), async |run| {
             let calls = Shared::default();
             let mut driver =
                 Driver { run, model: Model::default(), calls, workers: Vec::new(), last_number: 0 };
