@@ -110,8 +110,13 @@ impl Process {
             return Ok(directory.clone());
         }
         if !state.settings.runs_alone() {
-            let problem = "is not set: an instance of a cluster needs a directory that survives restarts, such \
-                           as /var/lib/my-service";
+            let mut problem = String::from(
+                "is not set: a process with seed addresses needs a directory that survives restarts, such as \
+                 /var/lib/my-service",
+            );
+            if state.settings.has_variables {
+                problem += &format!(". To run a single instance instead, unset {}", env::SEEDS);
+            }
             return Err(EnvError::new(env::DATA, problem));
         }
         let directory = state.settings.data.insert(LOCAL_DATA.into()).clone();
