@@ -13,7 +13,7 @@
 #[path = "bank/machine.rs"]
 mod machine;
 
-use devts::Result;
+use devts::{Process, Result};
 use devts_examples::{argument, keyed, run, say};
 use devts_store::{Store, StoreHandle};
 use machine::{Bank, Order};
@@ -26,8 +26,8 @@ fn main() -> ExitCode {
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let shutdown = devts::ctrl_c();
         let store = Store::open(directory)?.machine::<Bank>();
-        let node = devts::join(&*seeds, store).expect(3).bind(&*address).runtime(runtime);
-        let node = keyed(node)?.await?;
+        let process = Process::new(&*seeds).with_runtime(runtime);
+        let node = keyed(process.join(store).expect(3).bind(&*address))?.await?;
         let bank = StoreHandle::from(node.clone());
         let clock = node.clone();
         node.spawn(async move {
@@ -39,6 +39,6 @@ fn main() -> ExitCode {
                 clock.sleep(Duration::from_secs(1)).await;
             }
         });
-        node.run_until(shutdown).await
+        process.run_until(shutdown).await
     })
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, reason = "the example has no logger")]
 
 use devts::parts::{Change, Owned};
-use devts::{Node, NodeHandle, Result};
+use devts::{Node, NodeHandle, Process, Result};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ fn main() -> Result {
         let stop = devts::ctrl_c();
         let mut arguments = std::env::args().skip(1);
         let name = arguments.next().unwrap_or("ada".into());
-        let node = devts::join(arguments.collect::<Vec<_>>(), Board::default()).await?;
+        let process = Process::new(arguments.collect::<Vec<_>>());
+        let node = process.join(Board::default()).await?;
         println!("others can join at {}", node.address());
 
         let mut changes = node.with(|board, _| board.cursors.follow("drawing")).await??;
@@ -52,7 +53,7 @@ fn main() -> Result {
         });
         let moving = move_cursor(node.clone(), name);
         node.spawn(async { _ = moving.await.inspect_err(|error| println!("{error}")) });
-        node.run_until(stop).await
+        process.run_until(stop).await
     })
 }
 

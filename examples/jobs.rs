@@ -11,7 +11,7 @@
 //! you kill it with `kill -9` or pause it with `kill -STOP`, another takes over after six seconds. To run on
 //! three hosts, generate a key with `devts keygen` and set `DEVTS_KEYS` to it on each host.
 
-use devts::Result;
+use devts::{Process, Result};
 use devts_examples::{argument, keyed, run, say};
 use devts_store::{Store, StoreHandle};
 use std::process::ExitCode;
@@ -23,8 +23,8 @@ fn main() -> ExitCode {
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let shutdown = devts::ctrl_c();
         let store = Store::open(directory)?;
-        let node = devts::join(&*seeds, store).expect(3).bind(address).runtime(runtime);
-        let node = keyed(node)?.await?;
+        let process = Process::new(&*seeds).with_runtime(runtime);
+        let node = keyed(process.join(store).expect(3).bind(address))?.await?;
         let clock = node.clone();
         let lease = StoreHandle::from(node.clone()).lease("report").duration(Duration::from_secs(5));
         lease.spawn(async move |lease| {
@@ -36,6 +36,6 @@ fn main() -> ExitCode {
                 clock.sleep(Duration::from_millis(200)).await;
             }
         });
-        node.run_until(shutdown).await
+        process.run_until(shutdown).await
     })
 }

@@ -3,7 +3,7 @@
 //! `ledger-crashes` in `crates/devts-rigs` is a client for this node. It appends lines while it kills the
 //! nodes.
 
-use devts::{Context, Event, Node, Result};
+use devts::{Context, Event, Node, Process, Result};
 use devts_examples::{argument, run};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,8 @@ pub(crate) fn main() -> ExitCode {
         let [address, directory, seeds] =
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let shutdown = devts::ctrl_c();
-        let ledger = devts::join(&*seeds, Ledger::default()).expect(3).bind(address).data(directory);
-        ledger.runtime(runtime).await?.run_until(shutdown).await
+        let process = Process::new(&*seeds).with_runtime(runtime);
+        process.join(Ledger::default()).expect(3).bind(address).data(directory).await?;
+        process.run_until(shutdown).await
     })
 }

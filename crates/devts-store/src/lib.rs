@@ -6,19 +6,15 @@
 //! use devts_store::{Store, StoreError, StoreHandle};
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
-//! # let directory = std::env::temp_dir().join(format!("devts-store-{}", std::process::id()));
-//! // A production store usually has three nodes.
-//! let node = devts::join((), Store::open(&directory)?).expect(1).await?;
-//! let store = StoreHandle::from(node.clone());
+//! let process = devts::Process::temporary()?; // in production, `Process::from_env()`
+//! let store = StoreHandle::from(process.join(Store::on(process.disk("store")?)).await?);
 //!
 //! let version = store.put("limits/api", "100").await?; // durable on a quorum
 //! store.put("limits/api", "200").if_version(version).await?;
 //! let stale = store.put("limits/api", "300").if_version(version).await;
 //! assert!(matches!(stale, Err(StoreError::Changed { .. })));
 //! assert_eq!(store.get("limits/api").await?.expect("the key was written").value, "200");
-//! # node.stop().await?;
-//! # std::fs::remove_dir_all(directory)?;
-//! # Ok(()) }) }
+//! # process.stop().await }) }
 //! ```
 //!
 //! | to | use |

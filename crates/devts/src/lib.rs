@@ -9,10 +9,11 @@
 //!
 //! # Example
 //!
-//! Two nodes replicate a counter. They run in one process here, but would normally run on different hosts.
+//! Two nodes replicate a counter. Each has a [`Process`] of its own. Both are in one program here, but would
+//! normally run on different hosts, and get their seed addresses from [`Process::from_env`].
 //!
 //! ```
-//! use devts::{Event, Node, Result};
+//! use devts::{Event, Node, Process, Result};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Serialize, Deserialize, Event)]
@@ -46,12 +47,12 @@
 //! fn main() -> Result {
 //!     devts::block_on(async {
 //!         // Without seed addresses, a node starts a new cluster.
-//!         let first = devts::join((), Counter::default()).await?;
+//!         let first = Process::new(()).join(Counter::default()).await?;
 //!         first.emit(Add(7)).include_self().await?;
 //!         assert_eq!(first.with(|counter, _| counter.total).await?, 7);
 //!
 //!         // The second node joins through the first, and receives its state.
-//!         let second = devts::join(first.address(), Counter::default()).await?;
+//!         let second = Process::new(first.address()).join(Counter::default()).await?;
 //!         assert_eq!(second.with(|counter, _| counter.total).await?, 7);
 //!
 //!         second.stop().await?;
@@ -67,8 +68,8 @@
 //! |---|---|
 //! | define an event | [`#[derive(Event)]`](macro@Event) |
 //! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
-//! | start a node and join a cluster | [`join`], [`Builder`] |
-//! | run a service with several nodes, configured by the environment | [`Process`] |
+//! | start nodes and join a cluster, configured by the environment | [`Process`], [`Builder`] |
+//! | start a single node without a `Process` | [`join`] |
 //! | run across several hosts | [`Builder::bind`], [`Builder::advertise`], [`security`] |
 //! | send events and list members | [`Cluster`] |
 //! | read or change the node's state from a task | [`NodeHandle::with`] |

@@ -67,16 +67,13 @@ use timers::{PendingTimers, Refusals};
 /// }
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// # let directory = std::env::temp_dir().join(format!("devts-machine-{}", std::process::id()));
-/// // A production store usually has three nodes.
-/// let node = devts::join((), Store::open(&directory)?.machine::<Bank>()).expect(1).await?;
-/// let bank = StoreHandle::from(node.clone());
+/// let process = devts::Process::temporary()?; // in production, `Process::from_env()`
+/// let store = Store::on(process.disk("bank")?).machine::<Bank>();
+/// let bank = StoreHandle::from(process.join(store).await?);
 /// let savings = bank.apply(Order::Pay { from: "wages".into(), to: "savings".into(), amount: 5 }).await?;
 /// assert_eq!(savings, 5);
 /// assert_eq!(bank.read(|bank| bank.0.values().sum::<i64>()).await?, 0);
-/// # node.stop().await?;
-/// # std::fs::remove_dir_all(directory)?;
-/// # Ok(()) }) }
+/// # process.stop().await }) }
 /// ```
 ///
 /// # Upgrades
