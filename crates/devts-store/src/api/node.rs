@@ -119,8 +119,8 @@ impl Store {
     /// type. The node syncs and drops `machine` when it stops.
     ///
     /// Keep the files in a directory of their own, next to that of the store. When a store is created, the
-    /// files of one node become its initial state, and replace those of all others. So to import an existing
-    /// database, give every node a copy of it, or start the first node alone.
+    /// files with the largest snapshot become its initial state, and replace those of all other nodes.
+    /// `docs/disk-machines.md` explains how to import a database that way.
     #[must_use]
     pub fn disk_machine<D: DiskMachine>(self, machine: D) -> Store<OnDisk<D>> {
         let mut store = self.with_machine_type();

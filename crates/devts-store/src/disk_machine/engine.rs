@@ -2,7 +2,7 @@
 //! blocks.
 
 use super::erased::{AnyDiskMachine, describe};
-use super::image::{Image, ImageReader};
+use super::image::{FRAMING, Image, ImageReader};
 use super::position::FilePosition;
 use super::snapshot::Snapshot;
 use crate::machine::At;
@@ -17,6 +17,9 @@ use std::io::{self, BufReader, Read};
 use std::sync::{Arc, OnceLock};
 
 const READ_BUFFER: usize = 64 << 10;
+/// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps the
+/// start quick.
+const MEASURED_BYTES: u64 = 4 << 20;
 
 /// The result of an operation. An error means that the machine is unusable, and stops the node.
 pub(crate) type Outcome<T> = Result<T, String>;
@@ -57,6 +60,27 @@ impl Engine {
         self.lock = Some(lock);
         self.files.applied = self.stored_position()?;
         Ok(())
+    }
+
+    /// Returns the approximate size of an image of the files.
+    ///
+    /// A failure before the first record leaves the node running, because a machine may create its tables
+    /// only in its first `apply`. A later one concerns files that have data.
+    pub(crate) fn measure(&mut self) -> Outcome<Result<u64, Postponed>> {
+        let mut snapshot = match self.machine.snapshot() {
+            Ok(snapshot) => snapshot,
+            Err(error) => return Ok(Err(Postponed(failed("snapshot")(error)))),
+        };
+        let mut size = 0;
+        while size < MEASURED_BYTES {
+            match snapshot.next().transpose().map_err(failed("snapshot")) {
+                Ok(Some(record)) => size += (record.len() + FRAMING) as u64,
+                Ok(None) => return Ok(Ok(size)),
+                Err(why) if size == 0 => return Ok(Err(Postponed(why))),
+                Err(why) => return Err(why),
+            }
+        }
+        Ok(Ok(MEASURED_BYTES.max(snapshot.estimated_size.unwrap_or(0))))
     }
 
     /// Makes the present files the initial state of the store of `founder`, or else of no store.

@@ -19,6 +19,8 @@ use std::time::Duration;
 const FORMAT: u8 = 1;
 const END: u32 = u32::MAX;
 const MAX_RECORD: usize = 16 << 20;
+/// The bytes that a frame adds to its payload.
+pub(super) const FRAMING: usize = 8;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {

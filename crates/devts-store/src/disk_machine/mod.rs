@@ -87,6 +87,9 @@ pub trait DiskMachine: Send + 'static {
     ///
     /// The snapshot is read on other threads while the other methods continue, and must not show their
     /// effects. Several snapshots can exist at once. One whose receiver stalls is dropped within a minute.
+    ///
+    /// A node whose files contain no command also reads a snapshot when it starts, to find out whether they
+    /// are a database to import.
     fn snapshot(&mut self) -> Result<Snapshot>;
 
     /// Replaces the whole state with the records of a snapshot, and stores `position`.

@@ -34,7 +34,8 @@ impl Snapshot {
         Snapshot { records: Box::new(records), estimated_size: None }
     }
 
-    /// Sets the approximate total size of the records, so that a transfer can show how much remains.
+    /// Sets the approximate total size of the records, so that a transfer can show how much remains. A
+    /// new store also uses it to choose between initial states of more than 4 MiB.
     #[must_use]
     pub fn estimated_size(self, bytes: u64) -> Snapshot {
         Snapshot { estimated_size: Some(bytes), ..self }

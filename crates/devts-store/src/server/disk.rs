@@ -3,6 +3,7 @@
 
 use super::Server;
 use super::context::Cx;
+use super::disk_id::NewDiskId;
 use super::open::{Contents, Opened, open};
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::Members;
@@ -13,7 +14,7 @@ use crate::storage::discard::discard;
 use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::waiters::writers::Writers;
-use devts::data::{DataError, Identity};
+use devts::data::DataError;
 use devts::errors::JoinError;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
@@ -40,11 +41,11 @@ impl Server {
                     "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
                 )));
             }
+            self.open_disk_machine(cx).await?; // the id of a new disk depends on the machine's files
             let opened = self.open_disk(cx);
             let opened = self.watch_loading(cx, opened).await?;
             let opened = opened.map_err(|error| self.explain(error))?;
             self.on_opened(opened, cx).map_err(|why| devts::Error::msg(with_store_name(cx, why)))?;
-            self.open_disk_machine(cx).await?;
             self.check_for_unused_backups(cx).await?;
             self.restart_timer(cx);
             if cx.expected() == 1 {
@@ -61,11 +62,12 @@ impl Server {
     fn open_disk(&self, cx: &mut Cx) -> impl Future<Output = Result<Opened, DataError>> + use<> {
         let scratch = self.machine.scratch.clone();
         let disk = scratch.activity.watch(self.disk.clone());
-        let new = identity(cx);
+        let node = cx.id();
         let now = cx.wall();
+        let new = NewDiskId::new(now, cx.random(), self.worker.initial_size());
         let machine_type = self.machine_type;
         cx.open_when_unlocked(self.directory.clone(), move || {
-            open(machine_type, disk.clone(), &scratch, new, now)
+            open(machine_type, disk.clone(), &scratch, node, new, now)
         })
     }
 
@@ -305,10 +307,4 @@ impl Server {
             Err(error) => self.on_disk_error(&error, cx),
         }
     }
-}
-
-/// Generates the identity for a new disk. The id starts with the wall-clock time, so newer disks have greater
-/// ids.
-fn identity(cx: &mut Cx) -> Identity {
-    Identity { node: cx.id(), disk: cx.wall().as_secs() << 32 | cx.random() >> 32 }
 }

@@ -8,6 +8,7 @@ mod availability;
 pub(crate) mod consistency;
 pub(crate) mod context;
 mod disk;
+mod disk_id;
 pub(crate) mod disk_machine;
 pub(crate) mod election;
 mod input;

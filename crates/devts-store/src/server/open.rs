@@ -1,10 +1,11 @@
 //! Opens a store's directory, and decodes what it holds. All of this blocks the thread.
 
+use super::disk_id::NewDiskId;
 use super::notes::Notes;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
-use crate::storage::backup::{self, BackupFile, MAX_DISK_ID, RECEIVED};
+use crate::storage::backup::{self, BackupFile, RECEIVED};
 use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::incoming::remove_partial_uploads;
@@ -15,6 +16,7 @@ use crate::storage::record::{DiskId, DurableState, RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::{Scratch, remove_leftovers};
 use bytes::Bytes;
+use devts::NodeId;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
 use std::collections::BTreeSet;
@@ -55,15 +57,17 @@ pub(super) fn open(
     machine_type: MachineType,
     disk: Arc<dyn Disk>,
     scratch: &Scratch,
-    new: Identity,
+    node: NodeId,
+    new: NewDiskId,
     now: Duration,
 ) -> Result<Opened, DataError> {
     let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
     let mut file = backup::find(&*disk);
     let name = file.as_ref().map(|file| file.name);
-    let new = if file.is_some() { Identity { disk: new.disk & MAX_DISK_ID, ..new } } else { new };
+    let new = if file.is_some() { new.with_backup() } else { new };
+    let identity = Identity { node, disk: new.id };
     let (mut journal, (stored, logged, archive)) =
-        Journal::open_in_pieces(disk.clone(), &owner, new, |found, checkpoint| {
+        Journal::open_in_pieces(disk.clone(), &owner, identity, |found, checkpoint| {
             remove_partial_uploads(&*disk);
             remove_leftovers(&*disk);
             let logged = found.commits.iter().map(Bytes::len).sum();
@@ -71,12 +75,12 @@ pub(super) fn open(
             let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
             Ok((stored, logged, archive))
         })?;
-    if archive.is_some() && journal.identity().disk > MAX_DISK_ID {
-        // The backup has arrived after an earlier start. With its present id the disk would not be the
-        // founder.
+    if stored.is_none() && new.replaces(journal.identity().disk) {
+        // A backup or a database has arrived or gone since an earlier start. With the present id, the wrong
+        // disk would be the founder.
         journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
         drop((journal, archive));
-        return open(machine_type, disk, scratch, new, now);
+        return open(machine_type, disk, scratch, node, new, now);
     }
     let last_index = stored
         .as_ref()

@@ -4,4 +4,5 @@
 
 mod api;
 mod cluster;
+mod import;
 mod kills;

@@ -5,6 +5,10 @@ use crate::disk_machine::engine::{Engine, Postponed};
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::blob::Blob;
+use crate::support::logging::log_line;
+use log::Level;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::founding";
 
 const FOREIGN_FILES: &str = "the files of the state machine hold the data of another store, so this node stops \
     instead of overwriting them. Check the paths of these files and of the store's directory. To give up their \
@@ -26,9 +30,38 @@ impl Worker {
     pub(in crate::server) fn set_backup_image(&mut self, image: Option<Blob>) {
         self.founding = image.map_or(Founding::FromFiles, Founding::FromBackup);
     }
+
+    /// Returns the size of the machine's snapshot, if its files could become the initial state of a store.
+    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
+        self.initial_size.filter(|_| self.files.applied.index == 0)
+    }
+}
+
+/// Returns the measured size of a snapshot, or warns that the files count as empty.
+pub(super) fn size_or_empty(measured: Result<u64, Postponed>, cx: &Cx) -> u64 {
+    measured.unwrap_or_else(|Postponed(why)| {
+        let text = format!(
+            "cannot read the files of the state machine, so they count as empty, and those of another node can \
+             replace them: {why}"
+        );
+        log_line(cx, Level::Warn, LOG_TARGET, text);
+        0
+    })
 }
 
 impl Server {
+    /// Warns if an image of `len` bytes is about to replace what looks like a database for an import. The
+    /// node does not stop, because new files can also be larger than a state from which rows were deleted.
+    pub(super) fn warn_of_missed_import(&self, len: u64, cx: &Cx) {
+        if self.worker.files.applied.founder.is_none()
+            && self.worker.initial_size.is_some_and(|size| size > len)
+        {
+            let text = "replacing the files of the state machine with the smaller state of the existing store. \
+                        A database is imported only if its instance takes part in the first start of a store";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+        }
+    }
+
     /// Returns whether this node's state machine is ready for it to found a store. If not, starts to prepare
     /// it.
     pub(in crate::server) fn prepare_founding(&mut self, cx: &mut Cx) -> bool {

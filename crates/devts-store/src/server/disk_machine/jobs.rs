@@ -1,5 +1,6 @@
 //! Runs the operations of a disk machine on a blocking thread, one at a time.
 
+use super::founding::size_or_empty;
 use crate::disk_machine::engine::{Engine, Files, Outcome};
 use crate::disk_machine::spool;
 use crate::machine::format::guard;
@@ -69,7 +70,7 @@ fn run<T>(slot: &Mutex<Option<Engine>>, work: impl FnOnce(&mut Engine) -> Outcom
 }
 
 impl Server {
-    /// Reads the position of the machine's files. The store's directory must be locked.
+    /// Locks the machine, and reads the position of its files. Measures them if they contain no command.
     pub(in crate::server) async fn open_disk_machine(&mut self, cx: &mut Cx) -> devts::Result {
         if !self.machine_type.is_on_disk() {
             return Ok(());
@@ -77,18 +78,25 @@ impl Server {
         let engine = self.worker.jobs.engine.clone();
         let disk = self.disk.clone();
         let take_lock = move || {
-            spool::remove_leftovers(&*disk);
-            disk.lock(LOCK).map_err(|source| match source.kind() {
+            let lock = disk.lock(LOCK).map_err(|source| match source.kind() {
                 ErrorKind::WouldBlock => DataError::InUse,
                 _ => DataError::Io { file: LOCK.into(), source },
-            })
+            })?;
+            spool::remove_leftovers(&*disk);
+            Ok(lock)
         };
         let locked = cx.open_when_unlocked(self.directory.clone(), take_lock).await;
         let lock = locked.map_err(|source| JoinError::Data { directory: self.directory.clone(), source })?;
-        let opened = unblock_disk(cx, move || run(&engine, |engine| engine.resume(lock)));
-        ((), self.worker.files) = self.watch_loading(cx, opened).await?.map_err(|why| {
+        let resume = |engine: &mut Engine| {
+            engine.resume(lock)?;
+            (engine.files().applied.index == 0).then(|| engine.measure()).transpose()
+        };
+        let opened = unblock_disk(cx, move || run(&engine, resume));
+        let (measured, files) = self.watch_loading(cx, opened).await?.map_err(|why| {
             devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
         })?;
+        self.worker.files = files;
+        self.worker.initial_size = measured.map(|measured| size_or_empty(measured, cx));
         Ok(())
     }
 

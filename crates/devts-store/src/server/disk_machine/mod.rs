@@ -56,6 +56,8 @@ pub(super) struct Worker {
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     founding: Founding,
+    /// The size of the machine's snapshot when the node started, if the files contained no command.
+    initial_size: Option<u64>,
     pub(super) snapshot_failures: SnapshotFailures,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].
     is_verified: bool,

@@ -106,6 +106,7 @@ impl Server {
         cx: &mut Cx,
         then: Continuation,
     ) {
+        self.warn_of_missed_import(transfer.progress(), cx);
         let image = transfer.clone().track(spool);
         let disk = self.disk.clone();
         let has_readers = self.has_verified_files(); // they must not see the state go back

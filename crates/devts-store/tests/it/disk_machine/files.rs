@@ -1,11 +1,14 @@
 //! Files of a disk machine that do not match the Raft log next to them.
 
-use super::ledger::{self, FILE};
+use super::ledger::{self, FILE, Hook, Ledger};
 use super::{Instance, directory, power_cycle, wipe};
 use crate::hosts::{SECOND, with_hosts};
-use devts::Result;
-use devts::sim::World;
+use crate::logs;
+use devts::sim::{self, World};
+use devts::{Error, Result};
 use devts_store::StoreError;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Appends four entries, of which a checkpoint drops the first ones from the Raft log.
 async fn fill_past_a_checkpoint(world: &World, node: &Instance) -> Result {
@@ -97,6 +100,104 @@ fn existing_files_become_the_initial_state() {
         for node in Instance::start_all(&hosts[1..3]).await? {
             assert_eq!(node.read().await?, ["imported"]);
         }
+        Ok(())
+    });
+}
+
+/// Each seed gives the disks other random ids.
+#[test]
+fn database_on_any_one_of_three_new_instances_is_imported() {
+    for seed in 0..6 {
+        with_hosts(seed, async |_, hosts| {
+            // Even new files can have records, such as a schema.
+            for host in &hosts[..3] {
+                ledger::write(&*directory(host, "engine"), None, &["schema".into()])?;
+            }
+            let source = &hosts[seed as usize % 3];
+            ledger::write(&*directory(source, "engine"), None, &["schema".into(), "imported".into()])?;
+            for node in Instance::start_all(&hosts[..3]).await? {
+                assert_eq!(node.read().await?, ["schema", "imported"]);
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn database_that_is_copied_in_after_an_incomplete_first_start_is_imported() {
+    for seed in 0..6 {
+        with_hosts(seed, async |world, hosts| {
+            let waiting = Instance::start_all(&hosts[..2]).await?;
+            let hosts: Vec<_> = hosts[..3].iter().map(|host| power_cycle(world, host)).collect();
+            drop(waiting);
+            ledger::write(&*directory(&hosts[0], "engine"), None, &["imported".into()])?;
+            for node in Instance::start_all(&hosts).await? {
+                assert_eq!(node.read().await?, ["imported"]);
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn database_that_is_too_late_for_the_first_start_is_replaced_with_a_warning() {
+    with_hosts(7, async |_, hosts| {
+        logs::capture();
+        Instance::start_all(&hosts[..3]).await?[0].store.apply("tea".into()).await?;
+        assert_eq!(Instance::start(&hosts[3]).await?.read().await?, ["tea"]);
+        assert_eq!(logs::count("A database is imported only"), 0);
+        ledger::write(&*directory(&hosts[4], "engine"), None, &[vec![0; 1000].into()])?;
+        assert_eq!(Instance::start(&hosts[4]).await?.read().await?, ["tea"]);
+        assert_eq!(logs::count("A database is imported only"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn database_that_is_moved_after_an_incomplete_first_start_is_imported() {
+    with_hosts(8, async |world, hosts| {
+        ledger::write(&*directory(&hosts[0], "engine"), None, &["imported".into()])?;
+        let waiting = Instance::start_all(&hosts[..2]).await?;
+        let hosts: Vec<_> = hosts[..3].iter().map(|host| power_cycle(world, host)).collect();
+        drop(waiting);
+        wipe(&hosts[0], "engine");
+        ledger::write(&*directory(&hosts[2], "engine"), None, &["imported".into()])?;
+        for node in Instance::start_all(&hosts).await? {
+            assert_eq!(node.read().await?, ["imported"]);
+        }
+        Ok(())
+    });
+}
+
+/// Starts a single node with two entries, whose snapshot fails after `readable` records.
+async fn start_with_failing_snapshot(host: &sim::Machine, readable: usize) -> Result<Instance> {
+    ledger::write(&*directory(host, "engine"), None, &["tea".into(), "cake".into()])?;
+    let ledger = Ledger::open(directory(host, "engine"))?;
+    let records = AtomicUsize::new(0);
+    let hook: Hook = Arc::new(move |method| {
+        let fails = method == "record" && records.fetch_add(1, Relaxed) == readable;
+        if fails { Err(Error::msg("no such table")) } else { Ok(()) }
+    });
+    ledger.hook.with(|slot| *slot = Some(hook));
+    Instance::start_with(host, 1, ledger).await
+}
+
+#[test]
+fn node_starts_with_a_warning_if_its_first_snapshot_has_no_readable_record() {
+    with_hosts(9, async |_, hosts| {
+        logs::capture();
+        let node = start_with_failing_snapshot(&hosts[0], 0).await?;
+        assert_eq!(node.store.apply("milk".into()).await?, 3);
+        assert!(logs::lines("they count as empty")[0].contains("no such table"));
+        Ok(())
+    });
+}
+
+#[test]
+fn node_does_not_start_if_a_database_to_import_is_readable_only_in_part() {
+    with_hosts(10, async |_, hosts| {
+        let error = start_with_failing_snapshot(&hosts[0], 1).await.err().unwrap();
+        assert!(format!("{error:?}").contains("`snapshot` has failed: no such table"), "{error:?}");
         Ok(())
     });
 }

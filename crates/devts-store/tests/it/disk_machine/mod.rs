@@ -33,7 +33,10 @@ impl Instance {
     }
 
     pub(crate) async fn start_expecting(host: &sim::Machine, voters: usize) -> Result<Instance> {
-        let ledger = Ledger::open(directory(host, "engine"))?;
+        Instance::start_with(host, voters, Ledger::open(directory(host, "engine"))?).await
+    }
+
+    async fn start_with(host: &sim::Machine, voters: usize, ledger: Ledger) -> Result<Instance> {
         let entries = ledger.entries.clone();
         let hook = ledger.hook.clone();
         let store = Store::on(directory(host, "store")).disk_machine(ledger);

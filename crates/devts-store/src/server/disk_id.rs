@@ -1,0 +1,81 @@
+//! Chooses the id of a new disk. The lowest id founds a store, so the ids decide whose data it starts with.
+//!
+//! An id starts with the wall-clock time in seconds, and ends with 32 random bits. It is lowered in two
+//! cases, so that an empty founder does not replace data. A disk with a backup gets one of the lowest ids. The
+//! disk of a node with a disk machine counts as older the larger the machine's initial state is.
+
+use crate::storage::backup::MAX_DISK_ID;
+use crate::storage::record::DiskId;
+use std::time::Duration;
+
+const DAY: u64 = 24 * 3600;
+/// How much older a disk counts for each doubling of the initial state. Even a difference of 1 % in size
+/// outweighs five days between the starts of two nodes.
+const AGE_PER_DOUBLING: u64 = 365 * DAY;
+
+/// The id that a disk gets if it is new.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewDiskId {
+    pub(super) id: DiskId,
+    /// The lowest and the highest id that rank the same data.
+    equivalent: (DiskId, DiskId),
+}
+
+impl NewDiskId {
+    /// `initial_size` is `None` unless the node has a disk machine whose files could found a store.
+    pub(super) fn new(wall: Duration, random: u64, initial_size: Option<u64>) -> NewDiskId {
+        let age = initial_size.map_or(0.0, |size| (size as f64 + 1.0).log2() * AGE_PER_DOUBLING as f64);
+        // At the time 0, the id would be that of a disk with a backup.
+        let time = wall.as_secs().saturating_sub(age as u64).max(1);
+        let id = time << 32 | random >> 32;
+        // A founder may already have chosen a blank disk as a voter, so a mere restart must not change its id.
+        let margin = if initial_size.is_some() { DAY << 32 } else { DiskId::MAX };
+        NewDiskId { id, equivalent: (id.saturating_sub(margin), id.saturating_add(margin)) }
+    }
+
+    pub(super) fn with_backup(self) -> NewDiskId {
+        NewDiskId { id: self.id & MAX_DISK_ID, equivalent: (0, MAX_DISK_ID) }
+    }
+
+    /// Returns whether a blank disk must give up `stored`, because its data has changed since it got that id.
+    pub(super) fn replaces(self, stored: DiskId) -> bool {
+        let (lowest, highest) = self.equivalent;
+        !(lowest..=highest).contains(&stored)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at_hour(hour: u64, initial_size: Option<u64>) -> NewDiskId {
+        NewDiskId::new(Duration::from_secs(20_000 * DAY + hour * 3600), u64::MAX, initial_size)
+    }
+
+    #[test]
+    fn backup_comes_first_then_larger_states_then_older_disks() {
+        let disks = [
+            at_hour(100, None).with_backup(),
+            at_hour(100, Some(1 << 50)),
+            at_hour(100, Some(8_300)),
+            at_hour(0, Some(8_200)),
+            at_hour(1, Some(8_200)),
+            at_hour(0, Some(0)),
+        ];
+        assert!(disks.is_sorted_by(|earlier, later| earlier.id < later.id));
+    }
+
+    #[test]
+    fn initial_state_never_passes_for_a_backup_if_the_clock_is_not_set() {
+        assert!(NewDiskId::new(Duration::from_secs(60), 0, Some(1 << 20)).id > MAX_DISK_ID);
+    }
+
+    #[test]
+    fn blank_disk_keeps_its_id_until_its_data_changes() {
+        let stored = at_hour(5, Some(8_200)).id;
+        let unchanged = [at_hour(0, Some(8_200)), at_hour(20, Some(8_200)), at_hour(9_000, None)];
+        let changed = [at_hour(6, Some(12_300)), at_hour(6, Some(0)), at_hour(6, None).with_backup()];
+        assert!(unchanged.iter().all(|new| !new.replaces(stored)));
+        assert!(changed.iter().all(|new| new.replaces(stored)));
+    }
+}
