@@ -1,8 +1,8 @@
 //! Chooses the id of a new disk. The lowest id founds a store, so the ids decide whose data it starts with.
 //!
 //! An id starts with the wall-clock time in seconds, and ends with 32 random bits. It is lowered in two
-//! cases, so that an empty founder does not replace data. A disk with a backup gets one of the lowest ids. The
-//! disk of a node with a disk machine counts as older the larger the machine's initial state is.
+//! cases, so that an empty founder does not replace data. A disk with a backup gets one of the lowest ids.
+//! With a disk machine, the time is moved back by an amount that grows with the size of the initial state.
 
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
@@ -17,7 +17,7 @@ const AGE_PER_DOUBLING: u64 = 365 * DAY;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NewDiskId {
     pub(super) id: DiskId,
-    /// The lowest and the highest id that rank the same data.
+    /// The lowest and the highest id that a blank disk may keep.
     equivalent: (DiskId, DiskId),
 }
 
@@ -28,7 +28,8 @@ impl NewDiskId {
         // At the time 0, the id would be that of a disk with a backup.
         let time = wall.as_secs().saturating_sub(age as u64).max(1);
         let id = time << 32 | random >> 32;
-        // A founder may already have chosen a blank disk as a voter, so a mere restart must not change its id.
+        // A founder may already have chosen a blank disk as a voter, so a prompt restart must keep its id.
+        // After a day, the time that has passed cannot be told from a change of the files.
         let margin = if initial_size.is_some() { DAY << 32 } else { DiskId::MAX };
         NewDiskId { id, equivalent: (id.saturating_sub(margin), id.saturating_add(margin)) }
     }
@@ -37,7 +38,7 @@ impl NewDiskId {
         NewDiskId { id: self.id & MAX_DISK_ID, equivalent: (0, MAX_DISK_ID) }
     }
 
-    /// Returns whether a blank disk must give up `stored`, because its data has changed since it got that id.
+    /// Returns whether a blank disk must give up `stored`, because that id does not reflect its present data.
     pub(super) fn replaces(self, stored: DiskId) -> bool {
         let (lowest, highest) = self.equivalent;
         !(lowest..=highest).contains(&stored)
