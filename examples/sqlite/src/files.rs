@@ -8,12 +8,15 @@ use devts::{Error, Result};
 use devts_store::Snapshot;
 use rusqlite::{Connection, OpenFlags};
 use std::fs::{self, File};
-use std::io::Write;
-use std::path::PathBuf;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 
 /// One fsync of gigabytes would stall every other fsync on the disk, including those of the Raft log.
 const FSYNC_BYTES: usize = 8 << 20;
+const INCOMING: &str = "incoming.db";
+/// Those of a database, and of the files that SQLite creates next to it.
+const EXTENSIONS: [&str; 4] = ["db", "db-wal", "db-shm", "db-journal"];
 const UNPOISONED: &str = "no code panics while it holds the lock";
 
 pub(crate) struct Files {
@@ -28,12 +31,7 @@ impl Files {
         let lock = devts::rt::directory(&directory)?.lock("lock").map_err(|error| {
             Error::msg(format!("cannot lock {}: {error}. Is another process using it?", directory.display()))
         })?;
-        let mut newest = 0;
-        for entry in fs::read_dir(&directory)? {
-            let name = entry?.file_name();
-            let generation = name.to_str().and_then(|name| name.strip_suffix(".db")?.parse().ok());
-            newest = newest.max(generation.unwrap_or(0));
-        }
+        let newest = newest_generation(&directory)?;
         let files = Files { directory, generation: RwLock::new(newest), _lock: lock };
         files.remove_unused()?;
         Ok(files)
@@ -58,7 +56,7 @@ impl Files {
 
     /// Writes the snapshot into a new file, and makes that file the current one with an atomic rename.
     pub(crate) fn receive(&self, snapshot: Snapshot, position: &[u8]) -> Result {
-        let incoming = self.directory.join("incoming.db");
+        let incoming = self.directory.join(INCOMING);
         let mut file = File::create(&incoming)?;
         let mut unsynced = 0;
         for pages in snapshot {
@@ -91,14 +89,66 @@ impl Files {
         File::open(&self.directory)?.sync_all()?;
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-            let is_ours = stem == "incoming" || stem.parse::<u64>().is_ok();
-            if is_ours && path.file_stem() != self.current().file_stem() {
+            let extension = path.extension().unwrap_or_default();
+            let database = path.with_extension("db");
+            let is_ours = EXTENSIONS.iter().any(|ours| *ours == extension)
+                && (database.ends_with(INCOMING) || generation(&database).is_some());
+            if is_ours && database != self.current() {
                 fs::remove_file(path)?;
             }
         }
         Ok(())
     }
+}
+
+/// Fails instead of starting empty next to a database that was meant for import, and instead of removing one.
+fn newest_generation(directory: &Path) -> Result<u64> {
+    let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let generations: Vec<u64> = paths.iter().filter_map(|path| generation(path)).collect();
+    for path in paths.iter().filter(|path| !path.ends_with(INCOMING) && is_database(path)) {
+        let shown = path.display();
+        match (generation(path), generations.len()) {
+            (None, 0) => {
+                return Err(Error::msg(format!("cannot import {shown}: name it 0.db, or move it elsewhere")));
+            }
+            (None, _) => {
+                log::warn!("ignoring {shown}: only 0.db is imported, and only before the first start")
+            }
+            (Some(_), 2..) if is_foreign(path) => {
+                return Err(Error::msg(format!(
+                    "cannot import {shown}, because this instance already has a database: move it elsewhere"
+                )));
+            }
+            (Some(_), _) => {}
+        }
+    }
+    Ok(generations.into_iter().max().unwrap_or(0))
+}
+
+/// Returns the number in a name such as `2.db`.
+fn generation(path: &Path) -> Option<u64> {
+    let number = path.file_name()?.to_str()?.strip_suffix(".db")?;
+    number.parse().ok().filter(|generation: &u64| generation.to_string() == number)
+}
+
+fn is_database(path: &Path) -> bool {
+    let mut header = [0; 16];
+    path.is_file()
+        && File::open(path).and_then(|mut file| file.read_exact(&mut header)).is_ok()
+        && &header == b"SQLite format 3\0"
+}
+
+/// Returns whether another program has written the database. An earlier generation can be empty or unreadable.
+fn is_foreign(path: &Path) -> bool {
+    let check = |connection: Connection| {
+        Ok(connection.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?
+            && !has_position_table(&connection)?)
+    };
+    Connection::open(path).and_then(check).unwrap_or(false)
+}
+
+pub(crate) fn has_position_table(connection: &Connection) -> rusqlite::Result<bool> {
+    connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = '_devts'")?.exists([])
 }
 
 pub(crate) fn store_position(connection: &Connection, position: Option<&[u8]>) -> Result {

@@ -6,33 +6,90 @@ use devts_store::At;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
+use std::sync::{Arc, Mutex, PoisonError};
 
-const TIME_FUNCTIONS: &str =
-    "date time datetime julianday unixepoch strftime timediff current_date current_time current_timestamp";
+const TIME_FUNCTIONS: [&str; 7] =
+    ["date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"];
+/// Each keyword for the current time, with the time function that it calls.
+const TIME_KEYWORDS: [(&str, &str); 3] =
+    [("current_date", "date"), ("current_time", "time"), ("current_timestamp", "datetime")];
 const LOCAL_FUNCTIONS: &str = "total_changes sqlite_version sqlite_source_id sqlite_compileoption_get \
                                sqlite_compileoption_used fts3_tokenizer fts5_source_id fts5_locale";
 
-pub(crate) fn replace(connection: &Connection, running: &Shared) -> Result<()> {
-    type Function = Box<dyn Fn(&Context<'_>, &mut At) -> Result<Value> + Send>;
-    let define = |name: &str, arguments, function: Function| {
-        let running = running.clone();
-        // Without the flag for deterministic functions, SQLite keeps them out of indexes.
-        connection.create_scalar_function(name, arguments, FunctionFlags::SQLITE_UTF8, move |call| {
+/// SQLite keeps such a function out of indexes and generated columns.
+const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8;
+const DETERMINISTIC: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
+
+pub(crate) struct Functions {
+    running: Shared,
+    /// A connection that still has SQLite's own time functions.
+    builtins: Arc<Mutex<Connection>>,
+}
+
+impl Functions {
+    pub(crate) fn replace(connection: &Connection, running: &Shared) -> Result<Functions> {
+        let builtins = Arc::new(Mutex::new(Connection::open_in_memory()?));
+        let functions = Functions { running: running.clone(), builtins };
+        // `abs(random())` would overflow for `i64::MIN`.
+        functions.define(connection, "random", 0, VOLATILE, |_, at| {
+            Ok((at.random() as i64).max(-i64::MAX).into())
+        })?;
+        functions.define(connection, "randomblob", 1, VOLATILE, random_blob)?;
+        functions.define_time_functions(connection, VOLATILE)?;
+        for (keyword, builtin) in TIME_KEYWORDS {
+            functions.define(connection, keyword, -1, VOLATILE, functions.time_function(builtin))?;
+        }
+        for name in LOCAL_FUNCTIONS.split(' ') {
+            functions.define(connection, name, -1, VOLATILE, move |_, _| Err(differs(name)))?;
+        }
+        Ok(functions)
+    }
+
+    /// Declares the time functions as deterministic while `work` defines or loads a schema, which SQLite would
+    /// otherwise reject for an index on `date(column)`.
+    ///
+    /// They are not declared so for good, because that changes query plans, and with them the effect of stored
+    /// commands.
+    pub(crate) fn allowing_indexes<T>(
+        &self,
+        connection: &Connection,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        self.define_time_functions(connection, DETERMINISTIC)?;
+        let result = work();
+        self.define_time_functions(connection, VOLATILE)?;
+        result
+    }
+
+    fn define_time_functions(&self, connection: &Connection, flags: FunctionFlags) -> Result<()> {
+        TIME_FUNCTIONS
+            .into_iter()
+            .try_for_each(|name| self.define(connection, name, -1, flags, self.time_function(name)))
+    }
+
+    fn time_function(&self, name: &'static str) -> impl Fn(&Context<'_>, &mut At) -> Result<Value> + use<> {
+        let builtins = self.builtins.clone();
+        move |call, at| call_at(&builtins.lock().unwrap_or_else(PoisonError::into_inner), name, call, at)
+    }
+
+    fn define(
+        &self,
+        connection: &Connection,
+        name: &str,
+        arguments: i32,
+        flags: FunctionFlags,
+        function: impl Fn(&Context<'_>, &mut At) -> Result<Value> + Send + 'static,
+    ) -> Result<()> {
+        let running = self.running.clone();
+        connection.create_scalar_function(name, arguments, flags, move |call| {
             function(call, running.lock().at.as_mut().expect("only requests call functions"))
         })
-    };
-    // `abs(random())` would overflow for `i64::MIN`.
-    define("random", 0, Box::new(|_, at| Ok((at.random() as i64).max(-i64::MAX).into())))?;
-    define("randomblob", 1, Box::new(random_blob))?;
-    for name in TIME_FUNCTIONS.split(' ') {
-        let builtins = Connection::open_in_memory()?;
-        let builtin = name.replace("current_", "").replace("timestamp", "datetime");
-        define(name, -1, Box::new(move |call, at| call_at(&builtins, &builtin, call, at)))?;
     }
-    for name in LOCAL_FUNCTIONS.split(' ') {
-        define(name, -1, Box::new(move |_, _| Err(differs(name))))?;
-    }
-    Ok(())
+}
+
+/// Takes a name in lowercase.
+pub(crate) fn is_time_function(name: &str) -> bool {
+    TIME_FUNCTIONS.contains(&name)
 }
 
 fn random_blob(call: &Context<'_>, at: &mut At) -> Result<Value> {

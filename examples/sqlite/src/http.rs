@@ -2,9 +2,12 @@
 
 use crate::files::Files;
 use crate::machine::Sqlite;
-use crate::session::{Failure, Request, Session};
+use crate::request::Request;
+use crate::rules::on_large_stack;
+use crate::session::{Failure, Session};
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use devts::Process;
@@ -19,6 +22,8 @@ use tokio::sync::Semaphore;
 /// Bounds the threads and the memory of queries. Further queries wait, and fail after `READER_TIMEOUT`.
 static READERS: Semaphore = Semaphore::const_new(8);
 const READER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The options of rqlite that change the form of its results.
+const UNSUPPORTED_OPTIONS: [&str; 4] = ["associative", "blob_array", "qualify_columns", "raft_index"];
 
 type Database = StoreHandle<OnDisk<Sqlite>>;
 type Options = Query<BTreeMap<String, String>>;
@@ -37,8 +42,13 @@ pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>) ->
         .merge(page.router())
 }
 
-async fn execute(State(database): State<Database>, options: Options, body: String) -> Response {
-    match database.apply(request(&options, body)?).await {
+async fn execute(
+    State(database): State<Database>,
+    options: Options,
+    headers: HeaderMap,
+    body: String,
+) -> Response {
+    match database.apply(request(&options, &statements(&headers, body))?).await {
         Ok(results) => Ok(respond(results)),
         Err(error @ StoreError::Invalid { .. }) => Err(failure(StatusCode::BAD_REQUEST, error)),
         Err(error) => Err(unavailable(error)),
@@ -48,9 +58,12 @@ async fn execute(State(database): State<Database>, options: Options, body: Strin
 async fn query(
     State((database, files)): State<(Database, Arc<Files>)>,
     options: Options,
+    headers: HeaderMap,
     body: String,
 ) -> Response {
-    let request = request(&options, options.get("q").map_or(body, |sql| json!([sql]).to_string()))?;
+    let statements =
+        options.get("q").map_or_else(|| statements(&headers, body), |sql| json!([sql]).to_string());
+    let request = request(&options, &statements)?;
     if options.get("level").is_none_or(|level| level != "none") || options.contains_key("freshness") {
         database.barrier().await.map_err(unavailable)?;
     }
@@ -63,17 +76,24 @@ async fn query(
             Err(Failure::Aborted(reason)) => {
                 Ok(respond(vec![json!({ "error": format!("the query failed: {reason}") })]))
             }
-            Err(Failure::Storage(error)) => Err(unavailable(error)),
+            Err(Failure::Corrupt(error) | Failure::Storage(error)) => Err(unavailable(error)),
         }
     };
-    tokio::task::spawn_blocking(read).await.map_err(unavailable)?
+    tokio::task::spawn_blocking(|| on_large_stack(read)).await.map_err(unavailable)?
 }
 
-fn request(options: &Options, statements: String) -> Result<Request, HttpError> {
-    match ["associative", "blob_array"].iter().find(|name| options.contains_key(**name)) {
-        Some(name) => Err(failure(StatusCode::BAD_REQUEST, format!("the option `{name}` is not supported"))),
-        None => Ok(Request { statements, is_transaction: options.contains_key("transaction") }),
-    }
+/// Returns the statements as JSON. A body of type `text/plain` can also be SQL.
+fn statements(headers: &HeaderMap, body: String) -> String {
+    let is_text = headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/plain"));
+    if is_text && !body.trim_start().starts_with('[') { json!([body]).to_string() } else { body }
+}
+
+fn request(options: &Options, statements: &str) -> Result<Request, HttpError> {
+    let request = match UNSUPPORTED_OPTIONS.iter().find(|name| options.contains_key(**name)) {
+        Some(name) => Err(format!("the option `{name}` is not supported")),
+        None => Request::parse(statements, options.contains_key("transaction")),
+    };
+    request.map_err(|reason| failure(StatusCode::BAD_REQUEST, reason))
 }
 
 fn respond(results: Vec<Value>) -> Json<Value> {

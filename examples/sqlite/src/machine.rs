@@ -1,7 +1,10 @@
 //! SQLite as the state machine of a store.
 
-use crate::files::{Files, store_position};
-use crate::session::{Failure, Request, Session};
+use crate::files::{Files, has_position_table, store_position};
+use crate::request::Request;
+use crate::rules::on_large_stack;
+use crate::session::{Failure, Session};
+use crate::{damage, import};
 use devts::{Error, Result};
 use devts_store::{At, DiskMachine, Snapshot};
 use rusqlite::{Connection, ErrorCode};
@@ -32,13 +35,13 @@ impl DiskMachine for Sqlite {
     }
 
     fn apply(&mut self, batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
-        match self.commit(&batch, position) {
+        match on_large_stack(|| self.commit(&batch, position)) {
             // SQLite has one error code for a full disk, which is local, and for `MAX_NEW_PAGES` or an
             // exhausted AUTOINCREMENT, which are the caller's errors. Without spilling, only COMMIT writes to
             // the disk, so a second attempt distinguishes them.
             Err(error) if is_full(&error) => {
                 self.writer.set_spilling(false)?;
-                let replies = self.commit(&batch, position);
+                let replies = on_large_stack(|| self.commit(&batch, position));
                 self.writer.set_spilling(true)?;
                 replies.map_err(retry_if_full)
             }
@@ -116,10 +119,10 @@ impl Sqlite {
                 transaction.pragma_update(None, "max_page_count", max_pages)?;
                 match self.writer.run(request, Some(at.clone())) {
                     Ok(results) => replies.push(results),
-                    Err(Failure::Storage(error)) => return Err(error.into()),
                     // The rollback also undoes the earlier requests of the batch, so they run again.
-                    Err(Failure::Aborted(reason)) => {
-                        *aborted = Some(reason);
+                    Err(failure) => {
+                        drop(transaction);
+                        *aborted = Some(self.explain(failure)?);
                         continue 'attempt;
                     }
                 }
@@ -129,10 +132,30 @@ impl Sqlite {
             return Ok(replies);
         }
     }
+
+    /// Returns why a request has been rolled back on every replica, or an error if only this one has failed.
+    fn explain(&self, failure: Failure) -> Result<String> {
+        self.writer.load_schema()?;
+        match failure {
+            Failure::Aborted(reason) => Ok(reason),
+            Failure::Storage(error) => Err(error.into()),
+            // SQL alone can make SQLite report corruption, as when an indexed `date(column)` reads the text
+            // 'now'. That happens on all replicas, so it must not stop them.
+            Failure::Corrupt(error) => match damage::find(&self.writer.connection)? {
+                None => Ok(format!("{error}. If an index does not match its table, run REINDEX")),
+                Some(damage) => Err(Error::msg(format!("the database file is damaged: {damage}"))),
+            },
+        }
+    }
 }
 
 fn open_writer(files: &Files) -> Result<Session> {
-    let connection = Connection::open(files.current())?;
+    let path = files.current();
+    let connection = Connection::open(&path)?;
+    if !has_position_table(&connection)? {
+        on_large_stack(|| import::check(&connection))
+            .map_err(|error| Error::msg(format!("cannot import {}: {error}", path.display())))?;
+    }
     connection.execute_batch(
         "PRAGMA journal_mode = WAL;
          PRAGMA synchronous = NORMAL;          -- the Raft log has every command until the next `sync`

@@ -1,14 +1,17 @@
 //! What the SQL of a client may do. Every limit counts work instead of time, so all replicas agree on it.
 
+use crate::request::Revision;
 use devts_store::At;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
-use rusqlite::{Connection, limits::Limit};
+use rusqlite::{Connection, Error, limits::Limit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(crate) const MAX_VALUE_BYTES: i32 = 4 << 20;
+/// Only the part that is in use takes memory.
+const STACK_BYTES: usize = 256 << 20;
 const MAX_STEPS: i32 = 100_000_000;
 const STEPS_PER_CHECK: i32 = 1000;
-const HIDDEN_TABLES: [&str; 4] = ["_devts", "sqlite_dbpage", "sqlite_stat1", "dbstat"];
+const HIDDEN_TABLES: [&str; 3] = ["_devts", "sqlite_dbpage", "dbstat"];
 const PRAGMAS: [&str; 6] =
     ["table_info", "table_xinfo", "index_list", "index_info", "quick_check", "integrity_check"];
 
@@ -18,6 +21,9 @@ pub(crate) struct Running {
     /// False while the program runs its own statements.
     pub(crate) is_restricted: bool,
     pub(crate) at: Option<At>,
+    pub(crate) revision: Revision,
+    /// Grows when a statement is prepared that can change the schema or the statistics.
+    pub(crate) schema_changes: u64,
     pub(crate) steps: i32,
     pub(crate) result_bytes: usize,
     /// The first limit that the request has exceeded.
@@ -34,14 +40,30 @@ impl Shared {
     }
 }
 
+/// Runs `work` on a stack for SQLite. Its limits on nested queries, triggers and patterns allow more recursion
+/// than the stack of an ordinary thread does, and an overflow would abort every replica.
+pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> T {
+    stacker::grow(STACK_BYTES, work)
+}
+
 pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
     let shared = Shared::default();
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
 
     let running = shared.clone();
     connection.authorizer(Some(move |context: AuthContext<'_>| {
-        let is_denied = running.lock().is_restricted && !is_allowed(context);
-        if is_denied { Authorization::Deny } else { Authorization::Allow }
+        let mut running = running.lock();
+        if !running.is_restricted {
+            return Authorization::Allow;
+        }
+        running.schema_changes += u64::from(changes_schema(context));
+        match context.action {
+            AuthAction::Analyze { table_name: "_devts" } if !running.revision.is_first() => {
+                Authorization::Ignore
+            }
+            _ if is_allowed(context, running.revision) => Authorization::Allow,
+            _ => Authorization::Deny,
+        }
     }))?;
 
     let running = shared.clone();
@@ -65,8 +87,8 @@ pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
 }
 
 /// Refuses other files, transaction control, and state that lives in a connection instead of the database:
-/// temporary objects, settings, the statistics of `ANALYZE` and the buffers of virtual tables.
-fn is_allowed(context: AuthContext<'_>) -> bool {
+/// temporary objects, settings and the buffers of virtual tables.
+fn is_allowed(context: AuthContext<'_>, revision: Revision) -> bool {
     use AuthAction::*;
     let is_among = |names: &[&str], name: &str| names.iter().any(|listed| listed.eq_ignore_ascii_case(name));
     match context.action {
@@ -79,10 +101,31 @@ fn is_allowed(context: AuthContext<'_>) -> bool {
         | AlterTable { table_name, .. }
         | DropTable { table_name }
         | CreateIndex { table_name, .. }
-        | CreateTrigger { table_name, .. } => !is_among(&HIDDEN_TABLES, table_name),
+        | CreateTrigger { table_name, .. } => {
+            let is_hidden_statistics = revision.is_first() && is_among(&["sqlite_stat1"], table_name);
+            !is_among(&HIDDEN_TABLES, table_name) && !is_hidden_statistics
+        }
+        Analyze { .. } => !revision.is_first(),
         Pragma { pragma_name, .. } => is_among(&PRAGMAS, pragma_name),
         Select | Recursive | Function { .. } | Reindex { .. } => true,
         CreateView { .. } | DropView { .. } | DropIndex { .. } | DropTrigger { .. } => true,
         _ => false,
     }
+}
+
+/// Every change of the schema or the statistics writes to a table of SQLite.
+fn changes_schema(context: AuthContext<'_>) -> bool {
+    use AuthAction::*;
+    match context.action {
+        Insert { table_name } | Update { table_name, .. } | Delete { table_name } => {
+            table_name.starts_with("sqlite_") && table_name != "sqlite_sequence"
+        }
+        AlterTable { .. } | Analyze { .. } => true,
+        _ => false,
+    }
+}
+
+/// Returns an error that becomes the result of its statement.
+pub(crate) fn invalid(text: &str) -> Error {
+    Error::ToSqlConversionFailure(text.into())
 }

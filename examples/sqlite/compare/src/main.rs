@@ -16,16 +16,23 @@ mod table;
 #[path = "../../src"]
 #[expect(dead_code, reason = "the comparison runs no queries")]
 mod example {
+    pub(crate) mod damage;
     pub(crate) mod files;
     pub(crate) mod functions;
+    pub(crate) mod import;
     pub(crate) mod machine;
+    pub(crate) mod request;
     pub(crate) mod rules;
+    pub(crate) mod schema;
     pub(crate) mod session;
+    pub(crate) mod sql;
+    pub(crate) mod statement;
+    pub(crate) mod values;
 }
 
 use cluster::Cluster;
 use devts::Result;
-use example::{files, functions, rules, session};
+use example::{damage, files, functions, import, request, rules, schema, session, sql, statement, values};
 use replica::{Load, Outcome};
 use std::path::Path;
 use table::Side;

@@ -1,7 +1,7 @@
 //! One replica of a table, on devts or on hiqlite.
 
 use crate::example::machine::Sqlite;
-use crate::session::Request;
+use crate::request::Request;
 use devts::{Error, Process, Result};
 use devts_store::{OnDisk, Store, StoreHandle};
 use hiqlite::{LogSync, NodeConfig, Param};
@@ -48,7 +48,8 @@ impl Table {
         let inserted = match self {
             Table::Devts(store) => {
                 let statements = serde_json::to_string(&[[INSERT, text]])?;
-                store.apply(Request { statements, is_transaction: false }).await?[0]["rows_affected"] == 1
+                store.apply(Request::parse(&statements, false).map_err(Error::msg)?).await?[0]["rows_affected"]
+                    == 1
             }
             Table::Hiqlite(client) => client.execute(INSERT, vec![Param::from(text)]).await? == 1,
         };
@@ -77,7 +78,7 @@ async fn start_devts(Settings { directory, index, addresses, .. }: Settings) -> 
     ])?;
     let store = Store::on(process.disk("raft")?).disk_machine(Sqlite::open(process.path("sqlite")?)?);
     let store = StoreHandle::from(process.join(store).await?);
-    store.apply(Request { statements: json!([CREATE]).to_string(), is_transaction: false }).await?;
+    store.apply(Request::parse(&json!([CREATE]).to_string(), false).map_err(Error::msg)?).await?;
     Ok(Table::Devts(store))
 }
 

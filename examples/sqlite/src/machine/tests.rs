@@ -1,5 +1,13 @@
 //! The state machine on real files, without a store.
 
+mod generator;
+mod imports;
+mod random;
+mod results;
+mod schemas;
+mod scripts;
+mod stored;
+
 use super::*;
 use std::fs;
 
@@ -15,21 +23,32 @@ struct Directory(PathBuf);
 
 impl Replica {
     fn new() -> Replica {
-        let directory = std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..)));
-        let mut replica =
-            Replica { machine: Sqlite::open(directory.clone()).unwrap(), directory: Directory(directory) };
+        let mut replica = Replica::open(Directory::new());
         replica.run("CREATE TABLE t (v UNIQUE)");
         replica
     }
 
+    fn imported(sql: &str) -> Replica {
+        Replica::open(Directory::with_database("0.db", sql))
+    }
+
+    fn open(directory: Directory) -> Replica {
+        Replica { machine: Sqlite::open(directory.0.clone()).unwrap(), directory }
+    }
+
     fn reopen(self) -> Replica {
         drop(self.machine);
-        Replica { machine: Sqlite::open(self.directory.0.clone()).unwrap(), directory: self.directory }
+        Replica::open(self.directory)
+    }
+
+    fn submit(&mut self, statements: &Value, is_transaction: bool) -> Vec<Value> {
+        let (mut request, at) = command(1, statements);
+        request.is_transaction = is_transaction;
+        self.machine.apply(vec![(request, at)], b"applied").unwrap().remove(0)
     }
 
     fn try_run(&mut self, statement: impl Into<Value>) -> Value {
-        let batch = vec![command(1, &json!([statement.into()]))];
-        self.machine.apply(batch, b"applied").unwrap().remove(0).remove(0)
+        self.submit(&json!([statement.into()]), true).remove(0)
     }
 
     fn run(&mut self, statement: impl Into<Value>) -> Value {
@@ -44,6 +63,20 @@ impl Replica {
     }
 }
 
+impl Directory {
+    fn new() -> Directory {
+        Directory(std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..))))
+    }
+
+    /// Creates the database with plain SQLite.
+    fn with_database(name: &str, sql: &str) -> Directory {
+        let directory = Directory::new();
+        fs::create_dir(&directory.0).unwrap();
+        Connection::open(directory.0.join(name)).unwrap().execute_batch(sql).unwrap();
+        directory
+    }
+}
+
 impl Drop for Directory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
@@ -51,7 +84,7 @@ impl Drop for Directory {
 }
 
 fn command(index: u64, statements: &Value) -> (Request, At) {
-    let request = Request { statements: statements.to_string(), is_transaction: true };
+    let request = Request::parse(&statements.to_string(), true).unwrap();
     (request, At::new(index, Duration::from_millis(86_400_250)))
 }
 
@@ -99,7 +132,6 @@ fn the_current_time_is_that_of_the_command() {
     );
     replica.assert_fails("SELECT time('now', 'localtime')", "can differ");
     replica.assert_fails("SELECT total_changes()", "can differ");
-    replica.assert_fails("CREATE INDEX i ON t (date(v))", "non-deterministic");
 }
 
 #[test]
@@ -116,7 +148,6 @@ fn other_files_the_position_and_connection_state_are_out_of_reach() {
         "BEGIN",
         "COMMIT",
         "RELEASE atomic",
-        "ANALYZE",
         "PRAGMA writable_schema = ON",
         "SELECT * FROM pragma_database_list",
         "CREATE TEMP TABLE u (v)",
@@ -152,17 +183,10 @@ fn schemas_can_change() {
 #[test]
 fn bad_statements_are_errors_for_their_caller() {
     let mut replica = Replica::new();
-    for sql in [
-        "",
-        "-- nothing",
-        "SELEKT",
-        "SELECT 1; SELECT 2",
-        "SELECT ?",
-        "SELECT * FROM pragma_table_info(x'ff')",
-    ] {
+    for sql in ["SELEKT", "SELECT ?", "SELECT * FROM pragma_table_info(x'ff')"] {
         replica.assert_fails(sql, "");
     }
-    for statement in [json!(1), json!([]), json!(["SELECT :a", { "b": 1 }]), json!(["SELECT ?", [256]])] {
+    for statement in [json!(["SELECT :a", { "b": 1 }]), json!(["SELECT ?", [256]])] {
         assert!(replica.try_run(statement)["error"].is_string());
     }
     replica.assert_fails("SELECT json_extract('1', x'ff')", "path");
@@ -178,21 +202,40 @@ fn bad_statements_are_errors_for_their_caller() {
 #[test]
 fn an_index_that_sql_has_invalidated_does_not_stop_the_node() {
     let mut replica = Replica::new();
-    replica.run("INSERT INTO t VALUES (1)");
-    replica.run(r#"CREATE INDEX i ON t ("w")"#); // a string, until the column exists
-    replica.run("ALTER TABLE t ADD COLUMN w");
-    replica.assert_fails("DELETE FROM t WHERE v = 1", "REINDEX");
-    replica.run("REINDEX");
-    replica.run("DELETE FROM t WHERE v = 1");
+    replica.run("CREATE TABLE u (at, x); CREATE INDEX i ON u (at) WHERE date(at) > '1970-01-01'");
+    replica.run("INSERT INTO u (at) VALUES ('now')");
+    // A day earlier, the row does not belong into the index, so its entry stays.
+    let (request, _) = command(
+        2,
+        &json!([
+            "DELETE FROM u WHERE rowid = 1",
+            "SELECT x FROM u WHERE at > '' AND date(at) > '1970-01-01'"
+        ]),
+    );
+    let replies = replica.machine.apply(vec![(request, At::new(2, Duration::ZERO))], b"applied").unwrap();
+    assert!(replies[0][0]["error"].as_str().unwrap().contains("REINDEX"), "{replies:?}");
+}
+
+#[test]
+fn an_index_that_the_disk_has_damaged_stops_the_node() {
+    let mut replica = Replica::new();
+    replica.run("INSERT INTO t VALUES ('needle')");
+    replica.machine.sync().unwrap();
+    let path = replica.machine.files.current();
+    let mut bytes = fs::read(&path).unwrap();
+    let in_index = bytes.windows(6).rposition(|text| text == b"needle").unwrap();
+    bytes[in_index] ^= 1;
+    fs::write(path, bytes).unwrap();
+    let delete = command(2, &json!(["DELETE FROM t WHERE rowid = 1"]));
+    let error = replica.reopen().machine.apply(vec![delete], b"later").unwrap_err();
+    assert!(error.to_string().contains("damaged"), "{error}");
 }
 
 #[test]
 fn a_failed_statement_outside_a_transaction_has_no_effect() {
     let statements =
         json!(["INSERT OR IGNORE INTO t (rowid) VALUES (1), ('text')", "SELECT count(*) FROM t"]);
-    let (mut request, at) = command(1, &statements);
-    request.is_transaction = false;
-    let results = Replica::new().machine.apply(vec![(request, at)], b"applied").unwrap().remove(0);
+    let results = Replica::new().submit(&statements, false);
     assert_eq!(results[0]["error"], "datatype mismatch");
     assert_eq!(results[1]["values"], json!([[0]]));
 }

@@ -51,7 +51,16 @@ fn sqlite_reports_bad_requests_and_keeps_serving() {
         .unwrap();
     assert!(results[0]["error"].is_string());
     assert_eq!(results[1], json!({ "last_insert_id": 1, "rows_affected": 1 }));
-    assert!(client.post("/db/execute", json!("no array")).unwrap()[0]["error"].is_string());
+    for (path, body) in [
+        ("/db/execute", "INSERT INTO t VALUES (1)"),
+        ("/db/execute", r#"["INSERT INTO t VALUES (1)", 2]"#),
+        ("/db/execute", "[]"),
+        ("/db/query", r#""SELECT 1""#),
+        ("/db/query?qualify_columns", r#"["SELECT 1"]"#),
+    ] {
+        let refusal = client.send("POST", path, "application/json", body).unwrap_err().to_string();
+        assert!(refusal.contains("400 Bad Request"), "{refusal}");
+    }
     let too_large = client.post("/db/execute", json!([["SELECT ?", "x".repeat(1 << 20)]]));
     assert!(too_large.unwrap_err().to_string().contains("400 Bad Request"));
 
@@ -64,6 +73,44 @@ fn sqlite_reports_bad_requests_and_keeps_serving() {
     for client in cluster.clients {
         let expected = r#"{"results":[{"columns":["v"],"types":["blob"],"values":[["AQI="]]}]}"#;
         assert_eq!(client.get("/db/query?q=SELECT+*+FROM+t").unwrap(), expected);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn sqlite_loads_a_dump_from_a_plain_text_body() {
+    let cluster = Cluster::running();
+    let rows: String = (0..1000).map(|value| format!("INSERT INTO t VALUES({value});\r\n")).collect();
+    let dump =
+        format!("\u{feff}PRAGMA foreign_keys=OFF;\r\nBEGIN;\r\nCREATE TABLE t (v);\r\n{rows}COMMIT;\r\n");
+    let response = cluster.clients[0].send("POST", "/db/execute", "text/plain", &dump).unwrap();
+    assert_eq!(response, r#"{"results":[{"last_insert_id":1000,"rows_affected":1}]}"#);
+    for client in cluster.clients {
+        assert_eq!(client.query("SELECT count(*) FROM t"), json!([[1000]]));
+        assert_eq!(client.query("SELECT name FROM sqlite_master"), json!([["t"]]));
+    }
+}
+
+/// SQLite's own limits allow more recursion than the stack of an ordinary thread does.
+#[test]
+#[ignore = "slow"]
+fn deeply_nested_sql_stops_no_sqlite_instance() {
+    let cluster = Cluster::running();
+    cluster.clients[0].execute("CREATE TABLE t (v)");
+    let chain: String = (1..3000).map(|n| format!(",c{n} AS (SELECT v FROM c{} LIMIT 9)", n - 1)).collect();
+    for sql in [
+        format!("WITH c0 AS (SELECT v FROM t){chain} SELECT * FROM c2999"),
+        format!("SELECT {}1{}", "(SELECT ".repeat(400), ")".repeat(400)),
+        format!("SELECT 1{} FROM t", " + v".repeat(990)),
+        format!("SELECT '{}' LIKE '{}'", "a".repeat(25_000), "%a".repeat(25_000)),
+        format!("SELECT json('{}')", "[".repeat(100_000)),
+    ] {
+        for path in ["/db/execute", "/db/query"] {
+            cluster.clients[0].post(path, json!([sql])).unwrap();
+        }
+    }
+    for client in cluster.clients {
+        assert_eq!(client.query("SELECT count(*) FROM t"), json!([[0]]));
     }
 }
 

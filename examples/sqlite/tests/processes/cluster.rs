@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_devts-sqlite");
+const JSON: &str = "application/json";
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct Cluster {
@@ -104,12 +105,13 @@ pub(crate) struct Client(pub(crate) u16);
 
 impl Client {
     pub(crate) fn get(self, path: &str) -> io::Result<String> {
-        self.send("GET", path, "")
+        self.send("GET", path, JSON, "")
     }
 
     /// Returns the results of the statements.
     pub(crate) fn post(self, path: &str, statements: Value) -> io::Result<Value> {
-        let mut response: Value = serde_json::from_str(&self.send("POST", path, &statements.to_string())?)?;
+        let mut response: Value =
+            serde_json::from_str(&self.send("POST", path, JSON, &statements.to_string())?)?;
         Ok(response["results"].take())
     }
 
@@ -127,10 +129,11 @@ impl Client {
         self.try_query(sql).unwrap()
     }
 
-    fn send(self, method: &str, path: &str, body: &str) -> io::Result<String> {
+    pub(crate) fn send(self, method: &str, path: &str, content_type: &str, body: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.0))?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+        let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Type: {content_type}");
+        let headers = format!("{headers}\r\nContent-Length: {}", body.len());
         stream.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;

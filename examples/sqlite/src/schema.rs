@@ -1,0 +1,126 @@
+//! Checks and repairs the schema changes that SQLite accepts, although they would later fail a write or make
+//! replicas differ. These rules are part of the second [`Revision`](crate::request::Revision).
+
+use crate::functions::{Functions, is_time_function};
+use crate::rules::invalid;
+use crate::sql;
+use rusqlite::{Connection, Result};
+use std::collections::BTreeSet;
+
+/// SQLite renames duplicate columns to `name:1` up to this number, and then uses random numbers.
+const MAX_DUPLICATE_NUMBER: u32 = 4;
+const DEFINITIONS: &str = "SELECT sql FROM sqlite_schema
+                           WHERE tbl_name = ? COLLATE NOCASE AND type IN ('table', 'index') AND sql NOT NULL";
+
+/// Runs a `CREATE` or `ALTER` statement through `run`. After an error, the caller must roll it back.
+pub(crate) fn change<T>(
+    connection: &Connection,
+    functions: &Functions,
+    statement: &str,
+    run: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let checked = || {
+        let Some(table) = defined_table(statement) else { return run() };
+        let before = Names::read(connection, &table)?;
+        let result = run()?;
+        let after = Names::read(connection, &table)?;
+        if before.columns.is_empty() && after.has_random_column(statement) {
+            return Err(invalid("more than five columns have the same name: rename them with AS"));
+        }
+        if before.may_differ_in_meaning(&after) {
+            connection.execute_batch(&format!("REINDEX main.{}", sql::quote(&table)))?;
+        }
+        Ok(result)
+    };
+    // Unless the time functions are allowed in indexes, SQLite refuses the definition with its own message.
+    if computes_from_clock(statement) { checked() } else { functions.allowing_indexes(connection, checked) }
+}
+
+/// Returns the table that a `CREATE TABLE` or `ALTER TABLE` statement names.
+fn defined_table(statement: &str) -> Option<String> {
+    let prefixes = ["create table if not exists", "create table", "alter table"];
+    let prefix = prefixes.into_iter().find(|prefix| sql::starts_with(statement, prefix))?;
+    match sql::tokens(statement).skip(prefix.split(' ').count()).take(3).collect::<Vec<_>>()[..] {
+        [_, ".", table] | [table, ..] => Some(sql::name(table)),
+        [] => None,
+    }
+}
+
+/// The names in the definitions of a table and its indexes. There are none if the table does not exist.
+#[derive(Default)]
+struct Names {
+    columns: BTreeSet<String>,
+    mentioned: BTreeSet<String>,
+}
+
+impl Names {
+    fn read(connection: &Connection, table: &str) -> Result<Names> {
+        let mut names = Names::default();
+        let mut select = connection.prepare(DEFINITIONS)?;
+        for definition in select.query_map([table], |row| row.get::<_, String>(0))? {
+            names.mentioned.extend(sql::tokens(&definition?).map(sql::name));
+        }
+        if !names.mentioned.is_empty() {
+            connection.pragma(None, "table_xinfo", table, |column| {
+                names.columns.insert(column.get::<_, String>("name")?.to_ascii_lowercase());
+                Ok(())
+            })?;
+        }
+        Ok(names)
+    }
+
+    /// Returns whether an `ALTER TABLE` may have changed what an index computes.
+    ///
+    /// `"w"` and `true` each mean a column if the table has one of that name, and otherwise a constant. So an
+    /// index changes its meaning when a name that it keeps mentioning starts or stops being a column. SQLite
+    /// would keep the old entries, and later report a corrupt database.
+    fn may_differ_in_meaning(&self, after: &Names) -> bool {
+        let mut changed = self.columns.symmetric_difference(&after.columns);
+        changed.any(|name| self.mentioned.contains(name) && after.mentioned.contains(name))
+    }
+
+    /// Returns whether a column has a number in its name that SQLite has drawn at random.
+    fn has_random_column(&self, statement: &str) -> bool {
+        let number = |column: &str| column.rsplit_once(':')?.1.parse::<u32>().ok();
+        let mut numbered = self.columns.iter().filter(|column| number(column) > Some(MAX_DUPLICATE_NUMBER));
+        numbered.any(|column| !sql::mentions(statement, &[column]))
+    }
+}
+
+/// What encloses a token.
+#[derive(Clone, Default)]
+struct Scope {
+    is_index_or_generated: bool,
+    is_time_argument: bool,
+    /// How many more arguments a time function needs in order not to default to the current time.
+    missing_arguments: u8,
+}
+
+/// Returns whether the statement defines an index or a generated column that uses the current time.
+fn computes_from_clock(statement: &str) -> bool {
+    let is_index =
+        sql::starts_with(statement, "create index") || sql::starts_with(statement, "create unique");
+    let mut scope = Scope { is_index_or_generated: is_index, ..Scope::default() };
+    let mut outer_scopes = Vec::new();
+    let mut previous = String::new();
+    for token in sql::tokens(statement) {
+        if token != ")" && (previous == "(" || previous == ",") {
+            scope.missing_arguments = scope.missing_arguments.saturating_sub(1);
+        }
+        let is_now = scope.is_time_argument && token.eq_ignore_ascii_case("'now'");
+        if scope.is_index_or_generated && (is_now || token == ")" && scope.missing_arguments > 0) {
+            return true;
+        }
+        if token == "(" {
+            outer_scopes.push(scope.clone());
+            scope.is_index_or_generated |= previous == "as";
+            scope.is_time_argument |= is_time_function(&previous);
+            scope.missing_arguments =
+                u8::from(is_time_function(&previous)) + u8::from(previous == "strftime");
+        } else if token == ")" {
+            scope = outer_scopes.pop().unwrap_or_default();
+        }
+        previous = token.to_ascii_lowercase();
+    }
+    false
+}
