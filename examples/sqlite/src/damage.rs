@@ -2,22 +2,23 @@
 
 use rusqlite::{Connection, ErrorCode, Result};
 
-/// The indexes that only copy stored columns of every row. No SQL can make them differ from their table.
-const PLAIN_INDEXES: &str = "
-    SELECT list.name FROM sqlite_schema AS t, pragma_index_list(t.name) AS list
-    WHERE t.type = 'table' AND NOT list.partial AND NOT EXISTS (
-        SELECT 1 FROM pragma_index_info(list.name) AS part LEFT JOIN pragma_table_xinfo(t.name) AS c USING (cid)
-        WHERE part.cid = -2 OR c.hidden)";
+/// The indexes that no SQL can make differ from their table: those that copy stored columns of every row. A
+/// column named `true`, `false` or in double quotes may have been a constant when the index was built.
+const PLAIN_INDEXES: &str = r#"
+    SELECT i.name FROM sqlite_schema AS i, pragma_index_list(i.tbl_name) AS list USING (name)
+    WHERE i.type = 'index' AND NOT list.partial
+    AND (i.sql IS NULL OR NOT (i.sql LIKE '%"%' OR i.sql LIKE '%true%' OR i.sql LIKE '%false%'))
+    AND NOT EXISTS (
+        SELECT 1 FROM pragma_index_info(i.name) AS part LEFT JOIN pragma_table_xinfo(i.tbl_name) AS c USING (cid)
+        WHERE part.cid = -2 OR c.hidden)"#;
 
 /// Reads the whole database, and returns SQLite's description of the first damage in it.
 pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
     let mut select = connection.prepare(PLAIN_INDEXES)?;
-    let endings = select.query_map([], |row| Ok(format!(" index {}", row.get::<_, String>(0)?)))?;
-    let endings = endings.collect::<Result<Vec<_>>>()?;
-    let is_damage = |problem: &str| {
-        problem.starts_with("*** in database")
-            || problem.starts_with("row not in PRIMARY KEY order")
-            || endings.iter().any(|ending| problem.ends_with(ending))
+    let plain_indexes = select.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>()?;
+    let is_damage = |problem: &str| match stale_index(problem) {
+        Some(index) => plain_indexes.iter().any(|plain| plain == index),
+        None => problem.starts_with("*** in database") || problem.starts_with("row not in PRIMARY KEY order"),
     };
     let mut check = connection.prepare("PRAGMA integrity_check(2147483647)")?;
     for problem in check.query_map([], |row| row.get::<_, String>(0))? {
@@ -34,4 +35,12 @@ pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
         }
     }
     Ok(None)
+}
+
+/// Returns the index in a problem such as `row 1 missing from index i` or `wrong # of entries in index i`.
+fn stale_index(problem: &str) -> Option<&str> {
+    let (kind, index) = problem.split_once(" index ")?;
+    let is_about_index =
+        kind.starts_with("row ") && kind.ends_with(" from") || kind == "wrong # of entries in";
+    is_about_index.then_some(index)
 }

@@ -15,7 +15,7 @@ use std::sync::RwLock;
 /// One fsync of gigabytes would stall every other fsync on the disk, including those of the Raft log.
 const FSYNC_BYTES: usize = 8 << 20;
 const INCOMING: &str = "incoming.db";
-/// Those of a database, and of the files that SQLite creates next to it.
+/// The extensions of a database, and of the files that SQLite creates next to it.
 const EXTENSIONS: [&str; 4] = ["db", "db-wal", "db-shm", "db-journal"];
 const UNPOISONED: &str = "no code panics while it holds the lock";
 
@@ -101,7 +101,7 @@ impl Files {
     }
 }
 
-/// Fails instead of starting empty next to a database that was meant for import, and instead of removing one.
+/// Fails if the directory has a database that was meant for import, and would be ignored or removed.
 fn newest_generation(directory: &Path) -> Result<u64> {
     let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     let generations: Vec<u64> = paths.iter().filter_map(|path| generation(path)).collect();
@@ -138,7 +138,8 @@ fn is_database(path: &Path) -> bool {
         && &header == b"SQLite format 3\0"
 }
 
-/// Returns whether another program has written the database. An earlier generation can be empty or unreadable.
+/// Returns whether another program has written the database. An empty or unreadable one does not count,
+/// because a crash can leave an earlier generation in that state.
 fn is_foreign(path: &Path) -> bool {
     let check = |connection: Connection| {
         Ok(connection.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?

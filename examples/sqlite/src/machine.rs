@@ -31,7 +31,7 @@ impl DiskMachine for Sqlite {
     type Reply = Vec<Value>;
 
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
-        Ok(self.writer.connection.query_row("SELECT max(position) FROM _devts", [], |row| row.get(0))?)
+        position(&self.writer.connection)
     }
 
     fn apply(&mut self, batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
@@ -152,9 +152,10 @@ impl Sqlite {
 fn open_writer(files: &Files) -> Result<Session> {
     let path = files.current();
     let connection = Connection::open(&path)?;
-    if !has_position_table(&connection)? {
+    if !has_position_table(&connection)? || position(&connection)?.is_none() {
         on_large_stack(|| import::check(&connection))
             .map_err(|error| Error::msg(format!("cannot import {}: {error}", path.display())))?;
+        import::outgrow_new_databases(&connection)?;
     }
     connection.execute_batch(
         "PRAGMA journal_mode = WAL;
@@ -168,6 +169,10 @@ fn open_writer(files: &Files) -> Result<Session> {
         return Err(Error::msg("cannot read pages: build with LIBSQLITE3_FLAGS=SQLITE_ENABLE_DBPAGE_VTAB"));
     }
     Session::writer(connection)
+}
+
+fn position(connection: &Connection) -> Result<Option<Vec<u8>>> {
+    Ok(connection.query_row("SELECT max(position) FROM _devts", [], |row| row.get(0))?)
 }
 
 fn page_count(connection: &Connection) -> Result<u32> {

@@ -1,15 +1,15 @@
 //! The command of the store, and its conversion from the body of an HTTP request.
 //!
 //! Replicas replay stored commands, and two releases share a cluster during an upgrade, so the effect of a
-//! command must never change. A fix therefore belongs into the conversion, which runs once, before the command
+//! command must never change. A fix therefore belongs in the conversion, which runs once, before the command
 //! is submitted. Where that is not enough, it needs a new [`Revision`].
 
 use crate::sql;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Statements with which dumps prepare the connection. Foreign keys are already off, and SQLite creates the
-/// table by itself.
+/// Statements of a dump that are not needed here. Foreign keys are already off. Dumps make the schema writable
+/// only to create `sqlite_sequence`, which SQLite also creates with the first `AUTOINCREMENT`.
 const DUMP_SETUP: [&str; 4] = [
     "pragma foreign_keys = off",
     "pragma foreign_keys = 0",
@@ -20,7 +20,8 @@ const DUMP_SETUP: [&str; 4] = [
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {
     /// A JSON array. Each item is `"SQL"`, `["SQL", value, ..]` or `["SQL", {"name": value, ..}]`, with one
-    /// statement. From the second revision on, an array of statements can take the place of `"SQL"`.
+    /// statement. From the second revision on, a *script*, which is an array of statements, can take the place
+    /// of `"SQL"`.
     pub(crate) statements: String,
     pub(crate) is_transaction: bool,
     #[serde(default, skip_serializing_if = "Revision::is_first")]
@@ -33,7 +34,7 @@ pub(crate) struct Request {
 pub(crate) enum Revision {
     #[default]
     First,
-    /// Adds strings with several statements, statistics, and the rules for schema changes in `schema.rs`.
+    /// Adds scripts, statistics, and the rules for schema changes in `schema.rs`.
     Second,
 }
 
@@ -61,9 +62,13 @@ impl Request {
             if text.is_empty() {
                 continue;
             }
+            if text.contains('\0') {
+                return Err("a statement contains a NUL character, after which SQLite would ignore it".into());
+            }
             parameters.iter_mut().for_each(convert_blobs);
             parts[0] = convert_sql(text);
-            if parts[0].as_str().is_none_or(needs_second_revision) {
+            let is_script = parts[0].is_array();
+            if is_script || parts[0].as_str().is_some_and(needs_second_revision) {
                 revision = Revision::Second;
             }
             let is_plain = matches!(parts[..], [Value::String(_)]);
@@ -78,7 +83,7 @@ fn needs_second_revision(statement: &str) -> bool {
         || sql::mentions(statement, &["sqlite_stat1"])
 }
 
-/// Returns a string for a single statement, and an array for any other number.
+/// Returns a string for a single statement, and a script for any other number.
 fn convert_sql(text: &str) -> Value {
     match &sql::split(text)[..] {
         [statement] => hide_position_table(statement).into(),
@@ -107,10 +112,9 @@ fn convert_in_script(statement: &str) -> Option<String> {
 fn hide_position_table(statement: &str) -> String {
     const NAMES: [&str; 2] = ["sqlite_master", "sqlite_schema"];
     let is_query = sql::starts_with(statement, "select") || sql::starts_with(statement, "with");
-    if !is_query
-        || !sql::mentions(statement, &NAMES)
-        || sql::mentions(statement, &["rowid", "_rowid_", "oid", "main"])
-    {
+    let needs_real_table =
+        |token: &str| !token.starts_with('\'') && sql::mentions(token, &["rowid", "_rowid_", "oid", "main"]);
+    if !is_query || !sql::mentions(statement, &NAMES) || sql::tokens(statement).any(needs_real_table) {
         return statement.into();
     }
     let shadow = |name| format!("{name} AS (SELECT * FROM main.{name} WHERE tbl_name != '_devts')");

@@ -22,8 +22,8 @@ pub(crate) struct Running {
     pub(crate) is_restricted: bool,
     pub(crate) at: Option<At>,
     pub(crate) revision: Revision,
-    /// Grows when a statement is prepared that can change the schema or the statistics.
-    pub(crate) schema_changes: u64,
+    /// Whether a statement was prepared that can change the schema or the statistics.
+    pub(crate) may_have_changed_schema: bool,
     pub(crate) steps: i32,
     pub(crate) result_bytes: usize,
     /// The first limit that the request has exceeded.
@@ -56,8 +56,9 @@ pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
         if !running.is_restricted {
             return Authorization::Allow;
         }
-        running.schema_changes += u64::from(changes_schema(context));
+        running.may_have_changed_schema |= changes_schema(context);
         match context.action {
+            // Skips the table, which the statistics would otherwise list.
             AuthAction::Analyze { table_name: "_devts" } if !running.revision.is_first() => {
                 Authorization::Ignore
             }

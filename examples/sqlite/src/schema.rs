@@ -24,7 +24,8 @@ pub(crate) fn change<T>(
         let before = Names::read(connection, &table)?;
         let result = run()?;
         let after = Names::read(connection, &table)?;
-        if before.columns.is_empty() && after.has_random_column(statement) {
+        let is_new_table = before.columns.is_empty();
+        if is_new_table && after.has_random_column(statement) {
             return Err(invalid("more than five columns have the same name: rename them with AS"));
         }
         if before.may_differ_in_meaning(&after) {
@@ -32,7 +33,7 @@ pub(crate) fn change<T>(
         }
         Ok(result)
     };
-    // Unless the time functions are allowed in indexes, SQLite refuses the definition with its own message.
+    // Outside of `allowing_indexes`, SQLite refuses any time function in an index or a generated column.
     if computes_from_clock(statement) { checked() } else { functions.allowing_indexes(connection, checked) }
 }
 
@@ -81,9 +82,13 @@ impl Names {
 
     /// Returns whether a column has a number in its name that SQLite has drawn at random.
     fn has_random_column(&self, statement: &str) -> bool {
-        let number = |column: &str| column.rsplit_once(':')?.1.parse::<u32>().ok();
-        let mut numbered = self.columns.iter().filter(|column| number(column) > Some(MAX_DUPLICATE_NUMBER));
-        numbered.any(|column| !sql::mentions(statement, &[column]))
+        let is_random = |column: &str| {
+            column.rsplit_once(':').is_some_and(|(name, number)| {
+                number.parse().is_ok_and(|number: u32| number > MAX_DUPLICATE_NUMBER)
+                    && self.columns.contains(&format!("{name}:{MAX_DUPLICATE_NUMBER}"))
+            })
+        };
+        self.columns.iter().any(|column| is_random(column) && !sql::mentions(statement, &[column]))
     }
 }
 
@@ -92,11 +97,13 @@ impl Names {
 struct Scope {
     is_index_or_generated: bool,
     is_time_argument: bool,
-    /// How many more arguments a time function needs in order not to default to the current time.
+    /// How many more arguments the enclosing call needs until it has a time. Without one, it uses the current
+    /// time.
     missing_arguments: u8,
 }
 
-/// Returns whether the statement defines an index or a generated column that uses the current time.
+/// Returns whether the statement defines an index or a generated column that uses the current time, as
+/// `date('now')`, `date()` and `strftime('%Y')` do.
 fn computes_from_clock(statement: &str) -> bool {
     let is_index =
         sql::starts_with(statement, "create index") || sql::starts_with(statement, "create unique");
@@ -107,16 +114,20 @@ fn computes_from_clock(statement: &str) -> bool {
         if token != ")" && (previous == "(" || previous == ",") {
             scope.missing_arguments = scope.missing_arguments.saturating_sub(1);
         }
-        let is_now = scope.is_time_argument && token.eq_ignore_ascii_case("'now'");
+        let is_now = scope.is_time_argument && matches!(&*token.to_ascii_lowercase(), "'now'" | "\"now\"");
         if scope.is_index_or_generated && (is_now || token == ")" && scope.missing_arguments > 0) {
             return true;
         }
         if token == "(" {
             outer_scopes.push(scope.clone());
             scope.is_index_or_generated |= previous == "as";
-            scope.is_time_argument |= is_time_function(&previous);
-            scope.missing_arguments =
-                u8::from(is_time_function(&previous)) + u8::from(previous == "strftime");
+            let function = sql::name(&previous);
+            scope.is_time_argument |= is_time_function(&function);
+            scope.missing_arguments = match function.as_str() {
+                "strftime" => 2, // the format comes first
+                _ if is_time_function(&function) => 1,
+                _ => 0,
+            };
         } else if token == ")" {
             scope = outer_scopes.pop().unwrap_or_default();
         }

@@ -1,8 +1,12 @@
 //! Runs the statements of a request on one connection.
 //!
-//! A connection keeps the schema and the statistics in memory, and SQLite updates that copy in its own way
-//! after a change. The query plan, and so the effect of a write, could then differ from that on a replica which
-//! has restarted. The writer therefore loads both from the file after every change and every rollback of one.
+//! A connection keeps the schema and the statistics in memory, and after a change that copy can differ from
+//! what a restarted replica loads: `RENAME COLUMN`, for example, loses the samples of `ANALYZE`. The query plan,
+//! and so the effect of a write, would differ too. The writer therefore starts every request with a copy that
+//! [`Session::load_schema`] has read from the database.
+//!
+//! SQLite discards its copy when it rolls a change back, and cannot load an index on a time function by itself.
+//! So `load_schema` must also follow every such rollback.
 
 use crate::functions::Functions;
 use crate::request::Request;
@@ -75,22 +79,35 @@ impl Session {
             .map_err(|error| Failure::Aborted(format!("it is not a JSON array: {error}")))?;
         *self.running.lock() = Running { at, revision: request.revision, ..Running::default() };
         let mut results = Vec::new();
-        for atomic in items.chunks(if request.is_transaction { usize::MAX } else { 1 }) {
-            let mut run = || {
-                atomic
-                    .iter()
-                    .try_for_each(|item| self.run_item(item, request).map(|result| results.push(result)))
-            };
-            match if request.is_transaction { self.in_savepoint(true, run) } else { run() } {
-                Ok(()) => {}
-                Err(Stop::Statement(error)) => results.push(json!({ "error": error })),
-                Err(Stop::Request(failure)) => return Err(failure),
+        let run =
+            |item, results: &mut Vec<_>| self.run_item(item, request).map(|result| results.push(result));
+        if request.is_transaction {
+            let outcome =
+                self.in_savepoint(true, || items.iter().try_for_each(|item| run(item, &mut results)));
+            results.extend(error_result(outcome)?);
+        } else {
+            for item in &items {
+                let outcome = run(item, &mut results);
+                results.extend(error_result(outcome)?);
             }
         }
+        self.reload_if_changed()?;
         Ok(results)
     }
 
-    /// Runs the statements of one string until the first error, and returns the result of the last one.
+    fn reload_if_changed(&self) -> Result<(), Failure> {
+        if !self.running.lock().may_have_changed_schema {
+            return Ok(());
+        }
+        self.load_schema().map_err(|error| match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseCorrupt) => Failure::Corrupt(error),
+            _ => Failure::Storage(error),
+        })
+    }
+
+    /// Runs the statements of an item until the first error, and returns the result of the last one.
+    ///
+    /// [`Request::parse`] has given `BEGIN`, `COMMIT` and `ROLLBACK` these exact spellings.
     fn run_item(&self, item: &Value, request: &Request) -> Result<Value, Stop> {
         let (statements, mut parameters) =
             statement::of_item(item, request.revision).map_err(Stop::Statement)?;
@@ -127,16 +144,13 @@ impl Session {
         }
         if outcome.is_err() || !commits {
             control("ROLLBACK TO atomic").map_err(storage)?;
-            if self.running.lock().schema_changes > 0 {
-                self.load_schema().map_err(storage)?;
-            }
+            self.reload_if_changed().map_err(Stop::Request)?;
         }
         control("RELEASE atomic").map_err(storage)?;
         outcome
     }
 
     fn run_statement(&self, statement: &str, parameters: &mut Parameters<'_>) -> Result<Value, Stop> {
-        let changes_before = self.running.lock().schema_changes;
         self.running.lock().is_restricted = true;
         let mut run = || statement::run(&self.connection, &self.running, statement, parameters);
         let outcome = match &self.functions {
@@ -149,11 +163,7 @@ impl Session {
         if let Some(violation) = self.running.lock().violation.take() {
             return Err(Stop::Request(Failure::Aborted(violation.into())));
         }
-        let result = outcome.map_err(|error| self.classify(error))?;
-        if self.running.lock().schema_changes > changes_before {
-            self.load_schema().map_err(|error| self.classify(error))?;
-        }
-        Ok(result)
+        outcome.map_err(|error| self.classify(error))
     }
 
     fn is_checked_schema_change(&self, statement: &str) -> bool {
@@ -183,5 +193,14 @@ impl Session {
         } else {
             Stop::Statement(message)
         }
+    }
+}
+
+/// Returns the result for a statement that has failed.
+fn error_result(outcome: Result<(), Stop>) -> Result<Option<Value>, Failure> {
+    match outcome {
+        Ok(()) => Ok(None),
+        Err(Stop::Statement(error)) => Ok(Some(json!({ "error": error }))),
+        Err(Stop::Request(failure)) => Err(failure),
     }
 }

@@ -1,5 +1,8 @@
 //! Finds the tokens and the statements in SQL text. Only SQLite decides whether they are valid.
 
+const TRIGGER_STARTS: [&str; 4] =
+    ["create trigger", "create temp trigger", "create temporary trigger", "explain create trigger"];
+
 /// Returns the words, the quoted texts and each other character, without whitespace and comments.
 pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = &str> {
     positioned_tokens(sql).map(|(_, token)| token)
@@ -40,9 +43,9 @@ fn piece_length(sql: &str) -> Option<usize> {
     })
 }
 
-/// Like SQLite, this skips a byte order mark.
+/// Like SQLite, this includes the vertical tab and the byte order mark.
 fn is_space(character: char) -> bool {
-    character.is_ascii_whitespace() || character == '\u{feff}'
+    character.is_ascii_whitespace() || matches!(character, '\u{b}' | '\u{feff}')
 }
 
 /// Returns the name that a token stands for, in lowercase and without quotes.
@@ -81,30 +84,21 @@ pub(crate) fn mentions(sql: &str, names: &[&str]) -> bool {
 /// Returns the statements, without their semicolons and without the comments between them.
 pub(crate) fn split(sql: &str) -> Vec<&str> {
     let mut statements = Vec::new();
-    let mut start = None;
-    let mut end = 0;
-    let mut previous = ["", ""];
-    for (offset, token) in positioned_tokens(sql) {
-        match start {
-            None if token == ";" => {}
-            None => start = Some(offset),
-            Some(first) if token == ";" && !is_inside_trigger(&sql[first..offset], previous) => {
-                statements.push(&sql[first..end]);
-                start = None;
+    let mut tokens = positioned_tokens(sql);
+    while let Some((start, first)) = tokens.find(|(_, token)| *token != ";") {
+        // The body of a trigger has semicolons of its own. It closes with `; END`, which a `CASE` never does.
+        let mut is_in_trigger = TRIGGER_STARTS.iter().any(|prefix| starts_with(&sql[start..], prefix));
+        let mut previous = first;
+        let mut end = start + first.len();
+        for (offset, token) in tokens.by_ref() {
+            if token == ";" && !is_in_trigger {
+                break;
             }
-            Some(_) => {}
+            is_in_trigger &= !(previous == ";" && token.eq_ignore_ascii_case("end"));
+            previous = token;
+            end = offset + token.len();
         }
-        end = offset + token.len();
-        previous = [previous[1], token];
+        statements.push(&sql[start..end]);
     }
-    statements.extend(start.map(|first| &sql[first..end]));
     statements
-}
-
-/// The body of a trigger has semicolons of its own. It closes with `; END`, which a `CASE` never does.
-fn is_inside_trigger(statement: &str, last_tokens: [&str; 2]) -> bool {
-    let is_closed = last_tokens[0] == ";" && last_tokens[1].eq_ignore_ascii_case("end");
-    let starts =
-        ["create trigger", "create temp trigger", "create temporary trigger", "explain create trigger"];
-    !is_closed && starts.iter().any(|start| starts_with(statement, start))
 }

@@ -11,7 +11,7 @@ const MAX_RESULT_BYTES: usize = 16 << 20;
 /// The memory that a value in a result takes in addition to its text or blob.
 const VALUE_OVERHEAD: usize = 32;
 
-/// The parameters of a string. Its statements share the named ones, and take the positional ones in turn.
+/// The parameters of an item. The statements of a script share the named ones, and take the positional ones in turn.
 pub(crate) struct Parameters<'a> {
     remaining: &'a [Value],
     is_for_script: bool,
@@ -66,19 +66,19 @@ fn prepare<'a>(connection: &'a Connection, sql: &str) -> Result<Statement<'a>> {
 impl Parameters<'_> {
     fn bind(&mut self, statement: &mut Statement<'_>) -> Result<()> {
         let count = statement.parameter_count();
-        let given = self.remaining;
-        if !matches!(given, [Value::Object(_)]) {
-            if given.len() < count || given.len() > count && !self.is_for_script {
-                return Err(Error::InvalidParameterCount(given.len(), count));
+        let supplied = self.remaining;
+        if !matches!(supplied, [Value::Object(_)]) {
+            if supplied.len() < count || supplied.len() > count && !self.is_for_script {
+                return Err(Error::InvalidParameterCount(supplied.len(), count));
             }
-            self.remaining = &given[count..];
+            self.remaining = &supplied[count..];
         }
         for index in 1..=count {
-            let value = match given {
+            let value = match supplied {
                 [Value::Object(named)] => {
                     statement.parameter_name(index).and_then(|name| named.get(&name[1..]))
                 }
-                _ => given.get(index - 1),
+                _ => supplied.get(index - 1),
             };
             let missing = || invalid(&format!("parameter {index} is missing, or has no SQL type"));
             statement.raw_bind_parameter(index, value.and_then(values::from_json).ok_or_else(missing)?)?;

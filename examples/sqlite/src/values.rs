@@ -9,6 +9,8 @@ use serde_json::Value;
 
 /// A larger Unix time counts milliseconds instead of seconds.
 const MAX_SECONDS: u64 = 1_000_000_000_000;
+/// The forms of a time that rqlite recognizes. The parser of `jiff` accepts further ones.
+const LAYOUTS: [&str; 3] = ["9999-19-39", "9999-19-39 29:59", "9999-19-39 29:59:59"];
 
 pub(crate) fn from_json(value: &Value) -> Option<SqlValue> {
     Some(match value {
@@ -67,19 +69,22 @@ fn text_to_rfc_3339(text: &str) -> Option<String> {
     let text = text.strip_suffix('Z').unwrap_or(text);
     let offset_start = text.rfind(['+', '-']).filter(|start| *start > "2004-02-14".len());
     let (local, offset) = text.split_at(offset_start.unwrap_or(text.len()));
-    let is_layout = |text: &str, layout: &str| {
-        let fits =
-            |(actual, expected): (u8, u8)| actual == expected || expected == b'0' && actual.is_ascii_digit();
-        text.len() == layout.len() && text.bytes().zip(layout.bytes()).all(fits)
-    };
+    let (whole_seconds, fraction) = local.split_once('.').unwrap_or((local, "0"));
+    let is_time = LAYOUTS.iter().any(|layout| fits(whole_seconds, layout)) && fraction.parse::<u64>().is_ok();
     let offset = match offset {
         "" | "+00:00" | "-00:00" => "Z",
-        _ if is_layout(&offset[1..], "00:00") => offset,
+        _ if fits(&offset[1..], "29:59") => offset,
         _ => return None,
     };
-    // The parser also accepts the compact forms of ISO 8601 and annotations, which rqlite does not.
-    if !is_layout(local.get(..10)?, "0000-00-00") || local.contains('[') {
-        return None;
-    }
-    Some(format!("{}{offset}", local.parse::<DateTime>().ok()?))
+    Some(format!("{}{offset}", local.parse::<DateTime>().ok().filter(|_| is_time)?))
+}
+
+/// Each digit of a layout is the highest one for its place, and its space also stands for a `T`.
+fn fits(text: &str, layout: &str) -> bool {
+    let is_allowed = |(actual, expected): (u8, u8)| match expected {
+        b'0'..=b'9' => (b'0'..=expected).contains(&actual),
+        b' ' => matches!(actual, b' ' | b'T'),
+        _ => actual == expected,
+    };
+    text.len() == layout.len() && text.bytes().zip(layout.bytes()).all(is_allowed)
 }

@@ -55,6 +55,7 @@ fn sqlite_reports_bad_requests_and_keeps_serving() {
         ("/db/execute", "INSERT INTO t VALUES (1)"),
         ("/db/execute", r#"["INSERT INTO t VALUES (1)", 2]"#),
         ("/db/execute", "[]"),
+        ("/db/execute", r#"["DELETE FROM t\u0000 WHERE false"]"#),
         ("/db/query", r#""SELECT 1""#),
         ("/db/query?qualify_columns", r#"["SELECT 1"]"#),
     ] {

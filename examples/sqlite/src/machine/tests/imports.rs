@@ -98,6 +98,15 @@ fn other_databases_next_to_the_current_one_are_kept() {
 fn a_database_on_which_replicas_would_stop_or_differ_is_refused() {
     for (sql, reason) in [
         ("CREATE TABLE t (v); INSERT INTO t (rowid) VALUES (9223372036854775807)", "largest rowid"),
+        (
+            "CREATE TABLE _devts (position); CREATE TABLE t (ROWID); INSERT INTO t (oid) VALUES (9223372036854775807)",
+            "largest rowid",
+        ),
+        (
+            "CREATE TABLE t (v); PRAGMA writable_schema = ON;
+             UPDATE sqlite_schema SET sql = 'CREATE TABLE t (v caf' || x'e9' || ')'",
+            "UTF-8",
+        ),
         ("CREATE VIRTUAL TABLE words USING fts5(text)", "virtual table"),
         (
             "CREATE TABLE t (a, b); CREATE INDEX i ON t (a); INSERT INTO t VALUES (1, 2);
@@ -110,4 +119,14 @@ fn a_database_on_which_replicas_would_stop_or_differ_is_refused() {
             assert!(refusal(&directory).contains(reason), "{}", refusal(&directory));
         }
     }
+}
+
+#[test]
+fn a_database_with_small_pages_has_a_larger_snapshot_than_a_new_one() {
+    let size = |replica: &mut Replica| replica.machine.snapshot().unwrap().flat_map(Result::unwrap).count();
+    let mut small = Replica::imported("PRAGMA page_size = 512; CREATE TABLE t (v)");
+    assert!(size(&mut small) > size(&mut Replica::open(Directory::new())));
+    assert_eq!(small.machine.applied().unwrap(), None);
+    small.run("INSERT INTO t VALUES (1)");
+    assert_eq!(small.reopen().machine.applied().unwrap().unwrap(), b"applied");
 }

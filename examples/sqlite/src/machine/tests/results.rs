@@ -26,6 +26,9 @@ fn timestamps_are_in_rfc_3339_and_booleans_are_booleans() {
         (json!(1.5), json!(1.5)),
         (json!("2004-02-30"), json!("2004-02-30")),
         (json!("2004-02-14 at noon"), json!("2004-02-14 at noon")),
+        (json!("2004-02-14 0715"), json!("2004-02-14 0715")),
+        (json!("2004-02-14 23:59:60"), json!("2004-02-14 23:59:60")),
+        (json!("2004-02-14 07:15+99:99"), json!("2004-02-14 07:15+99:99")),
         (json!(null), json!(null)),
     ] {
         replica.run(json!(["REPLACE INTO u (rowid, at, day, flag) VALUES (1, ?1, ?1, 1)", stored]));
@@ -54,7 +57,7 @@ fn a_hexadecimal_literal_as_a_parameter_is_a_blob() {
 fn the_table_of_the_position_is_not_listed() {
     let mut replica = Replica::new();
     for sql in [
-        "SELECT name FROM sqlite_master WHERE type = 'table'",
+        "SELECT name FROM sqlite_master WHERE type = 'table' AND name != 'main'",
         "/* tables */ select s.name from \"SQLITE_SCHEMA\" s where type = 'table';",
         "WITH tables AS (SELECT * FROM sqlite_schema WHERE type = 'table') SELECT name FROM tables",
         "WITH RECURSIVE r AS (SELECT name FROM sqlite_master WHERE sql NOT NULL) SELECT * FROM r",

@@ -16,7 +16,7 @@ fn indexes_are_rebuilt_when_a_name_in_them_changes_its_meaning() {
         replica.run(r#"CREATE TABLE u (v, x, 'false' DEFAULT 1, g AS ("hidden"))"#);
         replica.run("INSERT INTO u (v) VALUES (1), (2)");
         replica.run(format!("CREATE INDEX i ON u {index}"));
-        replica.run(format!("ALTER TABLE u {change}"));
+        replica.run(format!("ALTER \u{b}TABLE u {change}"));
         assert_eq!(replica.run("PRAGMA integrity_check"), json!([["ok"]]), "{index}, {change}");
         replica.run("DELETE FROM u WHERE rowid = 1");
         replica.run("UPDATE u SET v = 3 WHERE v = 2");
@@ -44,6 +44,7 @@ fn time_functions_can_be_indexed_unless_they_read_the_clock() {
         "CREATE INDEX i ON t (v) WHERE v > date('NOW', '-1 day')",
         "CREATE UNIQUE INDEX i ON t (v - unixepoch())",
         "CREATE INDEX i ON t (v || strftime('%Y'))",
+        r#"CREATE INDEX i ON t (v || "date"("now"))"#,
         "CREATE INDEX i ON t (v || current_date)",
         "CREATE INDEX i ON t (v || random())",
         "CREATE TABLE w (born, age AS (timediff('now', born)))",
@@ -58,6 +59,7 @@ fn time_functions_can_be_indexed_unless_they_read_the_clock() {
 fn a_table_with_random_column_names_is_refused() {
     let mut replica = Replica::new();
     replica.run("CREATE TABLE five AS SELECT v, v, v, v, v FROM t");
+    replica.run("CREATE TABLE times ([12:30]); CREATE TABLE copy AS SELECT * FROM times");
     replica.assert_fails("CREATE TABLE six AS SELECT v, v, v, v, v, v FROM t", "same name");
     replica.assert_fails("CREATE TABLE six AS SELECT * FROM (SELECT * FROM five, t)", "same name");
 }

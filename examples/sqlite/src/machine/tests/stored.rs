@@ -68,3 +68,12 @@ fn an_index_that_a_stored_command_has_invalidated_stops_no_node() {
     replica.run("REINDEX");
     replica.run(update);
 }
+
+#[test]
+fn a_constant_index_that_has_become_a_plain_one_is_not_taken_for_damage() {
+    let mut replica = Replica::imported("CREATE TABLE t (v); INSERT INTO t VALUES (1)");
+    assert_eq!(replica.replay("CREATE INDEX i ON t (v)"), None);
+    assert_eq!(replica.replay(r#"CREATE INDEX "no index i" ON t ("w")"#), None);
+    assert_eq!(replica.replay("ALTER TABLE t ADD COLUMN w"), None);
+    assert!(replica.replay("DELETE FROM t WHERE v = 1").unwrap().contains("REINDEX"));
+}
