@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 
 /// SQLite renames duplicate columns to `name:1` up to this number, and then uses random numbers.
 const MAX_DUPLICATE_NUMBER: u32 = 4;
+/// How `PRAGMA table_xinfo` marks a generated column whose values are stored.
+const STORED: u8 = 3;
 const DEFINITIONS: &str = "SELECT sql FROM sqlite_schema
                            WHERE tbl_name = ? COLLATE NOCASE AND type IN ('table', 'index') AND sql NOT NULL";
 
@@ -28,7 +30,11 @@ pub(crate) fn change<T>(
         if is_new_table && after.has_random_column(statement) {
             return Err(invalid("more than five columns have the same name: rename them with AS"));
         }
-        if before.may_differ_in_meaning(&after) {
+        // An `UPDATE` would compute such a column anew without changing its indexes.
+        if after.has_stored_column && before.changes_meaning(&after, |names| &names.in_generated_columns) {
+            return Err(invalid("this would change what a generated column computes: use another name"));
+        }
+        if before.changes_meaning(&after, |names| &names.mentioned) {
             connection.execute_batch(&format!("REINDEX main.{}", sql::quote(&table)))?;
         }
         Ok(result)
@@ -52,6 +58,9 @@ fn defined_table(statement: &str) -> Option<String> {
 struct Names {
     columns: BTreeSet<String>,
     mentioned: BTreeSet<String>,
+    in_generated_columns: BTreeSet<String>,
+    /// Whether a generated column is `STORED`.
+    has_stored_column: bool,
 }
 
 impl Names {
@@ -59,25 +68,28 @@ impl Names {
         let mut names = Names::default();
         let mut select = connection.prepare(DEFINITIONS)?;
         for definition in select.query_map([table], |row| row.get::<_, String>(0))? {
-            names.mentioned.extend(sql::tokens(&definition?).map(sql::name));
+            let definition = definition?;
+            names.mentioned.extend(sql::tokens(&definition).map(sql::name));
+            names.in_generated_columns.extend(operands_of_generated_columns(&definition));
         }
         if !names.mentioned.is_empty() {
             connection.pragma(None, "table_xinfo", table, |column| {
                 names.columns.insert(column.get::<_, String>("name")?.to_ascii_lowercase());
+                names.has_stored_column |= column.get::<_, u8>("hidden")? == STORED;
                 Ok(())
             })?;
         }
         Ok(names)
     }
 
-    /// Returns whether an `ALTER TABLE` may have changed what an index computes.
+    /// Returns whether an `ALTER TABLE` may have changed the meaning of one of the selected names.
     ///
     /// `"w"` and `true` each mean a column if the table has one of that name, and otherwise a constant. So an
-    /// index changes its meaning when a name that it keeps mentioning starts or stops being a column. SQLite
-    /// would keep the old entries, and later report a corrupt database.
-    fn may_differ_in_meaning(&self, after: &Names) -> bool {
+    /// expression changes its meaning when a name that it keeps mentioning starts or stops being a column.
+    /// SQLite would keep the old entries of an index, and later report a corrupt database.
+    fn changes_meaning(&self, after: &Names, select: fn(&Names) -> &BTreeSet<String>) -> bool {
         let mut changed = self.columns.symmetric_difference(&after.columns);
-        changed.any(|name| self.mentioned.contains(name) && after.mentioned.contains(name))
+        changed.any(|name| select(self).contains(name) && select(after).contains(name))
     }
 
     /// Returns whether a column has a number in its name that SQLite has drawn at random.
@@ -90,6 +102,23 @@ impl Names {
         };
         self.columns.iter().any(|column| is_random(column) && !sql::mentions(statement, &[column]))
     }
+}
+
+/// Returns the names within each `AS (..)`, apart from strings and functions.
+fn operands_of_generated_columns(definition: &str) -> Vec<String> {
+    let tokens: Vec<&str> = sql::tokens(definition).collect();
+    let mut operands = Vec::new();
+    let mut depth = 0;
+    for window in tokens.windows(3) {
+        let &[previous, token, next] = window else { continue };
+        match token {
+            "(" if depth > 0 || previous.eq_ignore_ascii_case("as") => depth += 1,
+            ")" if depth > 0 => depth -= 1,
+            _ if depth > 0 && next != "(" && !token.starts_with('\'') => operands.push(sql::name(token)),
+            _ => {}
+        }
+    }
+    operands
 }
 
 /// What encloses a token.

@@ -40,6 +40,9 @@ fn compare_replicas(seed: u64) -> Vec<Value> {
         remaining -= count;
         generator.tables = tables(&reopened);
         let (body, is_transaction) = request(&mut generator, count);
+        if std::env::var_os("SQLITE_SEED").is_some() {
+            println!("transaction: {is_transaction}, {body}");
+        }
         let at = At::new(remaining as u64, Duration::from_secs(50_000_000 - 90_000 * remaining as u64));
         let command = || (Request::parse(&body, is_transaction).unwrap(), at.clone());
 

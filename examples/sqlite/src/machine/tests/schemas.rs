@@ -34,6 +34,14 @@ fn a_change_that_would_violate_a_unique_index_is_refused() {
 }
 
 #[test]
+fn a_change_in_the_meaning_of_a_stored_column_is_refused() {
+    let mut replica = Replica::new();
+    replica.run("CREATE TABLE u (at, [true], flag AS (true) STORED, day AS (date(at, 'utc')))");
+    replica.assert_fails("ALTER TABLE u DROP COLUMN [true]", "generated column");
+    replica.run("ALTER TABLE u ADD date; ALTER TABLE u ADD utc; ALTER TABLE u RENAME at TO time");
+}
+
+#[test]
 fn time_functions_can_be_indexed_unless_they_read_the_clock() {
     let mut replica = Replica::new();
     replica.run("CREATE INDEX by_day ON t (date(v)) WHERE strftime('%Y', v) > '2000'");
