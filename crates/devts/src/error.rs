@@ -5,6 +5,23 @@ use std::error::Error as StdError;
 use std::fmt;
 
 /// The result type of handlers, hooks and `main`. Plain `devts::Result` is `Result<(), devts::Error>`.
+///
+/// Like [`std::io::Result`], it fixes the error type, so `devts::Result::Ok(())` tells the compiler what `?`
+/// converts to in a closure or an async block. If a module also needs other error types, define this alias
+/// instead of importing it:
+///
+/// ```
+/// type Result<T = (), E = devts::Error> = std::result::Result<T, E>;
+///
+/// fn parse(text: &str) -> Result<u8, std::num::ParseIntError> {
+///     text.parse()
+/// }
+///
+/// fn main() -> Result {
+///     assert_eq!(parse("7")?, 7);
+///     Ok(())
+/// }
+/// ```
 pub type Result<T = ()> = std::result::Result<T, Error>;
 
 /// A type-erased error with its chain of sources. Any `std::error::Error` converts to it with `?`.
@@ -60,8 +77,14 @@ impl Error {
 
 /// Formats an error and its sources on one line, for logging.
 pub(crate) fn line(error: &(dyn StdError + 'static)) -> String {
-    let texts: Vec<String> = chain(error).map(ToString::to_string).collect();
-    texts.join(": ")
+    messages(error).join(": ")
+}
+
+/// Returns the messages of an error and its sources, except those that the previous message already quotes.
+fn messages(error: &(dyn StdError + 'static)) -> Vec<String> {
+    let mut messages: Vec<String> = chain(error).map(ToString::to_string).collect();
+    messages.dedup_by(|cause, previous| previous.ends_with(&format!(": {cause}")));
+    messages
 }
 
 fn chain<'a>(first: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
@@ -82,8 +105,7 @@ impl fmt::Display for Error {
 /// error.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")?;
-        self.chain().skip(1).try_for_each(|cause| write!(f, "\n  caused by: {cause}"))
+        f.write_str(&messages(&*self.0).join("\n  caused by: "))
     }
 }
 

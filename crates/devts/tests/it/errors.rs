@@ -116,3 +116,10 @@ async fn main_returns_the_errors_of_other_crates(runtime: ArcRuntime) {
     boxed(runtime.clone()).await.unwrap();
     with_anyhow(runtime).await.unwrap();
 }
+
+/// A second type parameter on the alias would break this, because its default does not guide inference.
+#[test]
+fn result_alias_names_the_error_type_in_an_expression() {
+    let parse = |text: &str| devts::Result::Ok(text.parse::<u8>()?);
+    assert!(parse("tea").unwrap_err().downcast_ref::<std::num::ParseIntError>().is_some());
+}

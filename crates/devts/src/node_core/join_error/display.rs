@@ -71,7 +71,8 @@ impl fmt::Display for JoinError {
             ),
             JoinError::Data { directory, source } => write!(f, "data in {}: {source}", directory.display()),
             JoinError::Restore(_) => f.write_str("cannot restore the node's state"),
-            JoinError::Hook(_) => f.write_str("the node's `joined` hook failed"),
+            // The hook may be a library's, such as that of a store, so only its error helps the user.
+            JoinError::Hook(error) => write!(f, "cannot start the node: {error}"),
             JoinError::Stopped => f.write_str("the node was stopped before it had joined"),
         }
     }

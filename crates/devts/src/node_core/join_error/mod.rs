@@ -149,6 +149,8 @@ pub enum JoinError {
     Restore(Error),
     /// The node's `joined` hook failed. If the hook's error is itself a `JoinError`, that error determines
     /// whether the join is retryable.
+    ///
+    /// A store opens its files in that hook, so its [`JoinError::Data`] arrives inside this variant.
     Hook(Error),
     /// The node was stopped before it had joined.
     Stopped,
@@ -167,8 +169,7 @@ impl JoinError {
         JoinError::Config(ConfigError { field: option.into(), must: must.into() })
     }
 
-    /// Wraps the error of a `joined` hook. A stalled store is reported as such, because the user has not
-    /// written its hook.
+    /// Wraps the error of a `joined` hook. A stalled store is reported as such.
     pub(crate) fn of_hook(error: Error) -> JoinError {
         match error.downcast_ref() {
             Some(JoinError::Loading { what, after }) => {
