@@ -82,8 +82,9 @@ pub(super) fn newest<'a>(kind: &str, nodes: &'a [SurveyedNode]) -> Result<&'a Su
     let intact = peers.filter(|node| !node.survey.is_missing_machine_files);
     intact.max_by_key(|node| node.survey.last).ok_or_else(|| BackupError::Refused {
         why: format!(
-            "the files of the state machine are missing or outdated on every running node of `{kind}`: start a \
-             node that has them, or restore a backup"
+            "on every running node of `{kind}`, the files of the state machine are missing or outdated, or ahead \
+             of its Raft log: start a node that has matching files, restore a backup, or import the files into a \
+             new store"
         ),
     })
 }

@@ -7,6 +7,7 @@
 //! * The base advances only to a position that the machine has synced.
 //! * A snapshot is installed in the machine, durably, before the replica gets its map. So a node acknowledges
 //!   no entry whose data it does not have.
+//! * Files leave the node only if they follow its Raft log, and their receiver verifies them. See [`history`].
 //! * The founder prepares its files before it creates the store.
 //!
 //! Files that are ahead of the replica are ordinary, for example after a crash during an installation. The

@@ -39,18 +39,23 @@ impl Server {
         if !self.machine_type.is_on_disk() {
             return then(self, cx, Ok(None));
         }
-        if !self.has_machine_files() || self.worker.jobs.waiting() >= MAX_WAITING_JOBS {
+        if let Err(error) = self.check_export(cx) {
+            return then(self, cx, Err(error));
+        }
+        if self.worker.jobs.waiting() >= MAX_WAITING_JOBS {
             let error = self.machine_timeout();
             return then(self, cx, Err(error));
         }
         let pin = |engine: &mut Engine| Ok(engine.image());
         self.run_job(cx, pin, |server, cx, image| {
             let image = match image {
-                Ok(image) if server.has_machine_files() => Ok(Some(image)),
-                Ok(image) => {
-                    discard(cx, image); // the replica was closed or replaced in the meantime
-                    Err(server.machine_timeout())
-                }
+                Ok(image) => match server.check_export(cx) {
+                    Ok(()) => Ok(Some(image)),
+                    Err(error) => {
+                        discard(cx, image); // the replica or the files were replaced in the meantime
+                        Err(error)
+                    }
+                },
                 Err(Postponed(why)) => {
                     server.worker.snapshot_failures.record(cx.now());
                     warn_throttled(
@@ -66,6 +71,21 @@ impl Server {
             };
             then(server, cx, image);
         });
+    }
+
+    /// Fails if the files must not leave this node.
+    fn check_export(&self, cx: &Cx) -> Result<(), StoreError> {
+        if !self.has_machine_files() {
+            return Err(self.machine_timeout());
+        }
+        if !self.has_exportable_files() {
+            let text = "not sending the files of the state machine, because they are ahead of its Raft log: the \
+                        store's directory was put back from an older copy, or the node crashed while it installed \
+                        a snapshot. Start the other nodes. If they are lost, import the files into a new store";
+            warn_throttled(cx, LOG_TARGET, "ahead", text);
+            return Err(StoreError::Invalid { text });
+        }
+        Ok(())
     }
 
     /// Makes the files usable for a snapshot whose map has the commands after `base`.
@@ -125,7 +145,7 @@ impl Server {
                 log_line(cx, Level::Info, LOG_TARGET, text);
                 // The image can contain commands of local callers even if the replica does not need its map.
                 server.machine.callers().on_snapshot_restored();
-                server.worker.is_verified = true;
+                server.worker.is_verified = false; // until the replica has applied the image's last command
                 server.rebuild_backlog(cx.now());
             }
             then(server, cx, installed.map_err(|Postponed(why)| why));

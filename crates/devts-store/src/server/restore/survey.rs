@@ -37,7 +37,8 @@ pub struct Survey {
     pub is_abstaining: bool,
     /// Whether the node is the leader and a quorum follows it.
     pub leads: bool,
-    /// Whether the files of a disk machine are missing or behind, so that the node cannot be backed up.
+    /// Whether the files of a disk machine are missing or do not match the Raft log, so that the node cannot
+    /// be backed up.
     pub is_missing_machine_files: bool,
     /// A number of bytes that changes while the node checks, receives or installs a state.
     pub progress: Option<u64>,
@@ -65,7 +66,7 @@ impl Server {
             sees_quorum: self.sees_quorum(),
             is_abstaining: self.is_abstaining(),
             leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
-            is_missing_machine_files: !self.has_machine_files(),
+            is_missing_machine_files: !self.has_exportable_files(),
             ..survey
         }
     }

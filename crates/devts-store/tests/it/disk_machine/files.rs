@@ -4,6 +4,8 @@ use super::ledger::{self, FILE, Hook, Ledger};
 use super::{Instance, directory, power_cycle, wipe};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
+use devts::data::DataError;
+use devts::errors::JoinError;
 use devts::sim::{self, World};
 use devts::{Error, Result};
 use devts_store::StoreError;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Appends four entries, of which a checkpoint drops the first ones from the Raft log.
-async fn fill_past_a_checkpoint(world: &World, node: &Instance) -> Result {
+pub(super) async fn fill_past_a_checkpoint(world: &World, node: &Instance) -> Result {
     for _ in 0..2 {
         node.fill(2).await?;
         world.sleep(2 * SECOND).await;
@@ -87,6 +89,31 @@ fn files_of_another_store_are_neither_overwritten_nor_adopted() {
             }
             assert!(directory(&host, "engine").read(FILE)? == before);
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn join_error_names_the_problem_of_the_directory_and_keeps_its_variant() {
+    with_hosts(11, async |_, hosts| {
+        let _lock = directory(&hosts[0], "store").lock(".machine-lock")?;
+        let error = Instance::start_expecting(&hosts[0], 1).await.err().unwrap();
+        assert!(error.to_string().contains("another node uses the directory: stop it"), "{error}");
+        assert_eq!(format!("{error:?}"), error.to_string(), "the cause is printed once");
+        assert!(!error.to_string().contains("hook"), "{error}");
+        let Some(JoinError::Hook(cause)) = error.downcast_ref() else { panic!("{error:?}") };
+        assert!(matches!(cause.downcast_ref(), Some(JoinError::Data { source: DataError::InUse, .. })));
+        assert_eq!(error.chain().filter(|cause| cause.is::<JoinError>()).count(), 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn join_error_names_a_position_that_cannot_be_read() {
+    with_hosts(12, async |_, hosts| {
+        ledger::write(&*directory(&hosts[0], "engine"), Some(b"other bytes"), &[])?;
+        let error = Instance::start_expecting(&hosts[0], 1).await.err().unwrap().to_string();
+        assert!(error.contains("`applied` must return the bytes") && !error.contains("hook"), "{error}");
         Ok(())
     });
 }
@@ -200,45 +227,4 @@ fn node_does_not_start_if_a_database_to_import_is_readable_only_in_part() {
         assert!(format!("{error:?}").contains("`snapshot` has failed: no such table"), "{error:?}");
         Ok(())
     });
-}
-
-/// Two nodes are rolled back completely. The third keeps its files, and returns before or after the new
-/// history has reached their index.
-#[test]
-fn files_that_are_ahead_of_a_rolled_back_store_stop_their_node() {
-    for new_commands in [0, 10] {
-        with_hosts(6, async |world, hosts| {
-            let nodes = Instance::start_all(&hosts[..3]).await?;
-            nodes[0].store.apply("kept".into()).await?;
-            world.sleep(2 * SECOND).await;
-            let copied = [(0, "store"), (0, "engine"), (1, "store"), (1, "engine"), (2, "store")];
-            let copies = copied.map(|(host, name)| {
-                let disk = directory(&hosts[host], name);
-                disk.list()
-                    .unwrap()
-                    .into_iter()
-                    .map(|file| (disk.read(&file).unwrap(), file))
-                    .collect::<Vec<_>>()
-            });
-            for _ in 0..5 {
-                nodes[0].store.apply("rolled back".into()).await?;
-            }
-            world.sleep(2 * SECOND).await;
-            let hosts: Vec<_> = hosts[..3].iter().map(|host| power_cycle(world, host)).collect();
-            for ((host, name), files) in copied.into_iter().zip(copies) {
-                wipe(&hosts[host], name);
-                for (content, file) in files {
-                    directory(&hosts[host], name).open(&file)?.write_at(0, &content)?;
-                }
-            }
-            let nodes = Instance::start_all(&hosts[..2]).await?;
-            for _ in 0..new_commands {
-                nodes[0].store.apply("new".into()).await?;
-            }
-            let ahead = Instance::start(&hosts[2]).await?;
-            assert_eq!(ahead.read().await, Err(StoreError::Stopped));
-            ahead.assert_fails_with("which the Raft log does not have").await;
-            Ok(())
-        });
-    }
 }

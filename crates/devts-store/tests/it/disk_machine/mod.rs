@@ -6,6 +6,7 @@ mod catch_up;
 mod failures;
 mod files;
 pub(crate) mod ledger;
+mod rollbacks;
 mod slowness;
 mod transfers;
 
