@@ -1,19 +1,20 @@
 //! Selects a node's runtime, and provides two helpers for `main`: `block_on` and `ctrl_c`.
 
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+mod early_signal;
+#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 mod hangup;
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 mod signals;
 
 use crate::error::Result;
-use crate::sync::latch::Latch;
 use devts_rt::Runtime;
-#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-use signals::exit_on_next_signal;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+use {early_signal::hand_over as hand_over_signals, signals::exit_on_next_signal};
 
 /// No async runtime is available for the node.
 #[derive(Debug)]
@@ -119,7 +120,8 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 /// Returns a future that completes on ctrl-c or, on Unix, `SIGTERM`. Pass it to
 /// [`run_until`](crate::NodeHandle::run_until).
 ///
-/// The signal handlers are installed by this call, not by the first poll, so call it before `join`.
+/// The signal handlers are installed by this call, not by the first poll, so call it before `join`. If a
+/// [`Process`](crate::Process) has already caught a signal, the first of these futures completes at once.
 ///
 /// On Unix, a second signal terminates the process immediately with status 130 or 143, unless `ctrl_c` has
 /// been called again in between. Signals within 100 ms of each other count as one. If the handlers cannot be
@@ -147,9 +149,11 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
     exit_on_next_signal(false);
     let signal = listen();
-    #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-    signals::note_listener();
+    let has_arrived = hand_over_signals();
     async move {
+        if has_arrived {
+            return;
+        }
         #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
         hangup::reached(hangup::Milestone::AwaitsCtrlC);
         if let Err(error) = signal.await {
@@ -161,18 +165,32 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
     }
 }
 
-/// Sets `latch` if ctrl-c or `SIGTERM` arrives before the first call to [`ctrl_c`], and would have no effect.
-///
-/// That is the case only in process 1, for which the kernel ignores signals without a handler. Any other
-/// process is terminated, and must stay that way: a program need not ever wait for a signal, and one that
-/// does may use a handler of its own, of which devts cannot learn.
-pub(crate) fn catch_lost_signal(latch: &Latch) {
+/// Nodes that a signal stops even though the program does not listen for it yet.
+#[cfg_attr(not(all(unix, any(feature = "tokio", feature = "smol"))), allow(dead_code))]
+pub(crate) trait Stoppable: Send + Sync {
+    /// Starts to drain the nodes. Does not block, and may be called repeatedly.
+    fn on_signal(&self);
+    /// Blocks for as long as the program may take to react to the signal.
+    fn wait_for_program(&self);
+    /// Stops the nodes, and blocks until they have stopped or have missed their deadline.
+    fn stop_and_wait(&self);
+}
+
+/// Makes a stop signal that arrives before the first call to [`ctrl_c`] stop `target` gracefully.
+pub(crate) fn catch_early_signal(target: Arc<dyn Stoppable>) {
     #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-    if std::process::id() == 1 {
-        signals::catch_early(latch);
-    }
+    early_signal::catch(target);
     #[cfg(not(all(unix, any(feature = "tokio", feature = "smol"))))]
-    let _ = latch;
+    drop(target);
+}
+
+/// Records that the program is stopping its nodes. If that follows an early signal, the program evidently
+/// handles the signal, and may take as long as it needs.
+pub(crate) fn program_is_stopping() {
+    #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+    if signals::is_stopping() {
+        hand_over_signals();
+    }
 }
 
 /// Records that a node in this process has joined, which means that there is a cluster to leave on `SIGHUP`.
@@ -183,6 +201,11 @@ pub(crate) fn node_joined() {
 
 #[cfg(not(all(unix, any(feature = "tokio", feature = "smol"))))]
 fn exit_on_next_signal(_: bool) {}
+
+#[cfg(not(all(unix, any(feature = "tokio", feature = "smol"))))]
+fn hand_over_signals() -> bool {
+    false
+}
 
 type Signal = Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>>;
 

@@ -4,6 +4,7 @@
 //! environment variables.
 
 mod data;
+mod early_signal;
 mod env;
 mod guest;
 mod memory;
@@ -24,7 +25,6 @@ pub use settings::seeds_from_env;
 use crate::api::node::Node;
 use crate::driver::port::Port;
 use crate::node_core::Core;
-use crate::runtimes::catch_lost_signal;
 use crate::start::builder::{Builder, join};
 use crate::start::inherited::Inherited;
 use crate::start::seeds::ToSeeds;
@@ -36,7 +36,7 @@ use env::Variables;
 pub(crate) use settings::Settings;
 use std::ffi::OsString;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 /// One instance of a service: its nodes share a port, a data directory and their settings.
@@ -92,8 +92,9 @@ struct Shared {
     /// Held during each join, because a node inherits its settings from the nodes before it.
     join_order: futures_util::lock::Mutex<()>,
     state: Mutex<State>,
-    /// Set by a stop signal that arrives before [`Process::run_until`] listens, and would otherwise be lost.
+    /// Set by a stop signal that arrives before [`Process::run_until`] listens.
     early_signal: Latch,
+    catches_early_signal: Once,
     /// Set by [`Process::drain`].
     drain: Latch,
     /// Completes [`Process::shutdown_signal`].
@@ -137,10 +138,19 @@ impl Process {
     /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set. It logs a warning from 80 % of
     /// its container's memory limit on.
     ///
-    /// No signal is lost before `run_until`. It normally terminates the program at once. In process 1 of a
-    /// container, which the kernel protects from that, it makes the joins fail with
-    /// [`JoinError::Stopped`](crate::errors::JoinError::Stopped), and `run_until` stop without running its
-    /// server. A program that has already called [`ctrl_c`](crate::ctrl_c) receives the signal there instead.
+    /// # Signals before `run_until`
+    ///
+    /// On Linux, once a node has joined, `SIGTERM` [drains](Process::drain) the process. A pending or later
+    /// join stops all nodes and fails with [`JoinError::Stopped`](crate::errors::JoinError::Stopped), and
+    /// `run_until` stops them without running its server. If the program is stuck, or never calls `run_until`,
+    /// its nodes are stopped 5 s after the [drain timeout](Process::with_drain_timeout), and the signal then
+    /// terminates it.
+    ///
+    /// Ctrl-c, and `SIGTERM` before the first node has joined, terminate the program at once. In process 1 of
+    /// a container, which the kernel protects from that, they have the effect described above.
+    ///
+    /// To handle signals yourself, call [`ctrl_c`](crate::ctrl_c), install your handler before this call, or
+    /// call [`Process::drain`] when your handler receives the signal.
     ///
     /// # Errors
     ///
@@ -150,7 +160,9 @@ impl Process {
         let settings = Settings::read(&Variables::of_process())?;
         systemd::limit_startup();
         let process = Process::with_settings(Settings { is_supervised: true, ..settings });
-        catch_lost_signal(&process.0.early_signal);
+        if std::process::id() == 1 {
+            process.catch_early_signal(); // the kernel drops the signals for which process 1 has no handler
+        }
         Ok(process)
     }
 
@@ -209,6 +221,7 @@ impl Process {
             join_order: futures_util::lock::Mutex::new(()),
             state: Mutex::new(state),
             early_signal: Latch::default(),
+            catches_early_signal: Once::new(),
             drain: Latch::default(),
             shutdown: Latch::default(),
         }))

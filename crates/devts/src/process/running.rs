@@ -7,6 +7,7 @@ use crate::api::run::stop_all;
 use crate::error::{Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
+use crate::runtimes::program_is_stopping;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use devts_proto::claim::GUEST;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a server gets to finish its requests after [`Process::shutdown_signal`].
-const LAST_REQUESTS: Duration = Duration::from_secs(5);
+pub(super) const LAST_REQUESTS: Duration = Duration::from_secs(5);
 /// A server that has not exited this long after its signal may be sending subscriptions as responses.
 const ORDINARY_REQUESTS: Duration = Duration::from_secs(2);
 
@@ -85,13 +86,15 @@ impl Process {
     /// stop them.
     pub async fn run_until(&self, server: impl IntoFuture<Output: Outcome>) -> Result {
         let nodes = self.nodes();
+        if self.0.early_signal.is_set() {
+            if let Some(first) = nodes.first() {
+                first.log_line(Level::Info, "devts", "received a stop signal while starting");
+            }
+            return self.stop().await;
+        }
         let Some(first) = nodes.first() else {
             return Err(Error::msg("the process has no running node: await `process.join(..)` first"));
         };
-        if self.0.early_signal.is_set() {
-            first.log_line(Level::Info, "devts", "received a stop signal while starting");
-            return self.stop().await;
-        }
         let served = {
             let node_stops = pin!(self.any_node_stops());
             let drained = pin!(self.until_drained(first));
@@ -122,6 +125,7 @@ impl Process {
     /// # }) }
     /// ```
     pub fn drain(&self) {
+        program_is_stopping();
         self.begin_stopping();
         self.0.drain.set();
     }
@@ -160,6 +164,7 @@ impl Process {
     ///
     /// Dropping the future can leave some nodes running. Calling this method again stops them.
     pub async fn stop(&self) -> Result {
+        program_is_stopping();
         Ok(self.stop_nodes().await?)
     }
 
@@ -170,7 +175,7 @@ impl Process {
         stop_all(&nodes.iter().collect::<Vec<_>>()).await
     }
 
-    fn begin_stopping(&self) {
+    pub(super) fn begin_stopping(&self) {
         let mut state = lock(&self.0.state);
         let notify = !std::mem::replace(&mut state.is_stopping, true) && state.settings.is_supervised;
         let serving = state.settings.drain_timeout.saturating_add(LAST_REQUESTS);

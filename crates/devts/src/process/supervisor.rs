@@ -2,14 +2,12 @@
 
 use super::{Process, systemd};
 use crate::node_core::Core;
-use crate::node_core::join_error::JoinError;
 use crate::runtimes::ctrl_c;
 use crate::sync::lock;
-use futures_util::future::{Either, select};
+use futures_util::future::select;
 use log::Level;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a starting process checks whether it has become ready.
@@ -39,31 +37,7 @@ impl Process {
         select(pin!(ctrl_c()), pin!(self.0.early_signal.wait())).await;
     }
 
-    /// Runs the join of a node, unless a stop signal arrives first. A later signal drains the process.
-    pub(super) async fn join_unless_signalled(
-        &self,
-        join: impl Future<Output = Result<Arc<Core>, JoinError>>,
-    ) -> Result<Arc<Core>, JoinError> {
-        let core = match select(pin!(self.0.early_signal.wait()), pin!(join)).await {
-            Either::Left(_) => {
-                self.drain();
-                log::warn!(target: "devts", "received a stop signal while starting");
-                return Err(JoinError::Stopped);
-            }
-            Either::Right((joined, _)) => joined?,
-        };
-        if self.is_supervised() {
-            let process = Arc::downgrade(&self.0);
-            let signal = self.0.early_signal.wait();
-            core.tasks.spawn(async move {
-                signal.await;
-                process.upgrade().into_iter().for_each(|shared| Process(shared).drain());
-            });
-        }
-        Ok(core)
-    }
-
-    fn is_supervised(&self) -> bool {
+    pub(super) fn is_supervised(&self) -> bool {
         lock(&self.0.state).settings.is_supervised
     }
 }

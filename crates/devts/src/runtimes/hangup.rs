@@ -47,7 +47,7 @@ pub(super) fn reached(milestone: Milestone) {
 fn watch() -> io::Result<()> {
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
     std::thread::sleep(if has_terminal { GRACE_IN_TERMINAL } else { GRACE });
-    if has_default_action() != Some(true) {
+    if signals::has_default_action(SIGHUP) != Some(true) {
         return Ok(());
     }
     let (mut hangups, sender) = UnixStream::pair()?;
@@ -61,15 +61,4 @@ fn watch() -> io::Result<()> {
             log::info!(target: "devts", "received SIGHUP: stopping as for SIGTERM");
         }
     }
-}
-
-/// Returns whether `SIGHUP` is neither ignored nor handled, or `None` if the system does not report this.
-fn has_default_action() -> Option<bool> {
-    let status = std::fs::read("/proc/self/status").ok()?;
-    let status = String::from_utf8_lossy(&status); // the process name can be any bytes
-    let mask = |field: &str| {
-        let digits = status.lines().find_map(|line| line.strip_prefix(field))?;
-        u128::from_str_radix(digits.trim(), 16).ok()
-    };
-    Some((mask("SigIgn:")? | mask("SigCgt:")?) & (1 << (SIGHUP - 1)) == 0)
 }

@@ -1,97 +1,99 @@
-//! Handles the ctrl-c and `SIGTERM` that no runtime waits for: a second signal, and one that comes too early.
+//! Installs the handlers for ctrl-c and `SIGTERM` that do not depend on a runtime.
 //!
 //! A second signal terminates the process. The signal handler itself exits, so this works even while all
-//! threads of the runtime are blocked.
+//! threads of the runtime are blocked. A first signal for which no runtime waits goes to [`early_signal`].
 
-use crate::sync::latch::Latch;
+use super::early_signal;
 use crate::sync::lock;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
+use std::ffi::c_int;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 /// Signals within this time count as one: `timeout` sends `SIGTERM` to the process and then to its group.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-static SIGNALS: OnceLock<Signals> = OnceLock::new();
+/// Whether a signal has arrived that no later call to [`super::ctrl_c`] has dismissed.
+static RECEIVED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// Whether the next signal terminates the process.
+static EXIT_ON_NEXT: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static HANDLERS: Mutex<Handlers> = Mutex::new(Handlers { signals: Vec::new(), to_thread: None });
 
-/// The latches to set on a signal. `None` once the program listens for signals through [`super::ctrl_c`].
-static EARLY: Mutex<Option<Vec<Latch>>> = Mutex::new(Some(Vec::new()));
-
-#[derive(Clone, Default)]
-struct Signals {
-    /// Whether a signal has arrived since the last call to [`super::ctrl_c`].
-    received: Arc<AtomicBool>,
-    /// Whether the next signal terminates the process.
-    exit_on_next: Arc<AtomicBool>,
+struct Handlers {
+    /// The signals that have been passed to [`handle`].
+    signals: Vec<c_int>,
+    /// Wakes the signal thread, once that runs.
+    to_thread: Option<UnixStream>,
 }
 
 /// Sets whether the next signal terminates the process. The flag is also set automatically shortly after each
 /// signal.
 pub(super) fn exit_on_next_signal(exit: bool) {
-    let signals = installed();
-    if signals.received.swap(false, Ordering::SeqCst) {
-        set_early_latches(); // the thread may not have seen that signal yet
+    handle(&[SIGINT, SIGTERM]);
+    // The first listener inherits an early signal instead of dismissing it.
+    if early_signal::is_handed_over() {
+        RECEIVED.store(false, Ordering::SeqCst);
+        EXIT_ON_NEXT.store(exit, Ordering::SeqCst);
     }
-    signals.exit_on_next.store(exit, Ordering::SeqCst);
 }
 
-/// Installs the handlers, and sets `latch` on a signal that arrives before [`note_listener`] is called.
-pub(super) fn catch_early(latch: &Latch) {
-    if let Some(latches) = &mut *lock(&EARLY) {
-        latches.push(latch.clone());
-    }
-    installed();
-}
-
-/// Records that a runtime now listens for signals, so that later ones are not early.
-pub(super) fn note_listener() {
-    if is_stopping() {
-        set_early_latches(); // the signal may have arrived before the runtime's handlers were installed
-    }
-    lock(&EARLY).take();
-}
-
-fn set_early_latches() {
-    let latches = lock(&EARLY).clone();
-    latches.iter().flatten().for_each(|latch| _ = latch.set());
-}
-
-fn installed() -> &'static Signals {
-    SIGNALS.get_or_init(|| {
-        let signals = Signals::default();
-        if let Err(error) = signals.listen() {
-            log::warn!(target: "devts", "a second ctrl-c will not terminate the process: {error}");
+/// Installs the handlers for those of the signals that have none yet.
+pub(super) fn handle(signals: &[c_int]) {
+    let mut handlers = lock(&HANDLERS);
+    for signal in signals {
+        if let Err(error) = handlers.install(*signal) {
+            log::warn!(target: "devts", "a second ctrl-c or SIGTERM may not terminate the process: {error}");
         }
-        signals
-    })
+    }
 }
 
 /// Returns whether a signal has already requested a graceful stop.
 pub(super) fn is_stopping() -> bool {
-    SIGNALS.get().is_some_and(|signals| signals.received.load(Ordering::SeqCst))
+    RECEIVED.load(Ordering::SeqCst)
 }
 
-impl Signals {
-    #[allow(clippy::disallowed_methods, reason = "the thread waits for signals, which no simulation has")]
-    fn listen(&self) -> io::Result<()> {
-        let (mut signals, sender) = UnixStream::pair()?;
-        let Signals { received, exit_on_next } = self.clone();
-        std::thread::Builder::new().name("devts-signals".into()).spawn(move || {
-            while signals.read_exact(&mut [0]).is_ok() {
-                set_early_latches();
-                std::thread::sleep(DEBOUNCE);
-                exit_on_next.fetch_or(received.load(Ordering::SeqCst), Ordering::SeqCst);
-            }
-        })?;
-        for signal in [SIGINT, SIGTERM] {
-            flag::register_conditional_shutdown(signal, 128 + signal, self.exit_on_next.clone())?;
-            flag::register(signal, self.received.clone())?;
-            pipe::register(signal, sender.try_clone()?)?;
+/// Returns whether a signal is neither ignored nor handled, or `None` if the system does not report this.
+pub(super) fn has_default_action(signal: c_int) -> Option<bool> {
+    let status = std::fs::read("/proc/self/status").ok()?;
+    let status = String::from_utf8_lossy(&status); // the process name can be any bytes
+    let mask = |field: &str| {
+        let digits = status.lines().find_map(|line| line.strip_prefix(field))?;
+        u128::from_str_radix(digits.trim(), 16).ok()
+    };
+    Some((mask("SigIgn:")? | mask("SigCgt:")?) & (1 << (signal - 1)) == 0)
+}
+
+impl Handlers {
+    fn install(&mut self, signal: c_int) -> io::Result<()> {
+        if self.signals.contains(&signal) {
+            return Ok(());
         }
-        Ok(())
+        let to_thread = match &self.to_thread {
+            Some(to_thread) => to_thread.try_clone()?,
+            None => self.to_thread.insert(spawn_thread()?).try_clone()?,
+        };
+        self.signals.push(signal);
+        flag::register_conditional_shutdown(signal, 128 + signal, EXIT_ON_NEXT.clone())?;
+        flag::register(signal, RECEIVED.clone())?;
+        pipe::register(signal, to_thread).map(drop)
     }
+}
+
+/// Starts the signal thread, and returns the stream that wakes it.
+#[allow(clippy::disallowed_methods, reason = "the thread waits for signals, which no simulation has")]
+fn spawn_thread() -> io::Result<UnixStream> {
+    let (mut signals, sender) = UnixStream::pair()?;
+    std::thread::Builder::new().name("devts-signals".into()).spawn(move || {
+        while signals.read_exact(&mut [0]).is_ok() {
+            early_signal::announce();
+            std::thread::sleep(DEBOUNCE);
+            EXIT_ON_NEXT.fetch_or(is_stopping(), Ordering::SeqCst);
+            early_signal::enforce();
+        }
+    })?;
+    Ok(sender)
 }
