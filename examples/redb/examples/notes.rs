@@ -2,10 +2,12 @@
 
 #![allow(clippy::print_stdout, reason = "a program prints its result")]
 
-use devts::{Process, Result};
+use devts::Process;
 use devts_store::{At, DiskMachine, Snapshot, Store, StoreHandle};
-use redb::{Database, Durability, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 use std::{path::Path, sync::Arc};
+
+type Result<T = (), E = devts::Error> = std::result::Result<T, E>;
 
 const NOTES: TableDefinition<&str, &str> = TableDefinition::new("notes");
 const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
@@ -17,8 +19,8 @@ struct Notes(Arc<Database>);
 impl Notes {
     fn open(directory: &Path) -> Result<Notes> {
         std::fs::create_dir_all(directory)?;
-        let database = Database::create(directory.join("notes.redb"))?;
-        let transaction = database.begin_write()?;
+        let database = Database::builder().set_cache_size(64 << 20).create(directory.join("notes.redb"))?;
+        let transaction = begin_write(&database)?;
         transaction.open_table(NOTES)?;
         transaction.open_table(POSITION)?;
         transaction.commit()?;
@@ -30,6 +32,12 @@ impl Notes {
         let rows = self.0.begin_read()?.open_table(NOTES)?.range_owned(..)?;
         Ok(rows.map(|row| Ok(row.map(|(title, text)| (title.value().into(), text.value().into()))?)))
     }
+}
+
+fn begin_write(database: &Database) -> Result<WriteTransaction> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    Ok(transaction)
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -49,7 +57,7 @@ impl DiskMachine for Notes {
     }
 
     fn apply(&mut self, batch: Vec<(Edit, At)>, position: &[u8]) -> Result<Vec<bool>> {
-        let mut transaction = self.0.begin_write()?;
+        let mut transaction = begin_write(&self.0)?;
         transaction.set_durability(Durability::None)?;
         let mut replies = Vec::new();
         for (edit, _at) in batch {
@@ -65,7 +73,7 @@ impl DiskMachine for Notes {
     }
 
     fn sync(&mut self) -> Result {
-        Ok(self.0.begin_write()?.commit()?) // a durable commit persists the earlier ones too
+        Ok(begin_write(&self.0)?.commit()?) // a durable commit persists the earlier ones too
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
@@ -73,7 +81,7 @@ impl DiskMachine for Notes {
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
-        let transaction = self.0.begin_write()?;
+        let transaction = begin_write(&self.0)?;
         transaction.delete_table(NOTES)?;
         let mut notes = transaction.open_table(NOTES)?;
         for record in snapshot {
@@ -114,6 +122,15 @@ fn notes_follow_the_rules() -> Result {
     let state = |notes: &mut Notes| notes.all()?.collect::<Result<Vec<_>>>();
     devts_store::kit::check_in_directories(2, Notes::open, edit, state)?;
     Ok(())
+}
+
+#[cfg(test)]
+#[path = "../src/crash.rs"]
+mod crash;
+
+#[test]
+fn restart_after_a_crash_needs_no_repair_scan() -> Result {
+    crash::assert_no_repair_scan(Notes::open, "notes.redb")
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 #![allow(clippy::print_stdout, reason = "a program prints its result")]
 
-use devts::{Process, Result};
+use devts::Process;
 use devts_store::{At, DiskMachine, Snapshot, Store, StoreHandle};
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+
+type Result<T = (), E = devts::Error> = std::result::Result<T, E>;
 
 const WORDS: TableDefinition<&[u8], ()> = TableDefinition::new("words");
 const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
@@ -18,7 +20,8 @@ impl DiskMachine for Words {
 
     // The commands and their position are stored in one transaction, so that a crash repeats none.
     fn apply(&mut self, batch: Vec<(String, At)>, position: &[u8]) -> Result<Vec<bool>> {
-        let write = self.0.begin_write()?;
+        let mut write = begin_write(&self.0)?;
+        write.set_durability(Durability::None)?;
         let add = |word: &str| Ok(write.open_table(WORDS)?.insert(word.as_bytes(), ())?.is_none());
         let replies = batch.iter().map(|(word, _)| add(word)).collect::<Result<_>>()?;
         write.open_table(POSITION)?.insert((), position)?;
@@ -31,7 +34,7 @@ impl DiskMachine for Words {
     }
 
     fn sync(&mut self) -> Result {
-        Ok(()) // redb fsyncs each commit
+        Ok(begin_write(&self.0)?.commit()?) // a durable commit persists the earlier ones too
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
@@ -40,7 +43,7 @@ impl DiskMachine for Words {
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
-        let write = self.0.begin_write()?;
+        let write = begin_write(&self.0)?;
         write.open_table(WORDS)?.retain(|_, ()| false)?;
         for word in snapshot {
             write.open_table(WORDS)?.insert(&*word?, ())?;
@@ -50,10 +53,16 @@ impl DiskMachine for Words {
     }
 }
 
+fn begin_write(database: &Database) -> Result<WriteTransaction> {
+    let mut write = database.begin_write()?;
+    write.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    Ok(write)
+}
+
 fn open(directory: &std::path::Path) -> Result<Words> {
     std::fs::create_dir_all(directory)?;
-    let database = Database::create(directory.join("words.redb"))?;
-    let write = database.begin_write()?;
+    let database = Database::builder().set_cache_size(64 << 20).create(directory.join("words.redb"))?;
+    let write = begin_write(&database)?;
     write.open_table(WORDS)?;
     write.commit()?;
     Ok(Words(database))
@@ -75,6 +84,15 @@ fn words_follow_the_rules() -> Result {
     let state = |words: &mut Words| words.snapshot()?.collect::<Result<Vec<_>>>();
     devts_store::kit::check_in_directories(1, open, word, state)?;
     Ok(())
+}
+
+#[cfg(test)]
+#[path = "../src/crash.rs"]
+mod crash;
+
+#[test]
+fn restart_after_a_crash_needs_no_repair_scan() -> Result {
+    crash::assert_no_repair_scan(open, "words.redb")
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(crate) struct Tables(Arc<Database>);
 
 impl Tables {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Tables> {
-        let create_tables = |database: &Database| commit(database.begin_write()?, [], None);
+        let create_tables = |database: &Database| commit(begin_write(database)?, [], None);
         Ok(Tables(Arc::new(backend::open(&*disk, create_tables)?)))
     }
 
@@ -73,7 +73,7 @@ impl DiskMachine for Tables {
         let changes = batch
             .into_iter()
             .map(|(Command::Set(key, value), at)| Ok(Change { index: at.index(), key, value }));
-        let mut transaction = self.0.begin_write()?;
+        let mut transaction = begin_write(&self.0)?;
         // The Raft log keeps these commands until the next `sync`.
         transaction.set_durability(Durability::None)?;
         commit(transaction, changes, Some(position))?;
@@ -82,7 +82,7 @@ impl DiskMachine for Tables {
 
     fn sync(&mut self) -> Result {
         // A durable commit also persists all commits before it.
-        Ok(self.0.begin_write()?.commit()?)
+        Ok(begin_write(&self.0)?.commit()?)
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
@@ -90,11 +90,17 @@ impl DiskMachine for Tables {
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
-        let transaction = self.0.begin_write()?;
+        let transaction = begin_write(&self.0)?;
         transaction.delete_table(CHANGES)?;
         transaction.delete_table(KEYS)?;
         commit(transaction, snapshot.map(|record| Ok(postcard::from_bytes(&record?)?)), Some(position))
     }
+}
+
+fn begin_write(database: &Database) -> Result<WriteTransaction> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    Ok(transaction)
 }
 
 /// Commits the changes together with the position. An error aborts the transaction.
