@@ -37,7 +37,7 @@ pub(crate) struct ProgressReport {
     disk: DiskId,
     progress: Progress,
     is_abstaining: bool,
-    /// See [`Server::is_stalled`]. 0.1.1 does not send this.
+    /// See [`Server::is_stalled`]. Without the default, the schema of the event would change.
     #[serde(default)]
     is_stalled: bool,
 }
