@@ -47,6 +47,5 @@ jobs:
           fetch-depth: 0
       - run: rustup update stable
       - run: cargo install --locked cargo-semver-checks
-      # 0.1.1 has no devts-store.
       - name: compare the public API with the last release
-        run: cargo semver-checks --workspace --exclude devts-store --all-features --baseline-rev "$(.ci/last-release --commit)"
+        run: cargo semver-checks --workspace --all-features --baseline-rev "$(.ci/last-release --commit)"
