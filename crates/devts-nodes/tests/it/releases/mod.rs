@@ -8,13 +8,21 @@ mod common;
 #[path = "../../data/services/writer/extras.rs"]
 mod extras;
 mod maps;
+#[path = "../../data/services/writer/notes.rs"]
+mod notes;
+#[path = "../../data/services/writer/own_data.rs"]
+mod own_data;
+mod own_states;
 mod stores;
+#[path = "../../data/services/writer/tags.rs"]
+mod tags;
 
 use common::{BATCHES, INSTANCES, Instances, Receipts, SECOND, Web};
 use devts::Result;
-use devts::sim::World;
+use devts::sim::{Machine, World};
 use devts_nodes::backup::Backup;
 use extras::Extras;
+use own_data::OwnData;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -34,11 +42,21 @@ enum Source {
     Backup,
 }
 
-fn check_every_release(source: Source) {
+/// Returns the directory of each sample.
+fn samples() -> Vec<PathBuf> {
     let mut samples = list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/services"));
     samples.retain(|path| name(path).starts_with(char::is_numeric));
-    assert!(samples.len() >= 2, "samples are missing: {samples:?}");
-    for directory in samples {
+    assert!(samples.len() >= 3, "samples are missing: {samples:?}");
+    samples
+}
+
+/// Returns whether a sample has a disk machine and a node with a versioned state.
+fn has_own_data(sample: &Path) -> bool {
+    !["0.1.0", "0.1.1"].contains(&name(sample))
+}
+
+fn check_every_release(source: Source) {
+    for directory in samples() {
         eprintln!("checking the sample of {}", name(&directory));
         // With the writer's random seed, new processes and disks would get the ids of those in the sample.
         let world = World::new(2);
@@ -54,13 +72,14 @@ struct Sample {
     receipts: Receipts,
     source: Source,
     is_0_1_0: bool,
+    has_own_data: bool,
 }
 
 impl Sample {
     async fn load(world: &World, directory: &Path, source: Source) -> Result<Sample> {
         let instances = Instances::new(world);
         if source == Source::Directories {
-            copy_to_disks(directory, &instances)?;
+            copy_to_disks(directory, |index| instances.host(index))?;
         }
         instances.sleep(instances.time_to_deadline() - 20 * SECOND).await;
         let web = instances.start().await?;
@@ -74,7 +93,7 @@ impl Sample {
             backups.restore(&Backup::from_bytes(fs::read(directory.join("backup"))?)?).await?;
             receipts.sessions.retain(|user, _| !user.starts_with("tail/")); // logged in after the backup
         }
-        Ok(Sample { instances, web, receipts, source, is_0_1_0 })
+        Ok(Sample { instances, web, receipts, source, is_0_1_0, has_own_data: has_own_data(directory) })
     }
 
     async fn check(&self) -> Result {
@@ -86,6 +105,10 @@ impl Sample {
             self.check_kv().await?;
         }
         self.check_store_map().await?;
+        if self.has_own_data {
+            self.check_disk_machine().await?;
+            self.check_versioned_state().await?;
+        }
         for batch in BATCHES {
             self.check_queues(batch).await?;
             if !self.is_0_1_0 {
@@ -112,9 +135,9 @@ impl Sample {
     }
 }
 
-fn copy_to_disks(sample: &Path, instances: &Instances) -> Result {
+fn copy_to_disks(sample: &Path, host: impl Fn(usize) -> Machine) -> Result {
     for index in 0..INSTANCES {
-        let disk = instances.host(index).disk();
+        let disk = host(index).disk();
         for node in list(&sample.join(format!("instance-{index}"))) {
             for file in list(&node) {
                 disk.open(&format!("data/{}/{}", name(&node), name(&file)))?.append(&fs::read(&file)?)?;

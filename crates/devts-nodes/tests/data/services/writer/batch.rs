@@ -18,6 +18,7 @@ impl Writer {
         self.push_jobs(batch).await?;
         self.run_jobs(batch).await?;
         self.write_extras(batch).await?;
+        self.write_own_data(batch).await?;
         self.write_sessions(batch).await?;
         self.instances.sleep(5 * SECOND).await;
         Ok(())

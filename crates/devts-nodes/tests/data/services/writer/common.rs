@@ -1,6 +1,6 @@
 //! What the writer shares with the tests: the simulated instances, and the description of a sample.
 
-use super::Extras;
+use super::{Extras, OwnData};
 use devts::sim::{Machine, SimCluster, World};
 use devts::{Node, Result};
 use devts_nodes::Services;
@@ -39,6 +39,7 @@ pub(super) struct Receipts {
 pub(super) struct Web {
     pub(super) services: Services,
     pub(super) extras: Extras,
+    pub(super) own_data: OwnData,
 }
 
 #[devts::node("web")]
@@ -51,7 +52,8 @@ impl Instances {
         Instances(SimCluster::of_processes(world, INSTANCES, async |process, _| {
             let services = Services::start(&process).await?;
             let extras = Extras::start(&process, &services).await?;
-            Ok(process.join(Web { services, extras }))
+            let own_data = OwnData::start(&process).await?;
+            Ok(process.join(Web { services, extras, own_data }))
         }))
     }
 
@@ -61,7 +63,11 @@ impl Instances {
         for index in 0..INSTANCES {
             self.until("readiness", || self.0.node(index).and(self.0.process(index))?.ready().ok()).await;
         }
-        Ok(self.0.node(0).expect("the instance is ready").with(|web, _| web.clone()).await?)
+        self.web(0).await
+    }
+
+    pub(super) async fn web(&self, index: usize) -> Result<Web> {
+        Ok(self.0.node(index).expect("the instance is running").with(|web, _| web.clone()).await?)
     }
 
     pub(super) fn host(&self, index: usize) -> Machine {

@@ -7,14 +7,23 @@ mod batch;
 mod common;
 #[cfg(not(feature = "v0_1_0"))]
 mod extras;
+#[cfg(not(feature = "before_0_1_2"))]
+mod notes;
+#[cfg_attr(feature = "before_0_1_2", path = "before_0_1_2.rs")]
+mod own_data;
 #[cfg_attr(feature = "v0_1_0", path = "only_0_1_0.rs")]
 #[cfg_attr(not(feature = "v0_1_0"), path = "since_0_1_1.rs")]
 mod release;
+#[cfg(not(feature = "before_0_1_2"))]
+mod since_0_1_2;
+#[cfg(not(feature = "before_0_1_2"))]
+mod tags;
 
 use common::{BATCHES, INSTANCES, Instances, Receipts, SECOND, Web};
 use devts::sim::{Fault, MachineId, World};
 use devts::{Error, Result};
 use devts_nodes::store::{Machine, StoreHandle};
+use own_data::OwnData;
 use release::Extras;
 use std::fs;
 use std::path::Path;
@@ -33,12 +42,14 @@ async fn write_sample(instances: Instances, directory: &Path) -> Result {
     writer.checkpoint().await?;
     writer.write_batch(BATCHES[1]).await?;
     fs::write(directory.join("backup"), writer.take_backup().await?)?;
+    writer.leave_follower_behind().await?;
     // Since 0.1.1, a login is only in the file `log-tail` until the next fsync. The first one can share the
     // fsync of other records.
     for user in ["tail/first", "tail/second"] {
         writer.instances.sleep(SECOND / 4).await;
         writer.log_in(user).await?;
     }
+    writer.write_unsynced_note().await?;
     for index in 0..INSTANCES {
         writer.export(index, &directory.join(format!("instance-{index}")))?;
     }
@@ -54,7 +65,7 @@ struct Writer {
 impl Writer {
     /// Moves everything that has been written to checkpoints.
     async fn checkpoint(&mut self) -> Result {
-        // A restart makes each `Kv` write a checkpoint.
+        // A restart makes each node with `.data(..)` write a checkpoint.
         for index in 0..INSTANCES {
             self.instances.0.process(index).expect("the instance is running").stop().await?;
             self.instances.0.apply(&Fault::kill(MachineId(index)))?;
@@ -63,22 +74,26 @@ impl Writer {
         // Within two minutes, each store folds its commands into the encoded state of its state machine.
         self.instances.sleep(130 * SECOND).await;
         self.checkpoint_store(self.web.services.store(), "queues").await?;
-        self.checkpoint_extras().await
+        self.checkpoint_extras().await?;
+        self.checkpoint_own_data().await
     }
 
     /// Lengthens the journal of a store until every instance has replaced it with a checkpoint.
     async fn checkpoint_store<M: Machine>(&self, store: &StoreHandle<M>, directory: &str) -> Result {
-        let prefix = format!("data/{directory}/state-");
-        let checkpoints = |index| -> Vec<String> {
-            let files = self.instances.host(index).disk().list();
-            files.into_iter().filter(|name| name.starts_with(&prefix)).collect()
-        };
+        let checkpoints = |index| self.checkpoints(index, directory);
         let before: Vec<_> = (0..INSTANCES).map(checkpoints).collect();
         while (0..INSTANCES).any(|index| checkpoints(index) == before[index]) {
             store.put("padding", [b'.'; 2048]).await?;
         }
         store.delete("padding").await?;
         Ok(())
+    }
+
+    /// Returns the names of the checkpoints in the directory of a node.
+    fn checkpoints(&self, index: usize, directory: &str) -> Vec<String> {
+        let prefix = format!("data/{directory}/state-");
+        let files = self.instances.host(index).disk().list();
+        files.into_iter().filter(|name| name.starts_with(&prefix)).collect()
     }
 
     /// Copies the data directory of an instance, as a kill at this moment would leave it.
