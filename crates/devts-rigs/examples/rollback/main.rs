@@ -2,14 +2,17 @@
 //!
 //! Three instances of this version write every kind of stored data, and are killed. The old binary must find
 //! all of it in the same directories, and so must this version afterwards. Then each version restores the
-//! backups of the other. The exit code is 0 if nothing is missing.
+//! backups of the other. Finally the instances are [upgraded and rolled back](rolling) one by one, under
+//! writes to a disk machine. The exit code is 0 if nothing is missing.
 //!
 //! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
 //! release.
 
 mod deployment;
 mod nodes;
+mod notes;
 mod program;
+mod rolling;
 
 use deployment::Deployment;
 use devts::{Error, Result};
@@ -25,22 +28,22 @@ fn main() -> Result {
     write_and_crash(&mut deployment, new, new_devts)?;
 
     deployment.start(old)?;
-    deployment.check(&["check early", "check late", "check-node early", "check-node late"])?;
+    deployment.check(&["check early", "check late"])?;
     deployment.call(0, "write old")?;
     deployment.devts(old_devts, &["backup", "old-by-old"])?;
-    // The node of the release cannot be backed up, which must not fail the backup of the rest.
     deployment.devts(new_devts, &["backup", "old-by-new"])?;
     deployment.kill();
 
     deployment.start(new)?;
-    deployment.check(&["check early", "check late", "check old", "check-node early", "check-node old"])?;
+    deployment.check(&["check early", "check late", "check old"])?;
 
-    for (binary, devts, file) in [(old, old_devts, "new-by-new"), (new, new_devts, "old-by-old")] {
+    for (binary, devts, file) in [(new, new_devts, "old-by-old"), (old, old_devts, "new-by-new")] {
         deployment.lose_disks()?;
         deployment.start(binary)?;
         deployment.devts(devts, &["restore", file, "--replace"])?;
-        deployment.check(&["check late"])?;
+        deployment.check(&["check early", "check late"])?;
     }
+    rolling::upgrade_and_roll_back(&mut deployment, old, new)?;
     deployment.remove()
 }
 
@@ -56,7 +59,7 @@ fn write_and_crash(deployment: &mut Deployment, new: &str, new_devts: &str) -> R
     deployment.call(0, "pad")?;
     deployment.start(new)?;
     deployment.call(1, "write late")?;
-    deployment.await_checkpoints(&["queues", "streams", "alarms", "batches"])?;
+    deployment.await_checkpoints(&["queues", "streams", "alarms", "notes", "batches"])?;
     deployment.devts(new_devts, &["backup", "new-by-new"])?;
     deployment.kill();
     Ok(())

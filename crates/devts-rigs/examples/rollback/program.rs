@@ -1,10 +1,16 @@
-//! One instance. It executes each line on stdin until that closes, and prints `ok` or the error.
+//! One instance. It executes each line on stdin until that closes, and prints these lines:
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `ok RESPONSE`, `error TEXT` | the result of a command |
+//! | `wrote NOTE` | the disk machine has acknowledged this note |
 
 use crate::nodes::{Add, Alarms, Batches, HOUR, Order};
+use crate::notes::Notes;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_examples::say;
 use devts_nodes::queue::Retry;
-use devts_nodes::store::{Store, StoreHandle};
+use devts_nodes::store::{OnDisk, Store, StoreHandle};
 use devts_nodes::streams::{Cursor, StreamItem, Streams};
 use devts_nodes::{KvHandle, Services};
 use std::fmt::Debug;
@@ -17,11 +23,14 @@ pub(crate) fn run() -> Result {
     devts::block_on(async {
         let process = Process::from_env()?;
         let services = Services::start(&process).await?;
+        let engine = Notes::open(process.disk("engine")?)?;
         let program = Program {
             carts: services.join_map(&process, "carts").await?,
             streams: Streams::start(&process).await?,
             alarms: process.join(Store::on(process.disk("alarms")?).machine::<Alarms>()).await?.into(),
             batches: process.join(Batches::default()).data(process.path("batches")?).await?,
+            notes: process.join(Store::on(process.disk("notes")?).disk_machine(engine.clone())).await?.into(),
+            engine,
             process: process.clone(),
             services,
         };
@@ -36,6 +45,8 @@ struct Program {
     streams: Streams,
     alarms: StoreHandle<Alarms>,
     batches: NodeHandle<Batches>,
+    notes: StoreHandle<OnDisk<Notes>>,
+    engine: Notes,
 }
 
 impl Program {
@@ -49,34 +60,36 @@ impl Program {
         });
         while let Ok(command) = commands.recv().await {
             match self.execute(&command).await {
-                Ok(()) => say("ok"),
-                Err(error) => say(format!("{error:?}").replace('\n', " ")),
+                Ok(response) => say(format_args!("ok {response}")),
+                Err(error) => say(format!("error {error:?}").replace('\n', " ")),
             }
         }
     }
 
-    async fn execute(&self, command: &str) -> Result {
+    async fn execute(&self, command: &str) -> Result<String> {
         match command.split_whitespace().collect::<Vec<_>>()[..] {
-            ["ready"] => Ok(self.process.ready()?),
-            ["pad"] => self.pad().await,
+            ["ready"] => self.process.ready()?,
+            ["pad"] => self.pad().await?,
             ["write", batch] => {
                 self.run_schedules().await?;
                 self.write_jobs(batch).await?;
                 self.write_stores(batch).await?;
                 self.write_maps(batch).await?;
-                Ok(self.batches.emit(Add(batch.into())).include_self().everywhere().await.map(drop)?)
+                self.batches.emit(Add(batch.into())).include_self().everywhere().await?;
             }
             ["check", batch] => {
                 self.check_jobs(batch).await?;
                 self.check_stores(batch).await?;
-                self.check_maps(batch).await
-            }
-            ["check-node", batch] => {
+                self.check_maps(batch).await?;
                 let batches = self.batches.with(|batches, _| batches.0.clone()).await?;
-                expect("the node's entries", batches.iter().filter(|entry| *entry == batch).count(), 1)
+                expect("the node's entries", batches.iter().filter(|entry| *entry == batch).count(), 1)?;
             }
-            _ => Err(Error::msg("unknown command")),
+            ["keep-writing"] => self.keep_writing_notes(),
+            ["check-snapshot"] => expect("a snapshot was installed", self.engine.has_installed(), true)?,
+            ["notes"] => return Ok(self.read_notes().await?.join(" ")),
+            _ => return Err(Error::msg("unknown command")),
         }
+        Ok(String::new())
     }
 
     /// Writes enough that each store compacts its state and takes a checkpoint, and that one state is large.
@@ -84,6 +97,7 @@ impl Program {
         let padding = ".".repeat(60_000);
         for _ in 0..90 {
             self.alarms.apply(Order::Ring(padding.clone())).await?;
+            self.notes.put("padding", padding.clone()).await?;
             self.streams.append("padding", padding.clone()).await?;
             self.services.queue::<String>("padding").push(padding.clone()).replace_key("key").await?;
         }
@@ -145,6 +159,7 @@ impl Program {
     async fn write_stores(&self, batch: &str) -> Result {
         self.alarms.apply(Order::Set(batch.into())).await?;
         self.alarms.put(batch, "").await?;
+        self.notes.apply(batch.into()).await?;
         self.streams.append(batch, String::from("cleared")).await?;
         self.streams.clear(batch).await?;
         self.streams.append_once(batch, "key", String::from("kept")).await?;
@@ -154,6 +169,8 @@ impl Program {
     async fn check_stores(&self, batch: &str) -> Result {
         expect("the timers", self.alarms.apply(Order::Check(batch.into())).await?, true)?;
         expect("the store's key", self.alarms.get(batch).await?.is_some(), true)?;
+        let notes = self.read_notes().await?;
+        expect("the notes", notes.iter().filter(|note| note.starts_with(&format!("{batch}@"))).count(), 1)?;
         let mut entries = self.streams.subscribe::<String>(batch, Cursor::OLDEST);
         while let Some(entry) = self.batches.with_timeout(Duration::from_secs(5), entries.next()).await? {
             if let StreamItem::Message(message) = entry.item {
@@ -161,6 +178,25 @@ impl Program {
             }
         }
         Err(Error::msg("the subscription has ended"))
+    }
+
+    /// Writes notes until the process stops. A write can fail while another instance is replaced.
+    fn keep_writing_notes(&self) {
+        let notes = self.notes.clone();
+        self.batches.spawn(async move {
+            for number in 0_u64.. {
+                match notes.apply(format!("{}/{number}", std::process::id())).await {
+                    Ok(note) => say(format_args!("wrote {note}")),
+                    Err(error) => log::warn!("cannot write a note: {error}"),
+                }
+                notes.node().sleep(Duration::from_millis(20)).await;
+            }
+        });
+    }
+
+    async fn read_notes(&self) -> Result<Vec<String>> {
+        self.notes.barrier().await?;
+        Ok(self.engine.list())
     }
 
     async fn write_maps(&self, batch: &str) -> Result {
