@@ -8,7 +8,6 @@ use super::lookup::{Found, Lookup, look_up};
 use super::pauses::has_just_resumed;
 use super::signing::{is_signed, sign};
 use super::store::SessionStore;
-use super::upgrade::is_in_rollback_window;
 use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use crate::session_policy::running::flush_policy;
@@ -325,13 +324,11 @@ impl SessionStore {
             // Another instance may be renaming a session that has a plain key.
             return Ok(has_plain.then_some(keys.plain).into_iter().chain([keys.hashed]).collect());
         }
-        // A session with a plain key may be on its way here. If 0.1.0 has issued its id, it has no checksum.
-        let plain = is_in_rollback_window(&self.kv).await?.then_some(keys.plain);
+        // The session may be on its way here. If 0.1.0 has issued its id, it has no checksum.
         let may_exist = has_checksum(id)
             || self.shared.expects_old_ids(self.kv.node())
             || is_signed(&self.kv, *id).await?;
-        let hashed = may_exist.then_some(keys.hashed);
-        Ok(plain.into_iter().chain(hashed).collect())
+        Ok(may_exist.then_some(keys.hashed).into_iter().collect())
     }
 
     async fn endings(&self, data: &Data) -> Result<Vec<Ending>> {

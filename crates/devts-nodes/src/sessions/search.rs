@@ -99,8 +99,8 @@ impl<'a> Search<'a> {
 
     /// Returns the fields in which a session that this node has not received may hold the user's id.
     ///
-    /// The id of a struct counts as a field of its own. A login on 0.1.1 does not look into structs, so it
-    /// would not list an ending of the outer field, and its new session would count as ended.
+    /// The id of a struct counts as a field of its own. A login does not look into structs, so it would not
+    /// list an ending of the outer field, and its new session would count as ended.
     pub(super) fn fields(&self) -> Vec<&str> {
         let may_be_struct = self.seen.comparable_struct || !self.seen.comparable;
         [self.field].into_iter().chain(may_be_struct.then_some(self.id_field.as_str())).collect()

@@ -1,7 +1,6 @@
 //! Migrates sessions from keys with plain ids to hashed keys.
 //!
-//! The disks and backups of 0.1.0 hold plain keys. 0.1.1 creates them too during its rollback window, which
-//! follows an upgrade from 0.1.0. It always reads both keys, so new sessions get hashed keys even then.
+//! The disks and backups of 0.1.0 and 0.1.1 can hold plain keys. New sessions always get hashed keys.
 
 use super::keys::{HASHED_PREFIX, Keys};
 use crate::kv::entry::Entry;
@@ -11,15 +10,8 @@ use crate::kv::node::Kv;
 use crate::session_policy::PREFIX;
 use devts::Context;
 
-/// The key that 0.1.1 writes to announce its rollback window, and that expires with the window.
-const MARKER: &str = "sessions/plain-ids";
 /// How many keys one turn of a migration looks at.
 const KEYS_PER_TURN: usize = 200;
-
-/// Returns whether instances of 0.1.1 still create plain keys.
-pub(super) async fn is_in_rollback_window(kv: &KvHandle) -> Result<bool, KvError> {
-    Ok(kv.get(MARKER).await?.is_some())
-}
 
 /// Renames all sessions with plain keys. After an error, the next call continues.
 ///

@@ -2,7 +2,7 @@
 
 use super::cut_off::track_expired;
 use super::pauses;
-use super::upgrade::{is_in_rollback_window, migrate};
+use super::upgrade::migrate;
 use super::usage;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
@@ -82,7 +82,7 @@ async fn run_once(kv: &KvHandle, migrated: &mut Option<Duration>) -> Result<(), 
     track_expired(kv).await?;
     let now = kv.node().now();
     let is_due = migrated.is_none_or(|migrated| now - migrated >= MIGRATION_INTERVAL);
-    if is_due && !kv.node().is_catching_up() && !is_in_rollback_window(kv).await? {
+    if is_due && !kv.node().is_catching_up() {
         let shared = extension::<Shared>(kv.node());
         migrate(kv, || shared.old_ids_until.store((now + OLD_IDS_PERIOD).as_secs(), Relaxed)).await?;
         *migrated = Some(now);

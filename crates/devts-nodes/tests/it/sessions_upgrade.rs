@@ -2,14 +2,12 @@
 
 use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
 use devts::Result;
-use devts::sim::{Fault, MachineId};
 use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::session::Id;
 use tower_sessions::{Session, SessionStore as _};
 
-const WINDOW: Duration = Duration::from_secs(30);
 const LONG_TTL: Duration = Duration::from_secs(3600);
 const OLD: Id = Id(0x1234_5678_9abc_def0);
 
@@ -24,11 +22,10 @@ impl Three {
         Ok(())
     }
 
-    /// Starts the session store of a node, during a rollback window that 0.1.1 has announced.
-    async fn upgrade(&self, node: usize, window: Duration) -> Result {
-        self.kv(node).create("sessions/plain-ids", window.as_secs().to_string()).ttl(window).await?;
+    /// Starts the session store of a node, which migrates the sessions that it has now, and then once a minute.
+    async fn migrate(&self, node: usize) {
         _ = self.store(node);
-        Ok(())
+        self.world.sleep(SECOND).await;
     }
 
     /// Returns whether any replica has the id in a key, even in that of a tombstone.
@@ -62,17 +59,12 @@ fn new_cluster_stores_no_session_id() {
 fn old_session_stays_valid_and_keeps_its_deadline_while_its_id_disappears() {
     Three::run(async |three| {
         three.old_login(OLD).await?;
-        for node in 0..3 {
-            three.upgrade(node, WINDOW).await?;
-        }
         three.assert_user(OLD, Some("Ada")).await?;
-        three.world.sleep(WINDOW - SECOND).await;
-        assert!(three.kv(EXACT).get(&plain_key(OLD)).await?.is_some(), "a rollback would lose the session");
         three.world.sleep(3 * MINUTE).await;
         assert!(!three.reveals(OLD).await?);
         three.assert_user(OLD, Some("Ada")).await?;
         let (_, remaining) = three.kv(BEHIND).get_with_ttl(&SessionStore::key(&OLD)).await?.unwrap();
-        assert!(remaining.unwrap().abs_diff(LONG_TTL - WINDOW - 3 * MINUTE) < 2 * SECOND, "{remaining:?}");
+        assert!(remaining.unwrap().abs_diff(LONG_TTL - 3 * MINUTE) < 2 * SECOND, "{remaining:?}");
 
         three.change(BEHIND, OLD, "Grace").await?;
         three.assert_user(OLD, Some("Grace")).await?;
@@ -81,55 +73,6 @@ fn old_session_stays_valid_and_keeps_its_deadline_while_its_id_disappears() {
     });
 }
 
-#[test]
-fn window_of_0_1_1_outlasts_restarts() {
-    Three::run(async |three| {
-        three.old_login(OLD).await?;
-        three.upgrade(EXACT, 4 * WINDOW).await?;
-        for round in 0..5 {
-            _ = three.store(EXACT);
-            three.world.sleep(WINDOW).await;
-            let is_plain = three.kv(AHEAD).get(&plain_key(OLD)).await?.is_some();
-            assert_eq!(is_plain, round < 3, "round {round}");
-            three.cluster.apply(&Fault::power_off(MachineId(EXACT as _)))?;
-            three.cluster.start(EXACT)?;
-            three.world.sleep(5 * SECOND).await;
-        }
-        three.assert_user(OLD, Some("Ada")).await
-    });
-}
-
-#[test]
-fn first_login_during_the_window_writes_one_tombstone() {
-    Three::run(async |three| {
-        three.old_login(OLD).await?;
-        three.upgrade(EXACT, WINDOW).await?;
-        three.log_in(EXACT).await?;
-        let before = three.entries(EXACT).await?;
-        Session::new(None, Arc::new(three.store(EXACT)), None).cycle_id().await?;
-        assert_eq!(three.entries(EXACT).await?, before + 1);
-        Ok(())
-    });
-}
-
-#[test]
-fn logout_during_the_window_deletes_both_keys_of_a_session_that_has_not_arrived() {
-    Three::run(async |three| {
-        three.upgrade(EXACT, LONG_TTL).await?;
-        three.world.sleep(SECOND).await;
-        three.isolate(AHEAD)?;
-        three.old_login(OLD).await?;
-        let hashed = three.log_in(EXACT).await?;
-        for id in [OLD, hashed] {
-            three.store(AHEAD).delete(&id).await?;
-        }
-        three.heal().await?;
-        three.assert_user(OLD, None).await?;
-        three.assert_user(hashed, None).await
-    });
-}
-
-/// Instances that start directly on the data of 0.1.0 have no rollback window.
 #[test]
 fn logout_after_a_migration_holds_for_an_old_session_that_has_not_arrived() {
     Three::run(async |three| {
@@ -165,9 +108,11 @@ fn logout_by_0_1_0_outlasts_deletes_of_unknown_keys() {
 }
 
 #[test]
-fn plain_keys_of_0_1_1_work_beside_hashed_keys_and_disappear_after_its_window() {
+fn plain_keys_of_0_1_1_work_beside_hashed_keys_and_then_disappear() {
     Three::run(async |three| {
-        three.upgrade(EXACT, WINDOW).await?;
+        for node in 0..3 {
+            three.migrate(node).await;
+        }
         let value = r#"{"group":17,"new":true,"data":{"user":"Ada"}}"#;
         three.kv(EXACT).create(plain_key(OLD), value).ttl(LONG_TTL).everywhere().await?;
         let hashed = three.log_in(AHEAD).await?;
@@ -187,7 +132,7 @@ fn plain_keys_of_0_1_1_work_beside_hashed_keys_and_disappear_after_its_window() 
 }
 
 #[test]
-fn sessions_of_0_1_0_are_migrated_at_once_without_a_window() {
+fn sessions_of_0_1_0_are_migrated_at_once() {
     Three::run(async |three| {
         three.old_login(OLD).await?;
         three.assert_user(OLD, Some("Ada")).await?;
@@ -203,16 +148,15 @@ fn logout_and_change_win_over_a_migration_on_the_other_side_of_a_partition() {
     let old_logout = Id(3);
     for (migrating, serving) in [(AHEAD, BEHIND), (BEHIND, AHEAD)] {
         Three::run(async |three| {
+            three.migrate(serving).await;
             for id in [OLD, changed, old_logout] {
                 three.old_login(id).await?;
             }
             three.isolate(migrating)?;
-            three.upgrade(migrating, WINDOW).await?;
-            three.upgrade(serving, 3 * WINDOW).await?;
             three.request(serving, OLD).await?.flush().await?;
             three.change(serving, changed, "Grace").await?;
             three.kv(serving).delete(&plain_key(old_logout)).await?;
-            three.world.sleep(2 * WINDOW).await;
+            three.migrate(migrating).await;
             assert_eq!(three.kv(migrating).get(&plain_key(OLD)).await?, None);
             for id in [OLD, old_logout] {
                 three.change(migrating, id, "Mallory").await?;
@@ -233,13 +177,13 @@ fn logout_and_change_win_over_a_migration_on_the_other_side_of_a_partition() {
 #[test]
 fn logout_after_a_migration_wins_over_saves_of_the_plain_key() {
     Three::run(async |three| {
+        three.migrate(AHEAD).await;
         three.old_login(OLD).await?;
         three.isolate(AHEAD)?;
-        three.upgrade(BEHIND, WINDOW).await?;
-        three.world.sleep(2 * WINDOW).await;
+        three.migrate(BEHIND).await;
         three.request(BEHIND, OLD).await?.flush().await?;
-        three.upgrade(AHEAD, WINDOW).await?;
         three.change(AHEAD, OLD, "Mallory").await?;
+        assert!(three.kv(AHEAD).get(&plain_key(OLD)).await?.is_some());
         three.heal().await?;
         three.assert_user(OLD, None).await?;
 

@@ -33,7 +33,6 @@ impl Checks {
         self.until_ok("readiness", |checks| checks.expect_everywhere("ready", &INSTANCES.to_string()))?;
         self.until_ok("earlier sessions", Checks::earlier_sessions_are_unchanged)?;
         self.until_ok("sessions", Checks::sessions_are_shared)?;
-        self.until_ok("hashed session ids", |checks| checks.expect_everywhere("plain-ids", "0"))?;
         self.until_ok("rate limits", Checks::limits_are_shared)?;
         self.updates_arrive("presence", "present")?;
         self.until_ok("presence", Checks::only_running_instances_are_present)?;

@@ -144,10 +144,6 @@ impl Service {
             ["logout", id] => self.session(Some(id))?.flush().await.map(|()| String::new())?,
             ["check", key] => self.is_allowed(key).await?.to_string(),
             ["count", prefix] => self.services.kv().scan(prefix).await?.len().to_string(),
-            ["plain-ids"] => {
-                let sessions = self.services.kv().scan("session/").await?;
-                sessions.iter().filter(|(key, _)| !key.starts_with("session/~")).count().to_string()
-            }
             ["heard"] => list(self.heard.borrow().clone()),
             ["present"] => {
                 let roster = self.services.presence(ROOM).list::<u64>().await?;
