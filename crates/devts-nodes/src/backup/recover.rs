@@ -6,7 +6,7 @@ use super::survey::{SurveyedNode, newest};
 use super::upload::Source;
 use devts::NodeId;
 use devts::remote::Names;
-use devts_store::internal::{Archive, Condition, Section, Survey};
+use devts_store::internal::{Condition, Survey};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -155,17 +155,6 @@ impl Backups {
             true => Condition::EndsAt(survey.last),
             false => Condition::NoData,
         };
-        // A node of 0.1.1 gives up its backup for an empty store that starts meanwhile, so it needs this
-        // copy.
-        let node = plan.source.member.id;
-        let copy = if plan.source.survey.is_large { None } else { Some(self.copy(&plan.kind, node).await?) };
-        let source = copy.as_ref().map_or(Source::Node(node), Source::Section);
-        self.replace_store(&plan.kind, &plan.nodes, source, condition).await
-    }
-
-    /// Downloads the data of a node into memory.
-    async fn copy(&self, kind: &str, node: NodeId) -> Result<Section, BackupError> {
-        let file = self.download(node, true).into_bytes().await.map_err(BackupError::request(kind))?;
-        self.with_file(move || Archive::from_bytes(file)).await?.sections.pop().ok_or(BackupError::Damaged)
+        self.replace_store(&plan.kind, &plan.nodes, Source::Node(plan.source.member.id), condition).await
     }
 }

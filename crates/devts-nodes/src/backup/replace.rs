@@ -8,14 +8,13 @@ use super::error::BackupError;
 use super::progress::Progress;
 use super::survey::SurveyedNode;
 use super::upload::Source;
-use devts::errors::RequestError;
 use devts::{Event, NodeId};
 use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long a step may show no progress, on top of the request timeout. Nodes of 0.1.1 never show any.
+/// How long a step may show no progress, on top of the request timeout.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for decoding an upload. The writes of a running store also count as its progress.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -84,11 +83,7 @@ impl<'a> Coordinator<'a> {
             let others = [&nodes[..index], &nodes[index + 1..]].concat();
             let mut wait = self.start_check(node);
             let check = self.request_with_progress(node.member.id, CheckUpload {}, &mut wait);
-            match keep_uploads(self.client, self.kind, &others, len, check).await {
-                // 0.1.1 checks the upload only when it is replaced.
-                Err(BackupError::Request { source: RequestError::NoHandler { .. }, .. }) => {}
-                checked => checked?,
-            }
+            keep_uploads(self.client, self.kind, &others, len, check).await?;
         }
         Ok(())
     }

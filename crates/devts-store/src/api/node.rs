@@ -8,7 +8,7 @@ use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::raft::lateness::TICK;
 use crate::raft::message::{
-    ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition, Propose,
+    ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition,
     ProposeInTerm, Refusal, WaitForApplied,
 };
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
@@ -21,7 +21,7 @@ use crate::server::context::Cx;
 use crate::server::disk_machine::leadership::CampaignRequest;
 use crate::server::disk_machine::repair::SnapshotRequest;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
-use crate::server::machine::polling::{CanDecodeQuery, MachineInfo, MachineInfoRequest};
+use crate::server::machine::polling::{MachineInfo, MachineInfoRequest};
 use crate::server::restore::replace::Replace;
 use crate::server::restore::survey::{Survey, SurveyRequest};
 use crate::server::restore::upload::{CheckUpload, Upload};
@@ -263,13 +263,6 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn propose(&mut self, propose: Propose, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
-        let (reply, deferred) = cx.defer();
-        handlers::propose(self.server(), propose, reply, cx);
-        deferred
-    }
-
-    #[on]
     fn propose_in_term(
         &mut self,
         request: ProposeInTerm,
@@ -341,11 +334,6 @@ impl<M: Machine> devts::Node for Store<M> {
     #[on]
     fn machine_info(&mut self, request: MachineInfoRequest, cx: &mut Context<Self>) -> MachineInfo {
         request.respond(self.server(), cx)
-    }
-
-    #[on]
-    fn can_decode(&mut self, request: CanDecodeQuery) -> bool {
-        request.respond(self.server())
     }
 
     #[on]

@@ -26,8 +26,6 @@ const NOT_LEADER: ClientResponse = ClientResponse::Refused(Refusal::NotLeader);
 struct Route {
     leader: NodeId,
     term: u64,
-    /// Whether the leader handles [`ProposeInTerm`], which 0.1.1 does not.
-    is_fenced: bool,
     /// A write that is forwarded to another node, and a feed that yields its outcome from the local Raft log.
     forwarded: Option<(Propose, Feed<ClientResponse>)>,
     /// Counts a forwarded user call towards the limit of calls in flight.
@@ -37,16 +35,10 @@ struct Route {
 impl Route {
     /// Prepares a write, or else a read. Lease writes need no permit, so that user traffic cannot starve
     /// renewals.
-    fn to(
-        leader: NodeId,
-        write: Option<Write>,
-        is_fenced: bool,
-        server: &mut Server,
-        cx: &mut Cx,
-    ) -> Result<Route, Refusal> {
+    fn to(leader: NodeId, write: Option<Write>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refusal> {
         let term = server.term();
         if leader == cx.id() {
-            return Ok(Route { leader, term, is_fenced, forwarded: None, permit: None });
+            return Ok(Route { leader, term, forwarded: None, permit: None });
         }
         let permit = match &write {
             Some(write) if Namespace::of(&write.key) == Namespace::Leases => None,
@@ -54,10 +46,10 @@ impl Route {
         };
         let id = cx.random();
         let forwarded = write.map(|write| {
-            let outcome = server.writers().sent(id, is_fenced.then(|| (write.clone(), term)));
+            let outcome = server.writers().sent(id, write.clone(), term);
             (Propose { write, id }, outcome)
         });
-        Ok(Route { leader, term, is_fenced, forwarded, permit })
+        Ok(Route { leader, term, forwarded, permit })
     }
 }
 
@@ -66,8 +58,6 @@ enum Attempt {
     Response(ClientResponse),
     /// The request may have been handled, but no response will arrive.
     Lost,
-    /// This leader runs 0.1.1, and has not handled the write.
-    Unsupported(NodeId),
     Stopped,
 }
 
@@ -76,7 +66,6 @@ impl From<Result<ClientResponse, RequestError>> for Attempt {
         match result {
             Ok(response) => Attempt::Response(response),
             Err(RequestError::Stopped) => Attempt::Stopped,
-            Err(RequestError::NoHandler { to, .. }) => Attempt::Unsupported(to),
             Err(RequestError::Busy { .. } | RequestError::Full { .. }) => {
                 Attempt::Response(ClientResponse::Refused(Refusal::Busy))
             }
@@ -95,7 +84,6 @@ impl Client {
         deadline: Duration,
     ) -> Result<ClientResponse, StoreError> {
         let mut refused = StoreError::NoMajority;
-        let mut unfenced = None;
         loop {
             let write = match &request {
                 ClientRequest::Write(write) => Some(write.clone()),
@@ -103,7 +91,7 @@ impl Client {
             };
             let find = move |server: &mut Server, cx: &mut Cx| {
                 let leader = server.leader(cx.id())?;
-                Some(Route::to(leader, write, unfenced != Some(leader), server, cx))
+                Some(Route::to(leader, write, server, cx))
             };
             let found = self.node.with(find).await?;
             if self.node.now() >= deadline {
@@ -120,14 +108,10 @@ impl Client {
                     }
                     Attempt::Response(ClientResponse::Refused(why)) => refused = StoreError::of(why),
                     Attempt::Response(response) => return Ok(response),
-                    Attempt::Unsupported(leader) if unfenced != Some(leader) => {
-                        unfenced = Some(leader);
-                        continue;
-                    }
                     Attempt::Lost if matches!(request, ClientRequest::Write(_)) => {
                         return Err(StoreError::Unknown);
                     }
-                    Attempt::Lost | Attempt::Unsupported(_) => refused = StoreError::NoMajority,
+                    Attempt::Lost => refused = StoreError::NoMajority,
                     Attempt::Stopped => return Err(StoreError::Stopped),
                 }
             }
@@ -161,13 +145,10 @@ impl Client {
         mut outcome: Feed<ClientResponse>,
         deadline: Duration,
     ) -> Attempt {
-        let Route { leader, term, is_fenced, permit, .. } = route;
+        let Route { leader, term, permit, .. } = route;
         let id = propose.id;
         let timeout = self.time_until(deadline);
-        let response = match is_fenced {
-            true => Either::Left(self.node.request(leader, ProposeInTerm { propose, term }).timeout(timeout)),
-            false => Either::Right(self.node.request(leader, propose).timeout(timeout)),
-        };
+        let response = self.node.request(leader, ProposeInTerm { propose, term }).timeout(timeout);
         let from_leader = async {
             let deposed = async {
                 self.end_of_term(term).await;

@@ -66,9 +66,8 @@ pub(crate) enum ClientRequest {
     Read,
 }
 
-/// Like [`ClientRequest::Write`], but the leader also sends the write's [`ProposalPosition`] immediately.
-#[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.propose", reply = ClientResponse, background)]
+/// A write that a node forwards to the leader, which sends the write's [`ProposalPosition`] immediately.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Propose {
     pub(crate) write: Write,
     /// A random id that matches the `ProposalPosition` to this write.

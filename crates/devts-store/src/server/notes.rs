@@ -1,8 +1,8 @@
 //! Persists what a node has learned about its store outside of the Raft log.
 //!
 //! The file has format 1: that number in one byte, the CRC-32C of the rest (4 bytes), and [`Notes`] in
-//! CBOR. It is replaced atomically, and 0.1.1 ignores it. Peers exchange its contents, so a node whose file
-//! is missing or damaged learns them again.
+//! CBOR. It is replaced atomically. Peers exchange its contents, so a node whose file is missing or damaged
+//! learns them again.
 
 use super::Server;
 use super::context::Cx;

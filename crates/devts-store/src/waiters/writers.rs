@@ -130,16 +130,16 @@ impl Writers {
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
-    /// local log, even if the leader fails. `fenced` has the write and its term, if it is valid in only one.
+    /// local log, even if the leader fails. The write is valid only in `term`.
     ///
     /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
     /// is full and nothing is applied.
-    pub(crate) fn sent(&mut self, id: u64, fenced: Option<(Write, u64)>) -> Feed<ClientResponse> {
+    pub(crate) fn sent(&mut self, id: u64, write: Write, term: u64) -> Feed<ClientResponse> {
         self.sent.retain(|_, sent| sent.task.subscribers() > 0);
         self.placed.retain(|_, task| task.subscribers() > 0);
         let task = FeedSender::new(1);
         let outcome = task.subscribe_unattached();
-        self.sent.insert(id, Sent { task, unapplied: fenced });
+        self.sent.insert(id, Sent { task, unapplied: Some((write, term)) });
         outcome
     }
 
@@ -219,7 +219,8 @@ fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Po
 
 #[cfg(test)]
 mod tests {
-    use super::{ClientResponse, Position, Refusal, Writers};
+    use super::{ClientResponse, Position, Refusal, Write, Writers};
+    use crate::storage::map::Precondition;
     use devts::FeedItem;
     use futures_util::FutureExt;
 
@@ -227,11 +228,12 @@ mod tests {
     /// leader's responses.
     #[test]
     fn completed_forwarded_writes_are_pruned() {
+        let write = Write { key: "key".into(), value: None, precondition: Precondition::Always };
         let mut writers = Writers::default();
-        let mut waits = writers.sent(0, None);
+        let mut waits = writers.sent(0, write.clone(), 1);
         writers.placed(0, Position { term: 1, index: 1 }, 0);
         for id in 1..2000 {
-            let task = writers.sent(id, None);
+            let task = writers.sent(id, write.clone(), 1);
             writers.placed(id, Position { term: 1, index: id + 1 }, 0);
             drop(task);
         }

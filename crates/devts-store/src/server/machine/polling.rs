@@ -74,19 +74,6 @@ struct Response {
     received: Duration,
 }
 
-/// Queries whether a node can decode this CBOR-encoded command. Only 0.1.1 sends this.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.knows", codec = "cbor", reply = bool, background)]
-pub(crate) struct CanDecodeQuery {
-    command: Bytes,
-}
-
-impl CanDecodeQuery {
-    pub(crate) fn respond(&self, server: &Server) -> bool {
-        server.machine_type.can_decode(&self.command)
-    }
-}
-
 impl MachineInfoRequest {
     fn for_sample(index: u64) -> MachineInfoRequest {
         MachineInfoRequest { index, due_commands: Vec::new(), established: None }
@@ -177,7 +164,6 @@ impl Server {
             if is_running && !has_other_commands {
                 self.members.mark_verified(life);
             }
-            // A node of 0.1.1 reports no names. Treating all as new would make old commands need every voter.
             if let Some(established) = info.established.take() {
                 self.vocabulary.merge(established, has_other_commands);
             }
@@ -229,19 +215,5 @@ impl Server {
             );
             warn_throttled(cx, LOG_TARGET, "frozen time", text);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{MachineInfo, MachineInfoRequest};
-    use devts::codecs::Codec;
-    use devts::toolkit::to_cbor;
-
-    #[test]
-    fn release_without_timers_gets_the_same_poll_and_cannot_fire() {
-        assert_eq!(to_cbor(&MachineInfoRequest::for_sample(7)).unwrap(), b"\xa1\x65index\x07");
-        let info: MachineInfo = Codec::Cbor.decode(b"\xa1\x68commands\x07").unwrap();
-        assert_eq!((info.command_schema, info.can_fire), (7, false));
     }
 }

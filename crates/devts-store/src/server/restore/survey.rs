@@ -41,7 +41,7 @@ pub struct Survey {
     pub is_missing_machine_files: bool,
     /// A number of bytes that changes while the node checks, receives or installs a state.
     pub progress: Option<u64>,
-    /// Whether a recovery should stream the data instead of holding a copy. Nodes of 0.1.1 never report that.
+    /// Whether a recovery must stream the data. Only 0.1.2 reads this, and otherwise holds a copy in memory.
     pub is_large: bool,
 }
 

@@ -30,13 +30,12 @@ const UPLOAD_MARGIN: usize = 64 << 20;
 pub struct Upload {
     pub offset: u64,
     pub bytes: Bytes,
-    /// Makes the request fail unless the file is now complete and durable. 0.1.1 checks that only in
-    /// `Replace`.
+    /// Makes the request fail unless the file is now complete and durable.
     #[serde(default)]
     pub is_last: bool,
 }
 
-/// Fails unless the node can start a store from the finished upload, which it keeps. 0.1.1 has no handler.
+/// Fails unless the node can start a store from the finished upload, which it keeps.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.check-upload", codec = "cbor", reply = (), background)]
 pub struct CheckUpload {}

@@ -43,10 +43,10 @@ pub(crate) struct StopAnnouncement {}
 pub(crate) struct LeavePermission {
     /// Whether the leader has no vote to move, which is also the case if it sees no spare.
     may_leave: bool,
-    /// Whether the voters that stay form a quorum. 0.1.1 does not send this.
+    /// Whether the voters that stay form a quorum.
     keeps_quorum: bool,
     /// A commit index at which the stopping node has no vote. A voter is not sent the entry that removes it,
-    /// and would otherwise have to wait for the next leader. 0.1.1 does not send this.
+    /// and would otherwise have to wait for the next leader.
     removed_at: Option<u64>,
 }
 

@@ -37,10 +37,10 @@ pub(crate) struct Activity {
     is_running: bool,
     #[serde(rename = "is_stopping")]
     is_draining: bool,
-    /// Whether the node's process has finished its requests and its work. Every node sets it, but the
-    /// schema of 0.1.1 makes it optional.
+    /// Whether the node's process has finished its requests and its work. Every node sends it, but
+    /// without the default it would change the schema fingerprint.
     #[serde(default)]
-    has_finished: Option<bool>,
+    has_finished: bool,
     /// How long after its signal the node may need for its work, if it has any.
     #[serde(default)]
     time_to_finish: Option<Duration>,
@@ -51,20 +51,20 @@ impl Activity {
         Activity {
             is_running: server.jobs().is_running(),
             is_draining: node.is_draining(),
-            has_finished: Some(node.work_finished().now_or_never().is_some()),
+            has_finished: node.work_finished().now_or_never().is_some(),
             time_to_finish: node.time_to_finish(),
         }
     }
 
     /// Returns until when a node waits for this peer, given the times of its own signal and stop request.
     fn deadline(&self, signalled_at: Duration, requested_at: Duration) -> Duration {
-        match self.has_finished {
-            Some(true) => Duration::ZERO,
-            _ if self.is_draining || self.is_running => {
-                signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_WAIT))
-            }
+        if self.has_finished {
+            Duration::ZERO
+        } else if self.is_draining || self.is_running {
+            signalled_at.saturating_add(self.time_to_finish.unwrap_or_default().max(DEFAULT_WAIT))
+        } else {
             // A peer that is not draining keeps taking new jobs, so waiting for their end is futile.
-            _ => self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE),
+            self.time_to_finish.map_or(Duration::ZERO, |_| requested_at + NOTICE)
         }
     }
 }
@@ -86,8 +86,7 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
         if peers.iter().all(|peer| node.now() >= deadline(peer)) {
             return;
         }
-        let stays =
-            |peer: &NodeId| activities.get(peer).is_some_and(|activity| activity.has_finished != Some(true));
+        let stays = |peer: &NodeId| activities.get(peer).is_some_and(|activity| !activity.has_finished);
         let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
         if !query_in_time(node, move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
             return;

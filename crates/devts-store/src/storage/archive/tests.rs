@@ -84,7 +84,6 @@ fn backup_with_an_image_has_format_4_or_5() {
     }
 }
 
-/// The nodes of that store may run 0.1.1.
 #[test]
 fn store_without_an_image_is_extracted_from_format_5_in_format_1() {
     write(&[("raft-store", FORMAT_1), ("raft-store/db", FORMAT_4), ("raft-store/queues", FORMAT_1)], &[]);
