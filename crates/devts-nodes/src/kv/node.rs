@@ -25,7 +25,7 @@ use std::time::Duration;
 /// member.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
-// Nodes of 0.1.1 recognise this type by the names and types of its fields, so they must not change.
+// Nodes recognise this type by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, including tombstones.

@@ -9,7 +9,7 @@
 //! The length of the previous segment is absent in the first segment. Builds before 0.1.0 neither write nor
 //! read it.
 //!
-//! The last segment may end with zeros, which are preallocated space. 0.1.1 discards them as a torn write.
+//! The last segment may end with zeros, which are preallocated space.
 //!
 //! Integers are little endian. Checksums are CRC-32C, seeded with the file number and the frame's offset, so
 //! a misplaced frame fails validation.

@@ -3,7 +3,7 @@
 //! A restore changes a state without an event, so the events alone cannot tell the states before and after
 //! it apart. An event set therefore lists each restore as an origin without events, which has a reserved
 //! node id, and the number of the restore as its boot number. Snapshots and checkpoints carry it like any
-//! other origin, so 0.1.1 still reads them.
+//! other origin.
 
 use super::EventSet;
 use devts_proto::{Life, NodeId};

@@ -67,7 +67,7 @@ impl EventSet {
     /// table is bounded, and the gaps of an origin are dropped when the origin is evicted from it.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
         if Generation::is_marker(origin) {
-            self.listed.insert(origin, 0); // 0.1.1 has taken it for a departed process
+            self.listed.insert(origin, 0); // data that 0.1.1 has rewritten lists it as departed
             return;
         }
         let last = last.max(self.last(origin));

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn announcements_have_the_bytes_of_0_1_1() {
+    fn announcements_have_the_bytes_of_0_1_2() {
         let status = |key: &str, value: &str| Status { key: key.into(), value: value.into() };
         for (key, text, announcement) in [
             ("state", "[u64]", StateSchema("[u64]".into())),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_texts_are_read_as_in_0_1_1() {
+    fn unknown_texts_are_read_as_in_0_1_2() {
         assert_eq!(decode("state gaps", "many"), None);
         assert_eq!(decode("unavailable", "busy"), Some(Availability(Starting)));
         assert_eq!(decode("encoding state", "half"), Some(EncodingSnapshot(Some(Duration::ZERO))));

@@ -1,11 +1,8 @@
 //! The one status that travels as info: the digest of an unnamed `Kv`.
 //!
-//! A `Kv` of 0.1.1 publishes its digest as info, and programs read it with `Member::info`. Membership records
+//! A `Kv` of 0.1.2 publishes its digest as info, and programs read it with `Member::info`. Membership records
 //! have no flag that marks such an info, so nodes recognise it by the node's kind and the info's schema, and
 //! do not report its updates as membership changes.
-//!
-//! Once no supported release does that, delete this file, and with it `Info::is_legacy_digest` and the code
-//! of `Views` that leaves digest updates unreported.
 
 const KIND: &str = "kv";
 const SCHEMA: &str = "{entries:u64,digest:u64}";

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn own_and_relayed_statuses_have_the_bytes_of_0_1_1() {
+    fn own_and_relayed_statuses_have_the_bytes_of_0_1_2() {
         let owner = Statuses::default();
         owner.set_own(life(17, 5).node, Published { info: vec![10].into(), schema: "u8".into() });
         assert_eq!(owner.next_announcement().unwrap(), "1 0a u8");

@@ -1,7 +1,7 @@
 //! Optional values behind an encoded state.
 //!
 //! A trailer consists of the value in postcard, its length (8 bytes, little endian) and a tag that names its
-//! format. A state that needs no trailer keeps the encoding of 0.1.1, which refuses a state that has one.
+//! format. A state that needs no trailer has none, like every state that 0.1.1 has stored.
 
 use crate::error::{Error, Result};
 use bytes::{Buf, Bytes};

@@ -301,13 +301,13 @@ mod tests {
     use crate::toolkit::to_cbor;
 
     #[test]
-    fn page_requests_have_the_bytes_and_fingerprints_of_0_1_1() {
+    fn page_requests_have_the_bytes_and_fingerprints_of_0_1_2() {
         #[derive(serde::Serialize, serde::Deserialize)]
-        struct Request0_1_1 {
+        struct Request0_1_2 {
             after: Option<u64>,
         }
         for after in [0, 1000] {
-            let expected = to_cbor(&Request0_1_1 { after: Some(after) }).unwrap();
+            let expected = to_cbor(&Request0_1_2 { after: Some(after) }).unwrap();
             assert_eq!(to_cbor(&Hello { after }).unwrap(), expected);
             assert_eq!(to_cbor(&Fetch { after }).unwrap(), expected);
         }

@@ -180,7 +180,7 @@ fn small_commits_do_not_change_the_length_of_a_long_segment() {
     assert_eq!(try_open(&machine).unwrap().1.commits[1..], [&b"small"[..]; 3]);
 }
 
-/// 0.1.1 refuses a journal in which any segment but the last has bytes after its frames.
+/// The format allows preallocated space only in the last segment.
 #[test]
 fn completed_segment_ends_with_its_last_commit() {
     let machine = World::new(1).machine("n1");

@@ -37,7 +37,7 @@ fn read(texts: &[(u8, &str)]) -> Fingerprint {
 }
 
 #[test]
-fn type_table_format_matches_0_1_1() {
+fn type_table_format_matches_0_1_2() {
     assert_eq!(table_entries("holds", 1, &of::<Sold<u8>>()), table(&[TEXT, DETAIL_TEXT, FIRST_TEXT]));
     assert_eq!(table_entries("holds", 1, &of::<u8>()), table(&[(0, "u8")]));
 }

@@ -1,7 +1,4 @@
 //! The requests that hubs exchange about rate limits.
-//!
-//! A hub of 0.1.1 leaves a peer out of its roster, or sends it no operations, unless the peer handles
-//! [`Apply`], [`Fetch`] and [`HandOver`].
 
 use devts::toolkit::key_hash;
 use devts::{Bytes, Event, NodeId};

@@ -6,8 +6,7 @@
 //!
 //! A release cannot be rolled back once a command that it added has been applied.
 //!
-//! `Push` and `Exchange` are only applied, never sent: nodes of 0.1.1 send them, and the Raft logs of 0.1.0
-//! and 0.1.1 contain them.
+//! `Push` and `Exchange` are only applied, never sent: the Raft logs of 0.1.0 and 0.1.1 contain them.
 
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::report::{JobId, Selection};

@@ -25,16 +25,8 @@ const PAGE_BYTES: usize = 256 << 10;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Query {
     Stats,
-    DeadJobs {
-        queue: String,
-        after: Option<JobId>,
-    },
-    /// A node of 0.1.1 neither sends nor reads `lane`.
-    Usage {
-        queue: String,
-        #[serde(default)]
-        lane: Option<Lane>,
-    },
+    DeadJobs { queue: String, after: Option<JobId> },
+    Usage { queue: String, lane: Option<Lane> },
 }
 
 /// What a worker needs to know to decide whether to send a command.
