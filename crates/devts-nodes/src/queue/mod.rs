@@ -75,7 +75,8 @@
 //! - Each queue can always use 4 MiB. Apart from that, all queues hold at most 896 MiB, with their dead
 //!   letters.
 //! - At most 256 queues can hold jobs, and the name of a queue can have 128 bytes.
-//! - One job can push 3 000 000 jobs with [`Queue::push_all`]. Each adds 16 bytes to its size.
+//! - One job can push 3 000 000 jobs with [`Queue::push_all`], in all its runs together. Each adds 16
+//!   bytes to its size.
 //! - The stored error of an attempt is truncated to 300 bytes.
 
 mod announce;
@@ -94,6 +95,7 @@ mod remote;
 mod report;
 mod settings;
 mod shared;
+mod sip;
 mod trace;
 mod typed;
 mod typed_workers;

@@ -3,20 +3,18 @@
 //! A handler's future is wrapped so that its job is known during each poll. That works on every runtime, and
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
-use super::machine::Queues;
-use super::machine::command::BatchJob;
+use super::machine::job::{MANY_CHILDREN, MAX_CHILDREN};
 use super::report::JobId;
 use super::shared::Shared;
+use super::{logging, sip};
 use devts::Cluster;
-use devts_store::internal::hash::hash_words;
 use devts_store::internal::sync::lock;
-use devts_store::{StoreError, StoreHandle};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 thread_local! {
@@ -29,22 +27,28 @@ pub(super) struct Parent {
     node: Arc<Shared>,
     pub(super) queue: String,
     pub(super) id: JobId,
+    /// The number of the job's [round](super::machine::round).
+    round: u64,
     /// How often the attempt has passed each job to a bulk push, by the hash of the job.
     occurrences: Mutex<BTreeMap<u64, u64>>,
     single_pushes: AtomicU64,
     bulk_jobs: AtomicU64,
+    /// Whether no bulk push has succeeded since the latest one started.
+    has_unfinished_push: AtomicBool,
 }
 
 impl Parent {
-    pub(super) fn new(node: &Cluster, queue: &str, id: JobId) -> Parent {
+    pub(super) fn new(node: &Cluster, queue: &str, id: JobId, round: u64) -> Parent {
         let node = Shared::of(node);
         Parent {
             node,
             queue: queue.into(),
             id,
+            round,
             occurrences: Mutex::default(),
             single_pushes: AtomicU64::new(0),
             bulk_jobs: AtomicU64::new(0),
+            has_unfinished_push: AtomicBool::new(false),
         }
     }
 
@@ -54,8 +58,8 @@ impl Parent {
     }
 
     /// Runs the handler's future as this attempt.
-    pub(super) async fn run<T>(self, future: impl Future<Output = T>) -> T {
-        let parent = Inherited(Some(Arc::new(self)));
+    pub(super) async fn run<T>(self: Arc<Parent>, future: impl Future<Output = T>) -> T {
+        let parent = Inherited(Some(self));
         let mut future = pin!(future);
         poll_fn(|cx| parent.enter(|| future.as_mut().poll(cx))).await
     }
@@ -74,6 +78,19 @@ impl Parent {
         let before = self.bulk_jobs.fetch_add(len, Relaxed);
         before..before + len
     }
+
+    pub(super) fn has_unfinished_push(&self) -> bool {
+        self.has_unfinished_push.load(Relaxed)
+    }
+
+    pub(super) fn warn_about_children(&self, node: &Cluster) {
+        let text = format_args!(
+            "job {} has pushed {MANY_CHILDREN} jobs, and fails at {MAX_CHILDREN}. Split the work between \
+             several jobs",
+            self.id
+        );
+        logging::warn(node, module_path!(), &self.queue, "children", text);
+    }
 }
 
 /// The current parent, on its way to the thread of a blocking handler.
@@ -90,67 +107,35 @@ impl Inherited {
     }
 }
 
-/// The marks of one bulk push, by which the store recognizes the jobs that their parent has pushed before.
+/// The marks of one bulk push, by which the store recognizes the jobs that their parent has pushed before in
+/// the same round.
 ///
 /// Equal jobs are numbered, so a job that every attempt pushes twice is queued twice in total. A push that
 /// fails or is dropped returns its numbers, so that repeating it in the same attempt resumes it.
 pub(super) struct Marks {
     parent: Arc<Parent>,
     job_hashes: Vec<u64>,
-    /// For each new mark that comes from a fingerprint, the mark that comes from the bytes of the same job.
-    byte_marks: BTreeMap<u64, u64>,
 }
 
 impl Marks {
     pub(super) fn new(parent: Arc<Parent>) -> Marks {
-        Marks { parent, job_hashes: Vec::new(), byte_marks: BTreeMap::new() }
+        parent.has_unfinished_push.store(true, Relaxed);
+        Marks { parent, job_hashes: Vec::new() }
     }
 
-    /// Returns the mark of the next job, from its fingerprint if it has one.
-    pub(super) fn next(&mut self, hash_of_bytes: u64, fingerprint: Option<u64>) -> u64 {
-        let byte_mark = self.number(hash_of_bytes);
-        let Some(fingerprint) = fingerprint else { return byte_mark };
-        let mark = self.number(fingerprint);
-        self.byte_marks.insert(mark, byte_mark);
-        mark
-    }
-
-    /// Gives new jobs the mark of their bytes if the parent has stored it. 0.1.1 marks every job by its
-    /// bytes, and its parents can be retried at any later time.
-    ///
-    /// The local replica has applied the claim of this attempt, and so the pushes of the earlier ones.
-    pub(super) async fn reuse_byte_marks(
-        &mut self,
-        store: &StoreHandle<Queues>,
-        jobs: &mut [BatchJob],
-    ) -> Result<(), StoreError> {
-        if self.byte_marks.is_empty() {
-            return Ok(());
-        }
-        let mut byte_marks = std::mem::take(&mut self.byte_marks);
-        let parent = self.parent.clone();
-        let stored = store.read_local(move |queues| {
-            byte_marks.retain(|_, mark| queues.has_child(&parent.queue, parent.id, *mark));
-            byte_marks
-        });
-        let stored = stored.await?;
-        for job in jobs {
-            job.mark = job.mark.map(|mark| stored.get(&mark).copied().unwrap_or(mark));
-        }
-        Ok(())
-    }
-
-    fn number(&mut self, job_hash: u64) -> u64 {
+    /// Returns the mark of the next job.
+    pub(super) fn next(&mut self, job_hash: u64) -> u64 {
         self.job_hashes.push(job_hash);
         let mut occurrences = self.parent.occurrences();
         let count = occurrences.entry(job_hash).or_default();
         *count += 1;
-        hash_words(&[job_hash, *count])
+        sip::words(&[job_hash, *count, self.parent.round])
     }
 
     /// Keeps the numbers of a push that has succeeded.
     pub(super) fn keep(mut self) {
         self.job_hashes.clear();
+        self.parent.has_unfinished_push.store(false, Relaxed);
     }
 }
 

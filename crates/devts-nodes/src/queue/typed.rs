@@ -195,6 +195,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// the order can change, and the handler can make any number of calls. After an error, the same call
     /// resumes too. The handler must await the push itself, not in a task that it spawns.
     ///
+    /// A [postponement](super::Retry::after) is not a retry: the next run pushes all its jobs again, unless
+    /// the last call before the postponement has failed.
+    ///
     /// ```no_run
     /// # async fn readers_of(issue: u32) -> std::io::Result<Vec<String>> { Ok(Vec::new()) }
     /// # use devts_nodes::queue::Queue;

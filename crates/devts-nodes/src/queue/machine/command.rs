@@ -9,6 +9,7 @@
 //! `Push` and `Exchange` are only applied, never sent: nodes of 0.1.1 send them, and the Raft logs of 0.1.0
 //! and 0.1.1 contain them.
 
+use super::round::Round;
 use crate::queue::capacity::{Capacity, Usage};
 use crate::queue::report::{JobId, Selection};
 use bytes::Bytes;
@@ -262,4 +263,5 @@ pub(crate) struct ClaimedJob {
     pub(crate) pushed: u64,
     pub(crate) failures: u32,
     pub(crate) rejections: u32,
+    pub(crate) round: Round,
 }

@@ -68,10 +68,6 @@ impl Queues {
         Some(content(&self.queues.get(queue)?.jobs.get(id)?.payload))
     }
 
-    pub(crate) fn has_child(&self, queue: &str, parent: JobId, mark: u64) -> bool {
-        self.queues.get(queue).and_then(|queue| queue.jobs.get(parent)?.child(mark)).is_some()
-    }
-
     /// For a job that is about to be postponed by `delay`, returns for how long it has been postponed
     /// already, and the backlog that it is part of.
     pub(crate) fn postponements(

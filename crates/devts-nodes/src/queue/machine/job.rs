@@ -18,6 +18,8 @@ pub(crate) fn weight(payload: &[u8], key: &str) -> u64 {
 /// `PushAll` does.
 pub(crate) const MAX_CHILDREN: usize = 3_000_000;
 const CHILD_BYTES: u64 = 16;
+/// The number of children from which a warning is logged.
+pub(crate) const MANY_CHILDREN: usize = MAX_CHILDREN / 5 * 4;
 
 /// The jobs that a job has pushed in bulk, by their marks.
 type Children = BTreeMap<u64, JobId>;

@@ -12,6 +12,7 @@ mod jobs;
 pub(super) mod postponed;
 mod push;
 mod queue_map;
+pub(super) mod round;
 mod slot;
 pub(super) mod state;
 #[cfg(test)]

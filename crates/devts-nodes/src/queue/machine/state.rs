@@ -5,6 +5,7 @@ use super::command::{
 };
 use super::job::{Job, State, is_default};
 use super::jobs::Jobs;
+use super::round::Round;
 use crate::queue::capacity::{Activity, Capacity};
 use crate::queue::report::{JobId, Selection};
 use devts_store::At;
@@ -113,7 +114,7 @@ impl QueueState {
 
     fn claimed(&self, id: JobId) -> Option<ClaimedJob> {
         let job = self.jobs.get(id)?;
-        let State::Running { claim, .. } = job.state else { return None };
+        let State::Running { claim, due, .. } = job.state else { return None };
         let payload = job.payload.clone();
         Some(ClaimedJob {
             id,
@@ -122,6 +123,7 @@ impl QueueState {
             pushed: job.pushed,
             failures: job.failures,
             rejections: job.rejections,
+            round: Round::of(&job, due),
         })
     }
 

@@ -377,6 +377,30 @@ fn parent_that_has_ended_cannot_push() {
 }
 
 #[test]
+fn round_ends_with_the_postponement_after_its_markers_and_only_if_it_has_pushed() {
+    let mut queue = Fixture::default();
+    let id = queue.push("parent", 0);
+    // Each job is a duplicate of its parent, and so leaves only its mark.
+    let add_marks = |queue: &mut Fixture, marks: &[u64]| {
+        let jobs = marks.iter().map(|mark| keyed("parent", "", OnConflict::Discard, Some(*mark)));
+        queue.try_push(push_all(Some(id), jobs.collect::<Vec<_>>())).unwrap();
+    };
+    for number in 0..20 {
+        let lost = queue.claim(1, 1).remove(0);
+        assert_eq!((lost.round.number, queue.queues.round_end("mail", id, lost.round)), (number, None));
+        add_marks(&mut queue, &[number]);
+        let end = queue.queues.round_end("mail", id, lost.round).unwrap();
+        add_marks(&mut queue, &end.marks);
+        queue.report(1, &lost, Outcome::Released);
+
+        let repeated = queue.claim(1, 1).remove(0);
+        assert_eq!((repeated.round, queue.queues.round_end("mail", id, lost.round)), (lost.round, None));
+        queue.report(1, &repeated, Outcome::Postponed { delay: 10 });
+        queue.time += 10;
+    }
+}
+
+#[test]
 fn idempotency_key_of_a_stored_job_is_stable() {
     let key = IdempotencyKey::derive(JobId(7), 1_800_000_000_000, b"\x01");
     assert_eq!(key.to_string(), "92a3188d-5346-86cb-86ab-17a86287f802");

@@ -2,10 +2,10 @@
 
 use super::draft::Draft;
 use super::sender::{Mode, Sender};
-use super::target::{Access, Target};
+use super::target::Target;
 use crate::queue::error::QueueError;
 use crate::queue::machine::command::BatchJob;
-use crate::queue::machine::job::{MAX_CHILDREN, weight};
+use crate::queue::machine::job::{MANY_CHILDREN, weight};
 use crate::queue::parent::{Marks, Parent};
 use devts::toolkit::to_cbor;
 use serde::Serialize;
@@ -146,17 +146,14 @@ async fn send_batches(
     pushed: &mut PushedAll,
 ) -> Result<(), QueueError> {
     let parent = Parent::current(target.node());
-    let mut sender = Sender::new(target, Mode::Bulk, parent.as_deref()).await?;
     let mut marks = parent.clone().map(Marks::new);
+    let mut sender = Sender::new(target, Mode::Bulk, parent.as_deref()).await?;
     let mut unsent = Unsent { drafts: Some(drafts), jobs: Vec::new(), bytes: 0, error: None };
     let mut batch_len = MAX_BATCH;
     loop {
         unsent.fill(target, marks.as_mut());
         if unsent.jobs.is_empty() {
             break;
-        }
-        if let (Some(marks), Access::Local(store)) = (&mut marks, &target.access) {
-            marks.reuse_byte_marks(store, &mut unsent.jobs).await?;
         }
         let results = sender.send(&unsent.jobs[..batch_len.min(unsent.jobs.len())], stall_timeout).await?;
         let queued = results.iter().filter(|result| result.is_queued()).count();
@@ -171,16 +168,10 @@ async fn send_batches(
     Ok(())
 }
 
-/// Warns once per attempt, when the jobs that it has pushed exceed 80 % of [`MAX_CHILDREN`].
+/// Warns once per attempt, when the jobs that it has pushed reach [`MANY_CHILDREN`].
 fn warn_about_children(target: &Target, parent: &Parent, batch_len: usize) {
-    let threshold = MAX_CHILDREN as u64 / 5 * 4;
-    if parent.count_batch(batch_len as u64).contains(&threshold) {
-        let text = format_args!(
-            "job {} of queue {:?} has pushed {threshold} jobs, and fails at {MAX_CHILDREN}. Split the work \
-             between several jobs",
-            parent.id, parent.queue
-        );
-        target.warn("children", text);
+    if parent.count_batch(batch_len as u64).contains(&(MANY_CHILDREN as u64)) {
+        parent.warn_about_children(target.node());
     }
 }
 

@@ -7,10 +7,10 @@ use crate::queue::limits;
 use crate::queue::machine::command::{BatchJob, NewJob, OnConflict};
 use crate::queue::machine::state::millis;
 use crate::queue::parent::{Marks, Parent};
-use crate::queue::trace;
+use crate::queue::{sip, trace};
 use devts::Cluster;
 use devts::errors::CodecError;
-use devts_store::internal::hash::{hash_bytes, hash_words};
+use devts_store::internal::hash::hash_words;
 use std::time::Duration;
 
 pub(super) struct Draft {
@@ -30,12 +30,7 @@ impl Draft {
     /// Returns the job as it is sent. With `marks`, it gets the mark that keeps a retry from repeating it.
     pub(super) fn finish(self, target: &Target, marks: Option<&mut Marks>) -> Result<BatchJob, QueueError> {
         let content = self.validate(&target.queue).map_err(|reason| QueueError::Invalid { reason })?;
-        let identity = self.key.as_ref().map_or(content, |key| key.as_bytes());
-        let mark = marks.map(|marks| {
-            let in_queue = |hash| hash_words(&[hash_bytes(target.queue.as_bytes()), hash]);
-            let fingerprint = if self.key.is_none() { (target.fingerprint)(content) } else { None };
-            marks.next(in_queue(hash_bytes(identity)), fingerprint.map(in_queue))
-        });
+        let mark = marks.map(|marks| marks.next(self.identity(target, content)));
         let header = Header {
             nonce: nonce(target.node()),
             lane: self.concurrency_key.as_deref().map_or(Lane::NONE, Lane::of_key),
@@ -50,6 +45,15 @@ impl Draft {
         };
         let job = NewJob { payload, key: self.key.unwrap_or_default(), delay: delay_millis(self.delay) };
         Ok(BatchJob { job, on_conflict, mark })
+    }
+
+    /// Returns a hash that is equal for two jobs if a retry of their parent takes them for the same job.
+    fn identity(&self, target: &Target, content: &[u8]) -> u64 {
+        let hash = match &self.key {
+            Some(key) => sip::bytes(key.as_bytes()),
+            None => (target.fingerprint)(content).unwrap_or_else(|| sip::bytes(content)),
+        };
+        sip::words(&[sip::bytes(target.queue.as_bytes()), self.key.is_some().into(), hash])
     }
 
     /// Returns whether a handler is scheduling the next run of a recurring job. If each run continued the

@@ -3,13 +3,12 @@
 //! CBOR encodes a `HashSet` like a `Vec`, whose order matters, so the hash is computed from the typed job.
 //! Parents store the marks that are derived from it, so no release may change the result.
 
+use crate::queue::sip;
 use devts::codecs::Codec;
 use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
-use siphasher::sip::SipHasher13;
 use std::any::type_name;
 use std::fmt::Error;
-use std::hash::Hasher as _;
 
 /// The function [`of`] for one type of job.
 pub(crate) type Fingerprint = fn(&[u8]) -> Option<u64>;
@@ -27,20 +26,9 @@ struct Digest {
 
 type Hashed = Result<Digest, Error>;
 
-/// A collision could make a retry skip a child, and the store's own hash has some among short texts.
-fn hash_bytes(bytes: &[u8]) -> u64 {
-    SipHasher13::new().hash(bytes)
-}
-
-fn hash_words(words: &[u64]) -> u64 {
-    let mut hasher = SipHasher13::new();
-    words.iter().for_each(|word| hasher.write(&word.to_le_bytes()));
-    hasher.finish()
-}
-
 fn scalar(kind: &str, bytes: &[u8]) -> Hashed {
     Ok(Digest {
-        hash: hash_words(&[hash_bytes(kind.as_bytes()), hash_bytes(bytes)]),
+        hash: sip::words(&[sip::bytes(kind.as_bytes()), sip::bytes(bytes)]),
         has_unordered_part: false,
     })
 }
@@ -82,8 +70,8 @@ impl Parts {
             self.hashes.sort_unstable();
             self.has_unordered_part = true;
         }
-        self.hashes.push(hash_bytes(self.label.as_bytes()));
-        Ok(Digest { hash: hash_words(&self.hashes), has_unordered_part: self.has_unordered_part })
+        self.hashes.push(sip::bytes(self.label.as_bytes()));
+        Ok(Digest { hash: sip::words(&self.hashes), has_unordered_part: self.has_unordered_part })
     }
 }
 

@@ -7,6 +7,7 @@ use super::context::Context;
 use super::exchange;
 use super::handler::{self, Handler};
 use super::pacing::Pacing;
+use super::round_end::is_placeholder;
 use crate::queue::header::Lane;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{ClaimedJob, Exchange, Outcome, Report, WorkerClaims};
@@ -321,7 +322,9 @@ impl ClaimLoop {
             if self.running.contains_key(&job.id) {
                 continue;
             }
-            if may_start && self.running.len() < self.slots() {
+            if is_placeholder(&job) {
+                self.reports.push(Report { job: job.id, claim: job.claim, outcome: Outcome::Completed });
+            } else if may_start && self.running.len() < self.slots() {
                 started.insert(job.id);
                 self.start(job);
             } else {
@@ -342,14 +345,16 @@ impl ClaimLoop {
                         without `concurrency_per_key`";
             context.warn("unlimited", text);
         }
-        let parent = Parent::new(context.node(), &context.queue, id);
+        let parent = Arc::new(Parent::new(context.node(), &context.queue, id, job.round.number));
         let span = attempt_span(&context.queue, id, job.failures.saturating_add(1), &job.payload);
-        let future = Box::pin(span.instrument(parent.run(handler::prepare(&mut self.handler, &job))));
+        let future = Box::pin(span.instrument(parent.clone().run(handler::prepare(&mut self.handler, &job))));
         self.running.insert(id, Some(job.claim));
         context.running.set_busy(true);
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
         let died = context.policy.failed(&job, "its task ended without an outcome".into());
         self.outcomes.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
-        self.context.node().spawn(async move { _ = sender.send(handler::run(&context, &job, future).await) });
+        self.context
+            .node()
+            .spawn(async move { _ = sender.send(handler::run(&context, &job, &parent, future).await) });
     }
 }

@@ -6,6 +6,7 @@ use super::postpone::postpone;
 use super::running::Watched;
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
+use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::errors::DecodeError;
@@ -46,10 +47,10 @@ pub(super) fn prepare(handler: &mut Handler, job: &ClaimedJob) -> JobFuture {
 }
 
 /// Runs the attempt to its end, and logs the outcome unless the job has completed.
-pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) -> Outcome {
+pub(super) async fn run(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Outcome {
     // User code also runs when the handler is dropped and when its error is formatted. A panic there must not
     // end the task without an outcome either.
-    let outcome = catch_panic(outcome_of(context, job, future)).await;
+    let outcome = catch_panic(outcome_of(context, job, parent, future)).await;
     let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
     log(context, job.id, &outcome);
     if outcome != Outcome::Completed {
@@ -58,7 +59,7 @@ pub(super) async fn run(context: &Context, job: &ClaimedJob, future: JobFuture) 
     outcome
 }
 
-async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> Outcome {
+async fn outcome_of(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Outcome {
     let watched = Watched::start(context, job.id);
     let limits = context.policy.limits;
     let result = attempt::run(context.node(), limits, context.draining(), watched.measure(future)).await;
@@ -68,7 +69,7 @@ async fn outcome_of(context: &Context, job: &ClaimedJob, future: JobFuture) -> O
             Outcome::Completed
         }
         Ok(AttemptResult::FailedPermanently(cause)) => failed_permanently(cause),
-        Ok(AttemptResult::Postponed(when, cause)) => postpone(context, job, when, &cause).await,
+        Ok(AttemptResult::Postponed(when, cause)) => postpone(context, job, parent, when, &cause).await,
         Ok(AttemptResult::Failed(cause)) => context.policy.failed(job, cause),
         Ok(AttemptResult::GraceExpired) => Outcome::Released,
         Err(error) => undecodable(job, &error.to_string()),

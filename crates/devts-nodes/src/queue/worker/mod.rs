@@ -8,6 +8,7 @@ mod pacing;
 pub(super) mod policy;
 mod postpone;
 mod retention;
+mod round_end;
 mod running;
 pub(super) mod threads;
 

@@ -131,6 +131,7 @@ mod tests {
             pushed: 0,
             failures: earlier,
             rejections: earlier,
+            round: Default::default(),
         }
     }
 

@@ -6,9 +6,11 @@
 //! complete, which keeps the limiter busy even if the estimate is wrong by a factor of two.
 
 use super::context::Context;
+use super::round_end::end_round;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::postponed::Backlog;
 use crate::queue::machine::state::millis;
+use crate::queue::parent::Parent;
 use devts_store::internal::attempt::MAX_DURATION;
 use devts_store::internal::attempt::retry::When;
 use devts_store::internal::hash::hash_words;
@@ -23,12 +25,21 @@ const MIN_DELAY: u64 = 1000;
 /// The minimum delay of the probe, which is the one job of a backlog that is not spread.
 const MIN_PROBE_DELAY: u64 = 10;
 
-pub(super) async fn postpone(context: &Context, job: &ClaimedJob, when: When, cause: &str) -> Outcome {
+pub(super) async fn postpone(
+    context: &Context,
+    job: &ClaimedJob,
+    parent: &Parent,
+    when: When,
+    cause: &str,
+) -> Outcome {
     // Both calls to the store fail only on a node that is stopping, and can no longer record an outcome.
     let Ok(time) = context.store.time().await else { return Outcome::Released };
     let Some(requested) = requested_delay(when, time) else {
         return context.policy.failed(job, format!("it cannot be postponed by more than 365 days: {cause}"));
     };
+    if let Err(outcome) = end_round(context, job, parent).await {
+        return outcome;
+    }
     let delay = requested.max(MIN_DELAY);
     let queue = context.queue.clone();
     let id = job.id;

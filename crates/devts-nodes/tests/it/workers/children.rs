@@ -1,4 +1,4 @@
-//! Equal jobs are recognized whatever the iteration order of their maps and sets.
+//! Equal jobs are recognized whatever the iteration order of their maps and sets, and others are told apart.
 #![expect(clippy::disallowed_types, reason = "the tests need collections with a random order")]
 
 use super::hosts::{SECOND, with_instances};
@@ -6,7 +6,7 @@ use crate::logs;
 use devts::Error;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 fn fields<M: FromIterator<(String, u32)>>(shift: u32) -> M {
     (0..12).map(|field| (field.to_string(), (field + shift) % 12)).collect()
@@ -70,14 +70,29 @@ fn children_that_differ_only_in_the_positions_of_their_values_are_all_queued() {
     assert_children(children(0), children(1), 10);
 }
 
-/// A `BTreeMap` is marked by its bytes, as 0.1.1 marks every job. The JSON object has the same bytes.
+/// The hash of the store's digests has the same value for the encodings of these texts.
 #[test]
-fn child_that_was_marked_by_its_bytes_is_not_repeated() {
-    assert_children::<BTreeMap<_, _>, _>(
-        vec![fields(0)],
-        vec![serde_json::Value::from_iter(fields::<BTreeMap<_, _>>(0))],
-        1,
-    );
+fn retried_parent_queues_a_new_child_that_resembles_an_earlier_one() {
+    assert_children(vec![String::from("14989")], vec![String::from("64988")], 2);
+}
+
+/// The hash of the store's digests has the same value for these texts.
+#[test]
+fn retried_parent_tells_similar_keys_and_similar_queues_apart() {
+    with_instances(1, async |hosts| {
+        let queues = hosts.queues[0].clone();
+        hosts.jobs(0).workers_with(1, async move |_, attempt| {
+            let text = if attempt.number == 1 { "16250" } else { "36252" };
+            queues.queue("children").push_all([()]).dedup_key(|()| text.into()).await?;
+            queues.queue(text).push_all([()]).await?;
+            if attempt.number == 1 { Err(Error::msg("the database went away")) } else { Ok(()) }
+        });
+        hosts.jobs(0).push(0).await?;
+        hosts.sleep(3 * SECOND).await;
+        let ready = async |name| hosts.queues[0].queue::<()>(name).stats().await.unwrap().ready;
+        assert_eq!([ready("children").await, ready("36252").await], [2, 1]);
+        Ok(())
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod hosts;
 mod model;
 mod reserve;
 mod retries;
+mod rounds;
 mod throttling;
 mod upkeep;
 mod warnings;

@@ -95,7 +95,10 @@ impl Model {
         job.state = State::Waiting;
         match ending {
             Ending::Complete => self.completed += 1,
-            Ending::Postpone => job.due = self.now + DELAY,
+            Ending::Postpone => {
+                job.due = self.now + DELAY;
+                job.children = 0;
+            }
             Ending::Interrupt => {}
             Ending::Fail | Ending::GiveUp => {
                 self.failures += 1;

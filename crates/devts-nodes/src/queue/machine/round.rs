@@ -1,0 +1,86 @@
+//! Rounds: the runs of a job between two postponements, which together push each child once.
+//!
+//! The mark of a child includes the number of its round, so a retry skips the child and the next round pushes
+//! it again. The state has no field for that number, because 0.1.2 must compute the same state from the same
+//! commands. Instead, a worker adds three marks to the children of a job before it reports a postponement,
+//! and this module reads the round from them. No change of the state depends on the result.
+
+use super::Queues;
+use super::job::Job;
+use crate::queue::report::JobId;
+use crate::queue::sip;
+
+/// The round to which a run belongs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Round {
+    /// The number of earlier rounds that have pushed children.
+    pub(crate) number: u64,
+    /// When the run was due.
+    due: u64,
+}
+
+/// What a worker has to record to end a round.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RoundEnd {
+    pub(crate) marks: [u64; 3],
+    /// The number of marks that the job has afterwards.
+    pub(crate) children: usize,
+}
+
+/// The marks that end a round. Jobs store them, so no release may change their values.
+#[derive(Clone, Copy)]
+enum Marker {
+    /// The round with this number has ended.
+    Ended(u64),
+    /// The run that was due at this time has ended a round.
+    EndedBy(u64),
+    /// A round has ended with this number of marks.
+    EndedWith(usize),
+}
+
+impl Marker {
+    fn mark(self) -> u64 {
+        match self {
+            Marker::Ended(number) => sip::words(&[0, number]),
+            Marker::EndedBy(due) => sip::words(&[1, due]),
+            Marker::EndedWith(children) => sip::words(&[2, children as u64]),
+        }
+    }
+
+    fn is_in(self, job: &Job) -> bool {
+        job.children.is_some() && job.child(self.mark()).is_some()
+    }
+}
+
+impl Round {
+    /// Returns the round of a job that is claimed for the time `due`.
+    pub(super) fn of(job: &Job, due: u64) -> Round {
+        // The rounds end in order, so a binary search finds the first one that has not.
+        let mut ended = 0;
+        let mut upper_bound = job.count_children() as u64;
+        while ended < upper_bound {
+            let middle = ended.midpoint(upper_bound);
+            if Marker::Ended(middle).is_in(job) {
+                ended = middle + 1;
+            } else {
+                upper_bound = middle;
+            }
+        }
+        // A postponement changes the due time. If that is unchanged, the worker was lost between the markers
+        // and its report, and this run repeats the interrupted one.
+        Round { number: ended.saturating_sub(Marker::EndedBy(due).is_in(job).into()), due }
+    }
+}
+
+impl Queues {
+    /// Returns how to end a round, or `None` if it has ended already, or has pushed nothing. A job that only
+    /// polls therefore costs no further command, and does not grow.
+    pub(crate) fn round_end(&self, queue: &str, id: JobId, round: Round) -> Option<RoundEnd> {
+        let job = self.queues.get(queue)?.jobs.get(id)?;
+        let has_pushed = job.children.is_some() && !Marker::EndedWith(job.count_children()).is_in(&job);
+        let children = job.count_children() + 3;
+        let markers = [Marker::Ended(round.number), Marker::EndedBy(round.due), Marker::EndedWith(children)];
+        (has_pushed && !markers[0].is_in(&job))
+            .then(|| RoundEnd { marks: markers.map(Marker::mark), children })
+    }
+}
