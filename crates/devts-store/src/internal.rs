@@ -2,6 +2,7 @@
 //!
 //! These items may change in any release, so `devts-nodes` depends on an exact version of this crate.
 
+pub use crate::api::handle::applied_index;
 pub use crate::api::node::store_in_process;
 pub use crate::remote::download::Download;
 pub use crate::server::restore::replace::{Condition, Replace};
@@ -9,5 +10,6 @@ pub use crate::server::restore::survey::{Survey, SurveyRequest};
 pub use crate::server::restore::upload::{CheckUpload, Upload};
 pub use crate::status::{status_rank, status_within};
 pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
+pub use crate::storage::backup::SKIPPED_VERSIONS;
 pub use crate::support::logging::escape_controls;
 pub use crate::support::{attempt, feed, hash, limits, network, remote, stamp, sync};

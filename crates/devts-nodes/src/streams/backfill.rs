@@ -61,7 +61,7 @@ impl Backfill {
         }
     }
 
-    /// Returns whether there is nothing more to learn. A peer of 0.1.1 refuses the query.
+    /// Returns whether there is nothing more to learn.
     async fn query_peers(&mut self) -> bool {
         // Without a quorum the peers cannot respond, and may not even be in the view.
         while self.store.read(|_| ()).await.is_err() {

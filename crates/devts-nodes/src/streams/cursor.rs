@@ -25,10 +25,13 @@ pub struct Cursor {
 
 impl Cursor {
     /// Starts a subscription at the oldest message that is still retained.
+    ///
+    /// If the stream has lost earlier messages, or this instance cannot rule that out, the retained ones
+    /// follow a [`Lagged`](super::StreamItem::Lagged).
     pub const OLDEST: Cursor = Cursor { store: 0, index: 1 };
     /// Starts a subscription before the first message ever appended. It is the default on an instance that
-    /// has no replica yet, and so does not know the present position. Unlike `OLDEST`, it yields `Lagged` if
-    /// a message has been removed, because that message may have been appended after the subscription began.
+    /// has no replica yet, and so does not know the present position. Unlike `OLDEST`, it continues at the
+    /// present after a `Lagged`.
     pub(super) const BEGINNING: Cursor = Cursor { store: 0, index: 2 };
     /// A cursor that belongs to no store.
     pub(super) const INVALID: Cursor = Cursor { store: 0, index: 0 };

@@ -4,6 +4,7 @@
 use super::backfill;
 use super::machine::History;
 use super::mirror::Mirror;
+use devts_store::internal::applied_index;
 use devts_store::internal::attempt::first;
 use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
@@ -60,10 +61,11 @@ async fn update(store: &StoreHandle<History>, mirror: &Arc<Mirror>) -> Result<()
         mirror.position().filter(|position| position.store == id).map_or(0, |position| position.index);
     let read = move |history: &History| (history.log.changes_since(copied), history.removals().clone());
     let (changes, removals) = store.read_local(read).await?;
+    let applied = applied_index(store).await?;
     // Otherwise the store was replaced in between, and the changes could be from either.
     if store.id().await? == id {
         let needs_backfill = !mirror.uses(&removals) && removals.awaits_backfill();
-        mirror.update(id, changes, removals.clone());
+        mirror.update(id, applied, changes, removals.clone());
         if needs_backfill {
             backfill::start(store, id, mirror.clone(), removals);
         }

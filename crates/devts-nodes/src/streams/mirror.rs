@@ -3,6 +3,7 @@
 //! A subscriber is only a cursor into the copy, whether it is catching up or live. It has no queue, and costs
 //! the store's node nothing. The copy shares its messages with the state machine.
 
+use super::bound::Bound;
 use super::cursor::Cursor;
 use super::log::{Changes, Log};
 use super::removals::Removals;
@@ -21,6 +22,8 @@ pub(super) struct Mirror(Mutex<State>);
 struct State {
     /// The id of the store that `log` is a copy of. `None` until the first update.
     store: Option<u64>,
+    /// The index that the store's Raft log has reached. It is at least that of the last message in `log`.
+    applied: u64,
     log: Log,
     /// The table of the replica that `log` is a copy of. It can be ahead of `log`, but never behind.
     removals: Arc<Removals>,
@@ -67,6 +70,7 @@ pub(super) enum Step {
 pub(super) struct Reader {
     mirror: Arc<Mirror>,
     pub(super) sources: Vec<Source>,
+    pub(super) bound: Bound,
     id: u64,
 }
 
@@ -74,8 +78,8 @@ pub(super) struct Reader {
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) stream: String,
-    /// Where [`Cursor::OLDEST`] has started in this stream. Earlier removals are no loss to the reader, even
-    /// while its cursor is still among the older messages of another stream.
+    /// Where [`Cursor::OLDEST`] has started in this stream. Earlier removals are not reported again, even
+    /// while the cursor is still among the older messages of another stream.
     start: Cursor,
 }
 
@@ -118,15 +122,16 @@ impl Mirror {
         let sources = streams.into_iter().map(|stream| Source { stream, start: Cursor::INVALID }).collect();
         state.readers += 1;
         state.next_reader += 1;
-        Reader { mirror: self.clone(), sources, id: state.next_reader }
+        Reader { mirror: self.clone(), sources, bound: Bound::NONE, id: state.next_reader }
     }
 
     /// Applies the changes since [`position`](Mirror::position), or all messages of another store.
     ///
     /// The changes must be those of one moment. Only a later message tells that an earlier one was trimmed,
     /// so a reader could pass a hole in a part of them.
-    pub(super) fn update(&self, store: u64, changes: Changes, removals: Arc<Removals>) {
+    pub(super) fn update(&self, store: u64, applied: u64, changes: Changes, removals: Arc<Removals>) {
         let mut state = self.lock();
+        state.applied = applied;
         state.update(store, changes);
         if !Arc::ptr_eq(&state.removals, &removals) {
             state.removals = removals;
@@ -205,24 +210,48 @@ impl State {
         Some(self.removals.complete_after(&source.stream)).filter(|lost| received < *lost)
     }
 
-    fn step(&self, sources: &mut [Source], cursor: &mut Cursor) -> Step {
+    /// Moves a cursor from [`Cursor::OLDEST`] to the position before the oldest message that it may read.
+    fn start_replay(
+        &self,
+        sources: &mut [Source],
+        bound: Bound,
+        cursor: &mut Cursor,
+        position: Cursor,
+    ) -> Step {
+        let first_wanted = Cursor { index: 0, ..position }.not_before(bound.requested());
+        sources.iter_mut().for_each(|source| source.start = Cursor::INVALID);
+        let has_lost = sources.iter().any(|source| self.loss(source, first_wanted).is_some());
+        if has_lost && self.removals.awaits_backfill() {
+            return Step::Waiting;
+        }
+        *cursor = position;
+        for source in sources {
+            source.start = Cursor { index: self.followed[&source.stream].complete_after, ..position };
+            cursor.index = cursor.index.min(source.start.index);
+        }
+        if has_lost { Step::Lagged } else { Step::FoundStart }
+    }
+
+    fn step(&self, sources: &mut [Source], bound: &mut Bound, cursor: &mut Cursor) -> Step {
         let Some((position, present)) = self.position().zip(self.present()) else { return Step::Waiting };
         if *cursor == Cursor::BEGINNING {
             *cursor = Cursor { index: 0, ..position };
             return Step::FoundStart;
         }
+        let hidden = bound.resolve(position, self.applied);
         if *cursor == Cursor::OLDEST {
-            *cursor = position;
-            for source in sources {
-                source.start = Cursor { index: self.followed[&source.stream].complete_after, ..position };
-                cursor.index = cursor.index.min(source.start.index);
+            let step = self.start_replay(sources, *bound, cursor, position);
+            if step == Step::Lagged {
+                // One `Lagged` also covers the messages that the bound hides.
+                *cursor = cursor.not_before(hidden);
             }
-            return Step::FoundStart;
+            return step;
         }
         if cursor.store != position.store {
             *cursor = present;
             return Step::Lagged;
         }
+        *cursor = cursor.not_before(bound.requested());
         if let Some(lost) = sources.iter().filter_map(|source| self.loss(source, *cursor)).max() {
             if self.removals.awaits_backfill() {
                 return Step::Waiting;
@@ -236,6 +265,10 @@ impl State {
             Some((index, payload, number))
         });
         if let Some((index, payload, number)) = unread.min_by_key(|(index, ..)| *index) {
+            if index <= hidden.index {
+                *cursor = hidden;
+                return Step::Lagged;
+            }
             cursor.index = index;
             return Step::Message(payload.clone(), number);
         }
@@ -298,7 +331,7 @@ impl Reader {
     pub(super) fn step(&mut self, cursor: &mut Cursor, waker: &Waker) -> Step {
         let state = &mut *self.mirror.lock();
         let before = *cursor;
-        let step = state.step(&mut self.sources, cursor);
+        let step = state.step(&mut self.sources, &mut self.bound, cursor);
         if state.is_closed {
             // What is unread stays ahead of the cursor, for the instance on which the client resumes.
             if step != Step::Waiting {

@@ -29,6 +29,7 @@
 //! - All subscribers receive the messages of a stream in the same order.
 //! - A subscriber receives each message after its [`Cursor`] exactly once. If one of them is no longer
 //!   [retained](Retention), it gets [`StreamItem::Lagged`] in place of all up to the present.
+//! - A replay from [`Cursor::OLDEST`] starts with `Lagged` if earlier messages are no longer retained.
 //! - [One subscription](Streams::subscribe_all) can read several streams, in the order of their appends.
 //! - A slow subscriber delays neither appends nor other subscribers.
 
@@ -36,6 +37,7 @@
 // state into a `Mirror`, from which subscribers read without a turn of the store's node.
 
 mod backfill;
+mod bound;
 mod cursor;
 mod delivery;
 mod error;

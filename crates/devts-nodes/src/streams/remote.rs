@@ -50,7 +50,8 @@ impl RemoteStreams {
     /// Returns the next entries after a cursor, or after the present if there is none.
     ///
     /// The result is never empty: if there is no further message, it is one
-    /// [`Heartbeat`](StreamItem::Heartbeat). Continue with the cursor of the last entry.
+    /// [`Heartbeat`](StreamItem::Heartbeat). Continue with the cursor of the last entry. A replay from
+    /// [`Cursor::OLDEST`] starts with [`Lagged`](StreamItem::Lagged) if earlier messages are gone.
     pub async fn read<T>(&self, stream: &str, after: Option<Cursor>) -> Result<Vec<Entry<T>>>
     where
         T: DeserializeOwned,
@@ -65,14 +66,21 @@ impl RemoteStreams {
         if !is_complete || self.0.id().await? != store {
             return Ok(at_present(StreamItem::Lagged));
         }
+        let is_beginning_lost = after == Some(Cursor::OLDEST) && page.complete_after > 0;
         if page.messages.is_empty() {
-            return Ok(at_present(StreamItem::Heartbeat));
+            return Ok(at_present(if is_beginning_lost {
+                StreamItem::Lagged
+            } else {
+                StreamItem::Heartbeat
+            }));
         }
+        let start = Cursor { store, index: page.complete_after };
+        let lagged = is_beginning_lost.then_some(Entry { cursor: start, item: StreamItem::Lagged });
         let decode = |(index, payload): &(u64, Bytes)| Entry {
             cursor: Cursor { store, index: *index },
             item: Codec::Cbor.decode(payload).map_or(StreamItem::Lagged, StreamItem::Message),
         };
-        Ok(page.messages.iter().map(decode).collect())
+        Ok(lagged.into_iter().chain(page.messages.iter().map(decode)).collect())
     }
 
     pub(super) async fn query<T: DeserializeOwned>(&self, query: Query) -> Result<T> {

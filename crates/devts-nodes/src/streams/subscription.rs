@@ -1,5 +1,6 @@
 //! `Subscription`: reads streams from the mirror, and decodes their messages in the subscriber's task.
 
+use super::bound::Bound;
 use super::cursor::Cursor;
 use super::handle::Streams;
 use super::mirror::{Reader, Step};
@@ -42,7 +43,8 @@ pub enum StreamItem<T> {
     ///
     /// If the cursor is invalid, or a message after it is no longer [retained](super::Retention), the
     /// subscription continues at the present. If a message cannot be decoded as a `T`, that is logged, and
-    /// the subscription continues with the next message.
+    /// the subscription continues with the next message. If a replay from [`Cursor::OLDEST`] is missing its
+    /// beginning, it continues with the oldest retained message.
     Lagged,
     /// Carries only the cursor. It is the first and the last item, and repeats about every 15 s.
     ///
@@ -62,8 +64,6 @@ pub struct Subscription<T> {
     /// `None` once the subscription has ended.
     reader: Option<Reader>,
     cursor: Cursor,
-    /// The lower bound of `cursor`. `INVALID` bounds nothing.
-    bound: Cursor,
     has_started: bool,
     /// The number of entries since the subscription last returned `Pending`, which it must at `BURST`.
     burst: u32,
@@ -113,7 +113,6 @@ impl<T: DeserializeOwned> Subscription<T> {
             streams,
             reader,
             cursor,
-            bound: Cursor::INVALID,
             has_started: false,
             // It yields after its first heartbeat, so that a storm of reconnects reads its backlogs in turns.
             burst: BURST - 1,
@@ -125,7 +124,8 @@ impl<T: DeserializeOwned> Subscription<T> {
     /// Skips the messages up to `bound`, whatever cursor the client has presented. Use it to hide what was
     /// said before a user joined a room.
     ///
-    /// A bound from before the store was restored or recovered has no effect.
+    /// A bound from before the store was restored or recovered hides all restored messages. A subscriber that
+    /// would have received any of them gets [`Lagged`](StreamItem::Lagged), and then the later messages.
     ///
     /// ```
     /// use devts_nodes::streams::{Cursor, Streams, Subscription};
@@ -134,8 +134,11 @@ impl<T: DeserializeOwned> Subscription<T> {
     ///     streams.subscribe("room/7", requested).not_before(joined_at)
     /// }
     /// ```
-    pub fn not_before(self, bound: Cursor) -> Subscription<T> {
-        Subscription { bound, ..self }
+    pub fn not_before(mut self, bound: Cursor) -> Subscription<T> {
+        if let Some(reader) = &mut self.reader {
+            reader.bound = Bound::new(bound);
+        }
+        self
     }
 
     /// Waits for the next entry. Returns `None` once the process shuts down.
@@ -155,15 +158,19 @@ impl<T: DeserializeOwned> Subscription<T> {
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StreamItem<T>>> {
         let Some(reader) = &mut self.reader else { return Poll::Ready(None) };
-        // A client that resumed with `OLDEST` would not notice a loss, so it first gets a real position.
-        if !std::mem::replace(&mut self.has_started, true) && self.cursor != Cursor::OLDEST {
+        // A replay first gets a real position, after which its client can tell a new loss from an old one.
+        if !self.has_started && self.cursor != Cursor::OLDEST {
             return Poll::Ready(Some(StreamItem::Heartbeat));
         }
         loop {
-            self.cursor = self.cursor.not_before(self.bound);
             match reader.step(&mut self.cursor, cx.waker()) {
                 Step::FoundStart => return Poll::Ready(Some(StreamItem::Heartbeat)),
                 Step::Message(payload, source) => return Poll::Ready(Some(self.decode(source, &payload))),
+                Step::Lagged if !self.has_started => {
+                    // The first item is a heartbeat. A client that resumes from it must still get `Lagged`.
+                    self.cursor = Cursor::OLDEST;
+                    return Poll::Ready(Some(StreamItem::Heartbeat));
+                }
                 Step::Lagged => return Poll::Ready(Some(self.lagged())),
                 Step::Closed => {
                     self.reader = None;
@@ -180,7 +187,7 @@ impl<T: DeserializeOwned> Subscription<T> {
                 Alarm::CursorDoesNotExist => {
                     // The subscription continues at the present, which is after any bound that exists.
                     self.cursor = Cursor::INVALID;
-                    self.bound = Cursor::INVALID;
+                    reader.bound = Bound::NONE;
                 }
             }
         }
@@ -214,6 +221,7 @@ impl<T: DeserializeOwned> Stream for Subscription<T> {
             }
             _ => self.poll_item(cx),
         };
+        self.has_started |= matches!(item, Poll::Ready(Some(_)));
         self.burst = if item.is_ready() { self.burst + 1 } else { 0 };
         item.map(|item| Some(Entry { cursor: self.cursor, item: item? }))
     }

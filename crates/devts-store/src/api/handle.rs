@@ -432,6 +432,15 @@ impl<M: Machine> StoreHandle<M> {
     }
 }
 
+/// Returns the index of the last entry that this node has applied, or 0 if it has no replica.
+///
+/// # Errors
+///
+/// Fails if the node has stopped.
+pub async fn applied_index<M: Machine>(store: &StoreHandle<M>) -> Result<u64, StoreError> {
+    Ok(store.client.node().with(|server, _| server.applied_index()).await?)
+}
+
 /// A write that is performed when it is awaited. Created by [`StoreHandle::put`] and [`StoreHandle::delete`].
 #[must_use = "a write does nothing until it is awaited"]
 #[derive(Clone, Debug)]

@@ -197,6 +197,10 @@ impl Server {
         self.replica.as_ref().map_or(0, Replica::term)
     }
 
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.replica.as_ref().map_or(0, Replica::applied)
+    }
+
     pub(crate) fn store_id(&self) -> Option<u64> {
         store_id(self.replica.as_ref()?.founders())
     }

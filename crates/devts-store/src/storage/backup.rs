@@ -32,7 +32,7 @@ pub(crate) const DAMAGED: &str = "is not a complete backup of a store: copy it a
 /// A wall clock before this time (2020-01-01) has not been set.
 const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 /// Without a usable clock, a restored store skips at least this many versions.
-const SKIPPED_VERSIONS: u64 = 1 << 32;
+pub const SKIPPED_VERSIONS: u64 = 1 << 32;
 /// How long a node keeps a partly transferred backup after the last request.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -35,7 +35,7 @@ function connect() {
     chatCursor = line?.cursor ?? cursor ?? lagged ?? chatCursor;
     if (hello) showHello(hello);
     if (line) showLine(line);
-    if (lagged) addToChat(element("i", "", "Some lines were missed. Reload to see the recent ones."));
+    if (lagged) addToChat(element("i", "", "Some lines are missing here, because the chat keeps only recent ones."));
     if (status) showStatus(status);
     if (sent) senders = [...senders, sent].slice(-MAIL_CELLS);
   };

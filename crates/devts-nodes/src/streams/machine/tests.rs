@@ -43,7 +43,8 @@ impl Model {
     fn update_mirror(&self) {
         let copied = self.mirror.position().map_or(0, |position| position.index);
         self.history.removals().stop_awaiting_backfill();
-        self.mirror.update(STORE, self.history.log.changes_since(copied), self.history.removals().clone());
+        let changes = self.history.log.changes_since(copied);
+        self.mirror.update(STORE, self.index, changes, self.history.removals().clone());
     }
 
     /// Reads once, and checks that the step skips no message unless it says so.

@@ -188,6 +188,7 @@ fn clearing_a_stream_affects_only_subscribers_that_are_behind() {
         assert_eq!((streams.list(None).await?, take(&mut behind).await), (vec![], [None]));
         streams.append("room", 2_u64).await?;
         let mut replay = streams.subscribe("room", Cursor::OLDEST);
+        assert_eq!(take(&mut replay).await, [None]);
         for subscription in [&mut current, &mut behind, &mut replay] {
             assert_eq!(take(subscription).await, [Some(2)]);
         }

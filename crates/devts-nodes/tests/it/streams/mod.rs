@@ -6,6 +6,7 @@ mod faults;
 mod instances;
 mod model;
 mod quiet;
+mod replays;
 mod resuming;
 mod serving;
 mod several;

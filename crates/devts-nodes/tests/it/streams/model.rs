@@ -62,6 +62,13 @@ impl Model {
             .collect()
     }
 
+    /// Returns whether these streams have lost a message after `bound`.
+    fn has_lost(&self, streams: &[&str], bound: Cursor) -> bool {
+        let is_after = |cursor| bound == Cursor::OLDEST || bound.precedes(cursor);
+        let mut removed = self.0.iter().filter(|record| !record.is_retained);
+        removed.any(|record| streams.contains(&record.stream) && record.cursor.is_some_and(is_after))
+    }
+
     /// Returns the next item for a reader that has yet to receive these messages.
     fn expected(&self, unread: &[usize]) -> StreamItem<usize> {
         if unread.iter().any(|at| !self.0[*at].is_retained) {
@@ -208,8 +215,15 @@ impl Test<'_> {
         let streams = self.instances.streams(instance).await;
         let after = [None, Some(Cursor::OLDEST), self.recent_cursor()][self.below(3)];
         let bound = self.recent_cursor().filter(|_| self.below(2) == 0).unwrap_or(Cursor::OLDEST);
-        let Client { names, unread, connection, .. } = &mut self.clients[client];
-        *connection = Some((instance, subscribe(&streams, names, after, bound)));
+        let Client { names, cursor, unread, connection } = &mut self.clients[client];
+        let mut entries = subscribe(&streams, names, after, bound);
+        if after == Some(Cursor::OLDEST) && self.model.has_lost(names, bound) {
+            entries.next().await;
+            let lagged = entries.next().await.unwrap();
+            assert_eq!(lagged.item, StreamItem::Lagged, "{names:?} after {bound}");
+            *cursor = lagged.cursor;
+        }
+        *connection = Some((instance, entries));
         *unread = after.map_or(Vec::new(), |cursor| self.model.after(names, cursor));
         unread.retain(|at| bound == Cursor::OLDEST || bound.precedes(self.model.0[*at].cursor.unwrap()));
         self.read(client, instance).await;
@@ -232,11 +246,11 @@ impl Test<'_> {
         let name = NAMES[self.below(NAMES.len())];
         let cursor = self.recent_cursor().unwrap_or(Cursor::OLDEST);
         let entries = RemoteStreams::from(store).read::<usize>(name, Some(cursor)).await?;
-        assert_eq!(
-            entries[0].item,
-            self.model.expected(&self.model.after(&[name], cursor)),
-            "{name} at {cursor}"
-        );
+        let expected = match cursor == Cursor::OLDEST && self.model.has_lost(&[name], cursor) {
+            true => StreamItem::Lagged,
+            false => self.model.expected(&self.model.after(&[name], cursor)),
+        };
+        assert_eq!(entries[0].item, expected, "{name} at {cursor}");
         Ok(())
     }
 

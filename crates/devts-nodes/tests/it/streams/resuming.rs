@@ -140,14 +140,15 @@ fn lower_bound_hides_earlier_messages_and_is_harmless_once_they_have_expired() {
         let streams = instances.streams(0).await;
         let start = streams.cursor().await?;
         let joined_at = streams.append("room", 1_u64).await?;
-        streams.append("room", 2_u64).await?;
+        let expired = streams.append("room", 2_u64).await?;
         let follow = |requested| streams.subscribe("room", requested).not_before(joined_at);
         assert_eq!([take(&mut follow(start)).await, take(&mut follow(Cursor::OLDEST)).await], [[Some(2)]; 2]);
         let mut malformed = streams.subscribe("room", Cursor::from("7")).not_before(Cursor::OLDEST);
         assert_eq!(take(&mut malformed).await, [None]);
         instances.sleep(10 * SECOND).await;
         streams.append("room", 3_u64).await?;
-        assert_eq!(take(&mut follow(Cursor::OLDEST)).await, [Some(3)]);
+        assert_eq!(take(&mut follow(Cursor::OLDEST)).await, [None, Some(3)]);
+        assert_eq!(take(&mut streams.subscribe("room", Cursor::OLDEST).not_before(expired)).await, [Some(3)]);
         Ok(())
     });
 }

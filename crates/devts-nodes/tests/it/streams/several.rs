@@ -26,7 +26,7 @@ fn one_cursor_resumes_several_streams_after_any_message() {
 }
 
 #[test]
-fn replay_starts_at_the_oldest_message_of_each_stream() {
+fn replay_reports_a_loss_and_starts_at_the_oldest_message_of_each_stream() {
     Instances::run(1, Retention { stream_bytes: 200, ..Retention::default() }, async |instances| {
         let streams = instances.streams(0).await;
         for (name, number) in [("user", 1_u64), ("room", 2), ("room", 3)] {
@@ -34,6 +34,7 @@ fn replay_starts_at_the_oldest_message_of_each_stream() {
         }
         instances.sleep(SECOND).await;
         let mut replay = streams.subscribe_all(["room", "user"], Cursor::OLDEST);
+        assert_eq!(next_entry(&mut replay).await.item, StreamItem::Lagged);
         for (name, number) in [("user", 1_u64), ("room", 3)] {
             assert_eq!(next_entry(&mut replay).await.item, StreamItem::Message((name.to_owned(), number)));
         }
