@@ -22,6 +22,7 @@ mod bounds;
 mod cluster;
 mod convergence;
 mod countdowns;
+mod crash_expiry;
 mod deployment;
 mod digests;
 mod everywhere;

@@ -1,8 +1,11 @@
 //! Tests of the tombstones of logouts and deletes: which ones are written, and for how long they are kept.
 
+use crate::logs;
 use crate::sessions::{TTL, sliding};
 use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
 use devts::Result;
+use devts_nodes::Entry;
+use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
@@ -25,6 +28,31 @@ impl Three {
             self.world.sleep(SECOND / 100).await;
         }
         Ok(())
+    }
+
+    /// Revokes, or else deletes, as many unknown keys as the map always keeps tombstones for.
+    async fn remove_many_unknown(&self, node: usize, revokes: bool) -> Result {
+        for batch in 0..KEPT / BATCH {
+            let keys = (0..BATCH).map(move |key| format!("{revokes}/{batch}/{key}"));
+            if revokes {
+                self.kv(node).revoke(keys).await?;
+            } else {
+                self.kv(node).node().with(move |kv, cx| kv.write(keys.map(|key| (key, None)), cx)).await??;
+            }
+            self.world.sleep(SECOND / 100).await;
+        }
+        self.world.sleep(SECOND).await;
+        Ok(())
+    }
+
+    async fn has_tombstone(&self, node: usize, key: &'static str) -> Result<bool> {
+        Ok(self.kv(node).inspect(move |map, _| map.entry(key).is_some_and(Entry::is_delete)).await?)
+    }
+
+    async fn discarded_revocations(&self, node: usize) -> Result<u64> {
+        let counters = self.kv(node).node().stats().await?.custom_counters;
+        let counter = counters.iter().find(|counter| counter.name == "devts_kv_revocations_discarded_total");
+        Ok(counter.map_or(0, |counter| counter.value))
     }
 }
 
@@ -81,6 +109,55 @@ fn logout_and_delete_outlast_other_deletes_while_an_instance_is_cut_off() {
         three.world.sleep(3 * MINUTE).await;
         for node in 0..3 {
             assert_eq!(three.entries(node).await?, KEPT + 1);
+        }
+        Ok(())
+    });
+}
+
+/// The second logout is an ordinary delete, as on a node of 0.1.2.
+#[test]
+#[ignore = "slow"]
+fn logout_of_a_session_that_was_not_received_outlasts_deletes_of_unknown_keys() {
+    Three::run(async |three| {
+        three.isolate(AHEAD)?;
+        let ids = [three.log_in(AHEAD).await?, three.log_in(AHEAD).await?];
+        Session::new(Some(ids[0]), Arc::new(three.store(EXACT)), sliding(TTL)).flush().await?;
+        three.kv(EXACT).delete(&SessionStore::key(&ids[1])).await?;
+        three.remove_many_unknown(EXACT, false).await?;
+        assert_eq!(three.entries(EXACT).await?, KEPT + 2);
+        assert_eq!(three.discarded_revocations(EXACT).await?, 0);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn displaced_revocation_is_counted_and_logged() {
+    Three::run(async |three| {
+        logs::capture();
+        three.isolate(AHEAD)?;
+        for key in ["late", "raced"] {
+            three.kv(AHEAD).create(key, "").await?;
+        }
+        three.kv(AHEAD).revoke(["raced"]).await?;
+        three.kv(EXACT).revoke(["late", "raced"]).await?;
+        three.kv(EXACT).create("known", "").everywhere().await?;
+        three.kv(EXACT).revoke(["known"]).await?;
+        // This later delete replaces the revocation.
+        three.kv(AHEAD).delete("known").await?;
+        three.heal().await?;
+        // A repetition is no evidence that the key has ever existed.
+        for _ in 0..2 {
+            three.kv(EXACT).revoke(["unknown"]).await?;
+        }
+        three.isolate(AHEAD)?;
+        three.remove_many_unknown(EXACT, true).await?;
+
+        assert!(!three.has_tombstone(EXACT, "unknown").await?);
+        assert_eq!(three.discarded_revocations(EXACT).await?, 1);
+        assert!(logs::count("discarded 1 revocations") > 0);
+        for key in ["late", "raced", "known"] {
+            assert!(three.has_tombstone(EXACT, key).await?, "{key}");
         }
         Ok(())
     });

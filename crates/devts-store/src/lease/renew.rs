@@ -92,6 +92,11 @@ impl HeldLease {
         }
     }
 
+    /// Returns whether [`once`](HeldLease::once) has committed a greater number.
+    pub(crate) fn has_passed(&self, number: u64) -> bool {
+        self.last_number() > Some(number)
+    }
+
     pub(crate) fn plan(&self) -> Plan {
         self.ownership.plan()
     }
@@ -117,7 +122,7 @@ impl HeldLease {
     }
 
     /// Returns whether the work may continue, judging by the monotonic clock alone.
-    fn is_unexpired(&self) -> bool {
+    pub(crate) fn is_unexpired(&self) -> bool {
         let may_work =
             !self.ownership.is_stopping() && !self.ownership.is_given_up() && !self.ownership.has_ended();
         may_work && self.client.store.node().now() < self.expires_at()

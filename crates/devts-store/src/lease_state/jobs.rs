@@ -139,6 +139,10 @@ impl ScheduledJobs {
         group
     }
 
+    pub(crate) fn has_schedules(&self) -> bool {
+        self.groups.values().any(|group| group.strong_count() > 0)
+    }
+
     /// Returns whether a scheduled job is running on this node.
     pub(crate) fn is_running(&self) -> bool {
         Arc::strong_count(&self.attempts) > 1

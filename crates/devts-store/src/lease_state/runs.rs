@@ -79,8 +79,8 @@ pub struct CurrentRun {
 ///
 /// Each due time counts once per schedule, with the outcome of its last attempt.
 ///
-/// The exception is a due time that was skipped because the holder's clock was more than a minute ahead. It
-/// can still run after the clock is corrected, and then has two outcomes.
+/// A due time that was skipped because the clocks were ahead can still run after they are corrected, and then
+/// no longer counts as skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Runs {

@@ -4,10 +4,12 @@
 //! starts, so any node can tell that it never ended.
 
 pub(crate) mod abandoned_runs;
+mod clock;
 mod conflict;
 mod ledger;
 mod recorded_attempt;
 mod scheduler;
+mod skipped;
 mod watch;
 
 use crate::cron::schedule::CronSchedule;
@@ -25,9 +27,15 @@ pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions,
         let node = lease.store.node();
         let name = lease.name().to_owned();
         let registered = job.clone();
-        let Ok(group) = node.with(move |server, _| server.jobs().register(name, &registered)).await else {
-            return;
-        };
+        let group = node.with(move |server, cx| {
+            let is_first = !server.jobs().has_schedules();
+            let group = server.jobs().register(name, &registered);
+            if is_first {
+                server.poll_peers(cx); // a store without a state machine reads clocks only for its schedules
+            }
+            group
+        });
+        let Ok(group) = group.await else { return };
         let compete = lease.compete(Box::new(move |held| Box::pin(scheduler::run(held, group.clone()))));
         first(compete, conflict::watch_owner(&lease, &job)).await;
         // The task of another schedule may be running this job, which returning would cancel.

@@ -1,5 +1,6 @@
 //! Records the start and the outcome of a scheduled job's attempt in the ledger.
 
+use super::clock::Clock;
 use super::watch::Watched;
 use crate::error::StoreError;
 use crate::lease::renew::HeldLease;
@@ -46,8 +47,9 @@ impl Ending {
 }
 
 /// An attempt that is committed to the ledger. Dropping it records an interruption.
-pub(crate) struct RecordedAttempt {
+pub(super) struct RecordedAttempt {
     lease: HeldLease,
+    clock: Clock,
     run: CurrentRun,
     /// The description of the job's schedule.
     schedule: String,
@@ -61,12 +63,13 @@ impl RecordedAttempt {
     /// Commits the start of an attempt, so that other nodes notice if it never ends.
     ///
     /// Fails with `Stopped` if the node is draining.
-    pub(crate) async fn start(
+    pub(super) async fn start(
         lease: &HeldLease,
         group: &JobGroup,
         job: &ScheduledJob,
         mut ledger: Ledger,
         run: CurrentRun,
+        clock: Clock,
     ) -> Result<RecordedAttempt, StoreError> {
         let guard = job.options.limits.delay_stop(lease.node());
         let permit = Permit {
@@ -74,11 +77,16 @@ impl RecordedAttempt {
             _keeps_lease: lease.retain()?,
             _counts_as_running: group.attempts.upgrade(),
         };
-        ledger.settled = secs(run.due);
+        // After a later time has run early, a successor would take that run for an unrecorded one if `settled`
+        // went back.
+        if !lease.has_passed(secs(run.due)) {
+            ledger.settled = secs(run.due);
+        }
         ledger.runs.current = Some(run.clone());
         ledger.save(lease.client()).await?;
         Ok(RecordedAttempt {
             lease: lease.clone(),
+            clock,
             schedule: job.cron.description.clone(),
             needs_new_number: run.attempt == 1 && !ledger.lineup.has_predecessor(secs(run.due)),
             run,
@@ -87,7 +95,7 @@ impl RecordedAttempt {
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
-    pub(crate) async fn run(
+    pub(super) async fn run(
         mut self,
         job: &ScheduledJob,
         expected: Expected,
@@ -108,10 +116,14 @@ impl RecordedAttempt {
         let watched = Watched::start(self.lease.client(), due.clone(), expected);
         let work = async {
             // The number of `once` is the high-water mark that keeps a due time from starting twice, even if
-            // a clock is set back.
-            let is_first = self.lease.once(due.secs()).await.map_err(NotStarted::Store)?;
-            if !is_first && self.needs_new_number {
-                return Err(NotStarted::NumberTaken);
+            // a clock is set back. Below the mark, the ledger has shown that the time is unused.
+            if !self.lease.has_passed(due.secs()) {
+                let is_first = self.lease.once(due.secs()).await.map_err(NotStarted::Store)?;
+                if !is_first && self.needs_new_number {
+                    return Err(NotStarted::NumberTaken);
+                }
+            } else if !self.lease.is_unexpired() {
+                return Err(NotStarted::Store(StoreError::LeaseLost));
             }
             let span = RUN.root([&self.lease.client().name(), &due, &self.run.attempt]);
             Ok(span.instrument(watched.measure(job.start(self.lease.ownership(), due))).await)
@@ -153,7 +165,7 @@ impl RecordedAttempt {
         let due = self.run.due;
         log_attempt(self.lease.node(), client.name(), &ledger, &self.run, outcome, cause);
         ledger.runs.end_attempt(outcome, cause);
-        ledger.lineup.record_end(&self.schedule, self.lease.node().wall().as_secs());
+        ledger.lineup.record_end(&self.schedule, self.clock.estimate().as_secs());
         self.lease.node().spawn(async move {
             let saved = ledger.save(&client).await;
             if let Err(error) = &saved

@@ -1,6 +1,8 @@
 //! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
+use super::clock::Clock;
 use super::recorded_attempt::RecordedAttempt;
+use super::skipped::{self, MISSED};
 use super::watch;
 use crate::compat::unrecorded_run::UnrecordedRun;
 use crate::error::StoreError;
@@ -14,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest sleep before the wall clock is read again, since it can be set at any time.
+/// The longest sleep before the clock is read again, since it can be set at any time.
 const POLL: Duration = Duration::from_secs(1);
 /// How long a new holder waits for the program to spawn the remaining schedules of the lease.
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,12 +24,7 @@ const SPAWN_TIMEOUT: Duration = Duration::from_secs(5);
 const SKEW: u64 = 60;
 /// The retry delay doubles at most this often.
 const DOUBLINGS: u32 = 6;
-/// Skipped times are counted one by one, and a wrong clock can skip billions of them.
-const MAX_COUNT: u64 = 100_000;
-/// Counting yields after this many times, so that the task can renew the lease.
-const COUNT_BATCH: u64 = 200;
 
-const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
 const DUPLICATE: &str = "the same schedule was spawned more than once on this lease";
 
 /// A job, its due time, and the number of the attempt.
@@ -35,8 +32,8 @@ type NextAttempt = (Arc<ScheduledJob>, u64, u32);
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
 pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
-    let now = lease.node().wall().as_secs();
-    let mut scheduler = Scheduler { lease, group, ledger: Ledger::default(), cursor: now };
+    let clock = Clock::new(lease.client(), Duration::from_secs(lease.plan().last));
+    let mut scheduler = Scheduler { lease, group, clock, ledger: Ledger::default(), cursor: 0 };
     match scheduler.run().await {
         // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
         // closure that the attempt has left behind, and no other run starts before such a closure has
@@ -52,8 +49,9 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result
 struct Scheduler {
     lease: HeldLease,
     group: Arc<JobGroup>,
+    clock: Clock,
     ledger: Ledger,
-    /// The times up to this one have been considered. It follows the wall clock when that is set back.
+    /// The times up to this one have been considered. It follows the clock when that is set back.
     cursor: u64,
 }
 
@@ -76,7 +74,8 @@ impl Scheduler {
                 awaits_retry: None,
             };
             let ledger = self.ledger.clone();
-            let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run).await?;
+            let clock = self.clock.clone();
+            let attempt = RecordedAttempt::start(&self.lease, &self.group, &job, ledger, run, clock).await?;
             let started = self.lease.node().now();
             let (outcome, ledger) = attempt.run(&job, watch::expected(&job, due, history)).await?;
             if outcome != RunOutcome::Completed {
@@ -87,8 +86,8 @@ impl Scheduler {
         }
     }
 
-    fn now(&self) -> u64 {
-        self.lease.node().wall().as_secs()
+    async fn now(&mut self) -> Result<u64, StoreError> {
+        Ok(self.clock.read().await?.as_secs())
     }
 
     async fn save(&mut self) -> Result<(), StoreError> {
@@ -142,6 +141,9 @@ impl Scheduler {
     /// Fences out the previous holder, and records the outcome of any run that it left unfinished.
     async fn take_over(&mut self) -> Result<(), StoreError> {
         let plan = self.lease.plan();
+        let acquired = self.lease.node().now();
+        let now = self.clock.read().await?;
+        self.cursor = now.saturating_sub(self.lease.node().now() - acquired).as_secs();
         self.ledger = self.load_when_spawned().await?;
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
@@ -150,7 +152,9 @@ impl Scheduler {
             Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
                 self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
-                self.lease.once(due).await?;
+                if !self.lease.has_passed(due) {
+                    self.lease.once(due).await?;
+                }
             }
             None => self.save().await?,
         }
@@ -160,7 +164,9 @@ impl Scheduler {
             if let Some(run) = UnrecordedRun::find(self.lease.last_number(), plan, self.ledger.settled) {
                 self.adopt(run).await?;
             }
-            self.cursor = self.ledger.settled.max(plan.next - 1);
+            // If a wrong clock has settled times that are still to come, only the plan shows the progress.
+            let settled = Some(self.ledger.settled).filter(|settled| *settled <= now.as_secs() + SKEW);
+            self.cursor = settled.unwrap_or(0).max(plan.next - 1);
         }
         Ok(())
     }
@@ -215,8 +221,9 @@ impl Scheduler {
     async fn next_in_lineup(&mut self) -> Result<Option<NextAttempt>, StoreError> {
         let due = self.ledger.lineup.due;
         while let Some(schedule) = self.ledger.lineup.advance() {
+            let now = self.now().await?;
             let cause = match self.group.jobs().into_iter().find(|job| job.cron.description == schedule) {
-                Some(job) if job.is_too_late(self.ledger.lineup.idle_since(), self.now()) => MISSED.into(),
+                Some(job) if job.is_too_late(self.ledger.lineup.idle_since(), now) => MISSED.into(),
                 Some(job) => return Ok(Some((job, due, 1))),
                 None => format!("the holder of the lease does not have the schedule {schedule:?}"),
             };
@@ -233,7 +240,7 @@ impl Scheduler {
                 self.ledger.schedules = descriptions(&jobs);
                 self.save().await?;
             }
-            let now = self.now();
+            let now = self.now().await?;
             self.cursor = self.cursor.min(now);
             self.ledger.lineup.prune(&self.ledger.schedules, now);
             let next_run = |job: &ScheduledJob| {
@@ -245,12 +252,12 @@ impl Scheduler {
             self.skip_until(&jobs, now.min(due - 1)).await?;
             self.publish(due);
             if due > now {
-                let left = Duration::from_secs(due).saturating_sub(self.lease.node().wall());
+                let left = Duration::from_secs(due).saturating_sub(self.clock.estimate());
                 self.lease.node().sleep(left.min(POLL)).await;
                 continue;
             }
             self.cursor = due;
-            if self.is_unused(due).await? {
+            if self.is_unused(&jobs, due).await? {
                 self.line_up(&runs, due);
                 return Ok((job.clone(), due, 1));
             }
@@ -268,9 +275,11 @@ impl Scheduler {
         }
     }
 
-    /// Returns whether a due time may run. The same time comes up again if our clock is behind that of a
-    /// previous holder.
-    async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
+    /// Returns whether a due time may run. The same time comes up again after the clock has gone back.
+    async fn is_unused(&mut self, jobs: &[Arc<ScheduledJob>], due: u64) -> Result<bool, StoreError> {
+        if skipped::reclaim(self.lease.node(), &mut self.ledger, jobs, due).await {
+            return Ok(true);
+        }
         if self.lease.last_number().is_none_or(|last| last < due) {
             // A time that was settled recently already has its outcome. If `settled` is more than `SKEW`
             // ahead, a wrong clock has skipped this time, and running it is better than losing it.
@@ -288,23 +297,10 @@ impl Scheduler {
     async fn skip_until(&mut self, jobs: &[Arc<ScheduledJob>], end: u64) -> Result<(), StoreError> {
         let start = self.cursor.max(self.ledger.settled);
         self.cursor = end;
-        let after =
-            |job: &ScheduledJob, secs| job.cron.after(secs).map(|due| due.secs()).filter(|next| *next <= end);
-        let Some(first) = jobs.iter().filter_map(|job| after(job, start)).min() else { return Ok(()) };
-        let mut count = 0;
-        for job in jobs {
-            let mut counted = start;
-            while let Some(next) = after(job, counted).filter(|_| count < MAX_COUNT) {
-                counted = next;
-                count += 1;
-                if count % COUNT_BATCH == 0 {
-                    self.lease.node().sleep(Duration::from_millis(1)).await;
-                }
-            }
+        match skipped::range(self.lease.node(), jobs, start, end, MISSED).await {
+            Some(record) => self.record_skipped(record).await,
+            None => Ok(()),
         }
-        let last =
-            jobs.iter().filter_map(|job| job.cron.until(end)).fold(first, |last, due| last.max(due.secs()));
-        self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
     }
 
     async fn record_skipped(&mut self, record: RunRecord) -> Result<(), StoreError> {

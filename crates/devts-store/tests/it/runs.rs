@@ -2,6 +2,7 @@
 //! misconfiguration, in virtual time.
 
 mod shared_lease;
+mod wrong_clocks;
 
 use crate::logs;
 use crate::store::{on_each_start, start, start_single_node, store_on};

@@ -187,8 +187,7 @@ fn each_due_time_runs_at_most_once_under_faults() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
-        let clocks_jump = sim.seed().is_multiple_of(2);
-        sim.faults(Faults::all().clocks(clocks_jump));
+        sim.faults(Faults::all());
         let all = Shared::<BTreeMap<u64, u32>>::default();
         for at in 0..3 {
             let all = all.clone();
@@ -196,8 +195,6 @@ fn each_due_time_runs_at_most_once_under_faults() {
         }
         let done = all.clone();
         sim.always("each time runs once", move || all.with(|all| all.values().all(|times| *times == 1)));
-        // A clock that is ahead consumes all due times until then, which can be all of the remaining ones.
-        let runs = if clocks_jump { 0 } else { 10 };
-        sim.eventually("the job runs", Duration::from_secs(60), move || done.with(|done| done.len() > runs));
+        sim.eventually("the job runs", Duration::from_secs(60), move || done.with(|done| done.len() > 10));
     });
 }

@@ -1,6 +1,6 @@
 //! Checks the sessions and the other data of the `Kv` nodes in a sample.
 
-use super::common::{BATCHES, SECOND};
+use super::common::BATCHES;
 use super::{Sample, Source};
 use devts::Result;
 use devts_nodes::sessions::SessionStore;
@@ -48,21 +48,8 @@ impl Sample {
         }
         for (user, id) in &self.receipts.sessions {
             for key in session_keys(id.parse()?) {
-                self.check_session_expires(user, &key).await?;
+                assert_eq!(kv.get_with_ttl(&key).await?, None, "{user}");
             }
-        }
-        Ok(())
-    }
-
-    /// A journal has no countdowns, so the nodes estimate the deadline of a session that is in no checkpoint.
-    /// After a kill of all instances, that estimate can be the full TTL again.
-    async fn check_session_expires(&self, user: &str, key: &str) -> Result {
-        if let Some((_, ttl)) = self.web.services.kv().get_with_ttl(key).await? {
-            let is_from_journal = self.source == Source::Directories && !user.starts_with("checkpoint");
-            assert!(
-                is_from_journal && ttl.is_some_and(|ttl| ttl < 1800 * SECOND),
-                "{user}: {key} has {ttl:?} left"
-            );
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
 
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// A schedule waits for its node's wall clock if that is behind the median by no more than this.
+const MAX_LAG: Duration = Duration::from_secs(1);
 
 /// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
 /// releases.
@@ -138,7 +140,8 @@ impl Server {
     /// Polls the other nodes of the store.
     pub(crate) fn poll_peers(&mut self, cx: &mut Cx) {
         self.review_upgrade(cx);
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.machine_type.is_none()) else { return };
+        let needs_clocks = !self.machine_type.is_none() || self.jobs.has_schedules();
+        let Some(replica) = self.replica.as_ref().filter(|_| needs_clocks) else { return };
         let node = cx.handle();
         let index = self.machine.compaction().last_sampled().unwrap_or_default();
         let disks = self.members.of_store(replica.founders());
@@ -203,6 +206,23 @@ impl Server {
         self.clocks.median(cx.wall(), cx.now(), agreed).max(agreed)
     }
 
+    /// Returns the time by which schedules run, or `None` until this node has read a quorum of clocks.
+    /// `reached` is a time that is known to have passed.
+    ///
+    /// Unlike the time of commands, this one follows the clocks back after most of them were ahead.
+    pub(crate) fn time_for_schedules(&self, reached: Duration, cx: &Cx) -> Option<Duration> {
+        let wall = cx.wall();
+        let median = self.clocks.median(wall, cx.now(), reached);
+        // A job that reads its node's clock should not find that its due time is still to come.
+        let time = if median > wall + MAX_LAG { median } else { median.min(wall) };
+        self.has_quorum_of_clocks().then_some(time)
+    }
+
+    /// Returns whether this node has read the clock of every running node of the store.
+    pub(crate) fn has_all_clocks(&self, cx: &Cx) -> bool {
+        self.peers(cx).iter().all(|(disk, _)| self.clocks.has_reading(*disk))
+    }
+
     fn check_clock(&self, cx: &Cx) {
         let wall = cx.wall();
         let median = self.clocks.median(wall, cx.now(), self.machine.time());
@@ -211,7 +231,7 @@ impl Server {
             let direction = if wall > median { "ahead of" } else { "behind" };
             let text = format!(
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
-                 Commands get the median as their time; check the time synchronisation of these machines"
+                 Commands and schedules use the median; check the time synchronisation of these machines"
             );
             warn_throttled(cx, LOG_TARGET, "clock offset", text);
         }

@@ -205,3 +205,19 @@ fn origin_that_returns_after_being_forgotten_keeps_its_types() {
     let found = Recovered::read(Found { state: None, commits: vec![log.bytes.into()] }).unwrap();
     assert_eq!(found.listed_types(), [(other, vec![entry()])].into());
 }
+
+/// 0.1.2 passes this test too, so it can open a journal with the bytes of a time record.
+#[test]
+fn time_record_changes_no_replayed_event() {
+    let me = life(1, 1);
+    let mut records = Records::default();
+    records.types(me, 0, &[entry()]);
+    records.emitted(me, 1, &event());
+    for millis in [0, 1_800_000_000_000] {
+        records.bytes.extend([7, 40, 0, 0, 0]);
+        records.bytes.extend([1, 1, 1, 0, millis].map(u64::to_le_bytes).concat());
+    }
+    records.events(me, 2, 1, &event());
+    let found = Recovered::read(Found { state: None, commits: vec![records.bytes.into()] }).unwrap();
+    assert_eq!(found.turns.iter().map(|run| (run.first, run.count)).collect::<Vec<_>>(), [(1, 1), (2, 1)]);
+}
