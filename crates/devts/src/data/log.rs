@@ -40,6 +40,8 @@ use std::time::Duration;
 /// A checkpoint is taken once the log, plus a [head start](Buffer::head_start), is larger than both this many
 /// bytes and the previous checkpoint.
 const MIN_LOG: usize = 16 << 20;
+/// The events of one commit share a time record if their times differ by less than this.
+const TIME_RESOLUTION_MILLIS: u64 = 100;
 
 /// The write buffer. See the module documentation.
 #[derive(Debug, Default)]
@@ -146,6 +148,20 @@ impl Log {
                 write(&mut buffer.records);
             }
         });
+    }
+
+    /// Records the wall-clock time of the events that the running turn handles or emits. The turn holds its
+    /// records back, so they share a commit with this one.
+    pub(crate) fn time(&self, time: Option<Duration>) {
+        let millis = time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let mut buffer = lock(&self.buffer);
+        if let (Some(me), Mode::Open) = (buffer.me, buffer.mode())
+            && buffer.time.is_none_or(|last| last.abs_diff(millis) >= TIME_RESOLUTION_MILLIS)
+        {
+            buffer.time = Some(millis);
+            // The events decide whether the commit needs an fsync.
+            buffer.append(true, |records| records.time(me, millis));
+        }
     }
 
     /// Writes events to the log again so that they survive a checkpoint. This is used for events that no

@@ -12,6 +12,7 @@
 //! | 5: ended incarnation | origin (16), seconds since it ended (8) |
 //! | 6: forgotten incarnation | origin (16), its position in the state (8) |
 //! | 7: reactions | origin (16), first and last sequence number (8 each), optional cause (24) |
+//! | 7: time | origin (16), the empty range from 1 to 0 (8 each), wall-clock time in milliseconds (8) |
 //!
 //! An incarnation is one process of a node, and its *position* is the sequence number of its last event that
 //! the state covers. A *forgotten* incarnation has departed and is no longer tracked by any member, so later
@@ -21,6 +22,10 @@
 //! cause repeats their effect, so reactions are not replayed themselves. If the cause came from a peer, the
 //! record ends with that peer's origin (16) and the cause's first sequence number (8), because recovery may
 //! have to skip the cause.
+//!
+//! A *time* says when this node handled the events that follow in the same commit, or is 0 if that has no
+//! meaning for them. It shares the kind of reactions, because 0.1.2 refuses a journal with an unknown kind,
+//! but ignores an empty range of reactions.
 //!
 //! A type entry consists of the version (2), the schema fingerprint (8), the codec (1) and the name (1 + n).
 //!
@@ -62,6 +67,7 @@ pub(crate) enum Record {
     Ended { origin: Life, age: Duration },
     Forgotten { origin: Life, last: u64 },
     Reactions { origin: Life, first: u64, last: u64, to: Option<(Life, u64)> },
+    Time(Option<Duration>),
     State(StoredState),
 }
 
@@ -72,6 +78,8 @@ pub(crate) struct Run {
     pub(crate) first: u64,
     pub(crate) count: u32,
     pub(crate) events: Bytes,
+    /// The wall-clock time of the preceding time record, which recovery fills in.
+    pub(crate) time: Option<Duration>,
 }
 
 impl Run {
@@ -86,7 +94,7 @@ impl Run {
         if last < self.last() {
             events.truncate(skip(&events, count));
         }
-        Run { origin: self.origin, first, count: count as u32, events }
+        Run { origin: self.origin, first, count: count as u32, events, time: self.time }
     }
 }
 
@@ -166,6 +174,14 @@ impl Records {
         }
     }
 
+    /// Appends the wall-clock time of the events that follow.
+    pub(crate) fn time(&mut self, me: Life, millis: u64) {
+        self.begin(REACTIONS, 40, me);
+        self.bytes.put_u64_le(1);
+        self.bytes.put_u64_le(0);
+        self.bytes.put_u64_le(millis);
+    }
+
     /// Appends a record of how long ago the process `origin` left the cluster.
     pub(crate) fn ended(&mut self, origin: Life, age: Duration) {
         self.begin(ENDED, 24, origin);
@@ -224,7 +240,7 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
         EVENTS => {
             let first = body.try_get_u64_le().ok()?;
             let count = body.try_get_u32_le().ok()?;
-            Record::Events(Run { origin, first, count, events: body })
+            Record::Events(Run { origin, first, count, events: body, time: None })
         }
         TYPES => Record::Types {
             origin,
@@ -237,6 +253,10 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
         REACTIONS => {
             let first = body.try_get_u64_le().ok()?;
             let last = body.try_get_u64_le().ok()?;
+            if (first, last) == (1, 0) {
+                let millis = body.try_get_u64_le().ok().filter(|millis| *millis > 0);
+                return Some(Record::Time(millis.map(Duration::from_millis)));
+            }
             let to = (!body.is_empty()).then(|| Some((get_life(&mut body)?, body.try_get_u64_le().ok()?)));
             Record::Reactions { origin, first, last, to: to.flatten() }
         }
@@ -367,7 +387,8 @@ mod tests {
         records.state(&StoredState::default().encode());
         let mut bytes = Bytes::from(records.bytes);
         let events = |node, first, count, events: &'static [u8]| {
-            Record::Events(Run { origin: life(node), first, count, events: Bytes::from_static(events) })
+            let events = Bytes::from_static(events);
+            Record::Events(Run { origin: life(node), first, count, events, time: None })
         };
         let found: Vec<Record> = std::iter::from_fn(|| next(&mut bytes)).collect();
         let types = Record::Types { origin: life(1), first: 2, entries: vec![entry("a"), entry("b")] };

@@ -39,6 +39,7 @@ impl Recovered {
         }
         for mut commit in commits {
             reader.found.len += commit.len();
+            reader.time = None;
             while let Some(record) = next(&mut commit) {
                 reader.add(record);
             }
@@ -89,6 +90,9 @@ struct Reader {
     next_reactions: Vec<Gap>,
     /// For each origin with a hole in its records, the first sequence number after the hole.
     after_missing: BTreeMap<Life, u64>,
+    /// The last time record of the current commit. It must not outlast the commit, because 0.1.2 may have
+    /// written the next one.
+    time: Option<Duration>,
 }
 
 impl Reader {
@@ -106,6 +110,7 @@ impl Reader {
                 self.next_reactions.clear();
             }
             Record::Events(run) => {
+                let run = Run { time: self.time, ..run };
                 self.reactions.extend(self.next_reactions.drain(..));
                 found.ages.remove(&run.origin);
                 found.schedule_replay(&run);
@@ -130,6 +135,7 @@ impl Reader {
             }
             Record::Ended { origin, age } => _ = found.ages.insert(origin, age),
             Record::Forgotten { origin, last } => found.event_set.forget(origin, last),
+            Record::Time(time) => self.time = time,
             Record::State(state) => self.state(state),
         }
     }

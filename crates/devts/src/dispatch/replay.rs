@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::event_set::{Gap, Gaps};
 use crate::node_core::Cause;
 use crate::node_core::join_error::JoinError;
+use crate::sync::lock;
 use crate::unread::Unread;
 
 impl Dispatch {
@@ -43,7 +44,8 @@ impl Dispatch {
     }
 
     /// Replays one batch of events, yielding periodically.
-    async fn replay_run(&mut self, Run { origin, mut first, events, .. }: Run) -> Result<(), Error> {
+    async fn replay_run(&mut self, Run { origin, mut first, events, time, .. }: Run) -> Result<(), Error> {
+        *lock(&self.core.replayed_time) = time;
         let mut at = 0;
         loop {
             self.core.outcomes.begin_batch(first);

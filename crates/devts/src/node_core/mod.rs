@@ -64,6 +64,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 pub(crate) use lifecycle::{Cause, NotReadyReason};
 
@@ -126,6 +127,8 @@ pub(crate) struct Core {
     is_stopping: AtomicBool,
     /// Whether all state changes come from events, so that replay fully rebuilds the state.
     pub(crate) event_sourced: AtomicBool,
+    /// The wall-clock time that the journal has for the events that are being replayed.
+    pub(crate) replayed_time: Mutex<Option<Duration>>,
     /// Set once the default of `Node::rejected` has run, which shows that the node does not override it.
     pub(crate) has_default_rejected_hook: AtomicBool,
     calls: AtomicU64,
@@ -225,6 +228,7 @@ impl Core {
             lifecycle: Mutex::default(),
             is_stopping: AtomicBool::new(false),
             event_sourced: AtomicBool::new(false),
+            replayed_time: Mutex::default(),
             has_default_rejected_hook: AtomicBool::new(false),
             calls: AtomicU64::new(0),
             picks: Picks::default(),

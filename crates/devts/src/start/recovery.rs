@@ -121,7 +121,7 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
     if stored.is_new {
         return; // even if the members remember a process with this node's id, its state is lost
     }
-    for Run { origin, first, count, events } in stored.events.drain(..) {
+    for Run { origin, first, count, events, .. } in stored.events.drain(..) {
         if !engine.restore_events(origin, first, count, &events) {
             engine.restore(&[(origin, first - 1)].into()); // the stored state covers the earlier events
             engine.restore_events(origin, first, count, &events);

@@ -94,6 +94,8 @@ pub(super) struct Buffer {
     pub(super) durable: u64,
     /// The sequence number of this node's last event whose fsync is not deferred.
     pub(super) undeferred: u64,
+    /// The last time record in `records`, in milliseconds.
+    pub(super) time: Option<u64>,
     /// How many bytes of `records` may wait for their fsync.
     pub(super) deferred_bytes: usize,
     /// The handlers that have deferred the fsync of a peer's event which has not been recorded yet.
@@ -214,6 +216,7 @@ impl Buffer {
     /// Moves the buffered records into a step.
     pub(super) fn end_records(&mut self) {
         (self.passed, self.deferred_bytes) = (self.emitted, 0);
+        self.time = None;
         if !self.records.bytes.is_empty() {
             let records = std::mem::take(&mut self.records);
             self.since_state += records.bytes.len();

@@ -221,3 +221,23 @@ fn time_record_changes_no_replayed_event() {
     let found = Recovered::read(Found { state: None, commits: vec![records.bytes.into()] }).unwrap();
     assert_eq!(found.turns.iter().map(|run| (run.first, run.count)).collect::<Vec<_>>(), [(1, 1), (2, 1)]);
 }
+
+#[test]
+fn time_record_applies_to_the_rest_of_its_commit() {
+    let me = life(1, 1);
+    let mut first = Records::default();
+    first.types(me, 0, &[entry()]);
+    first.emitted(me, 1, &event());
+    for (number, millis) in [(2, 0), (3, 9)] {
+        first.time(me, millis);
+        first.emitted(me, number, &event());
+    }
+    let stored = [&[7, 40, 0, 0, 0][..], &[1, 1, 1, 0, 9].map(u64::to_le_bytes).concat()].concat();
+    assert!(first.bytes.windows(stored.len()).any(|bytes| bytes == stored));
+    let mut second = Records::default();
+    second.emitted(me, 4, &event());
+    let commits = vec![first.bytes.into(), second.bytes.into()];
+    let found = Recovered::read(Found { state: None, commits }).unwrap();
+    let times: Vec<_> = found.turns.iter().map(|run| run.time.map(|time| time.as_millis())).collect();
+    assert_eq!(times, [None, None, Some(9), None]);
+}

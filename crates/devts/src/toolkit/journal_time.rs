@@ -1,0 +1,19 @@
+//! Stores the wall-clock time of events in the journal, for state that depends on when they were handled.
+
+use crate::api::cluster::Cluster;
+use crate::sync::lock;
+use std::time::Duration;
+
+/// Records a time for the event that the running turn handles, or for those that it emits next. `None` says
+/// that they have no meaningful time. Does nothing without a data directory, or during replay.
+pub fn record_time(cluster: &Cluster, time: Option<Duration>) {
+    if let Some(log) = &cluster.core.log {
+        log.time(time);
+    }
+}
+
+/// Returns what [`record_time`] has recorded for the event that is being replayed, to within 100 ms. The result
+/// is `None` for an event that 0.1.2 or an earlier release has stored.
+pub fn replayed_time(cluster: &Cluster) -> Option<Duration> {
+    lock(&cluster.core.replayed_time).filter(|_| cluster.core.is_replay())
+}
