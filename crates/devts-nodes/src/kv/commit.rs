@@ -9,6 +9,7 @@ use super::node::Kv;
 use super::operation::WriteOptions;
 use devts::errors::EmitError;
 use devts::operations::Confirmation;
+use devts::toolkit::record_time;
 use devts::{Context, Event};
 
 impl Kv {
@@ -35,6 +36,9 @@ impl Kv {
         options: WriteOptions,
         cx: &mut Context<Self>,
     ) -> Result<Option<Confirmation>, KvError> {
+        if writes.iter().any(|write| write.entry.lifetime().is_some()) {
+            record_time(cx, Some(cx.wall()));
+        }
         let confirmation = match !options.forces_fsync && self.map.defers_fsync(&writes) {
             true => cx.without_fsync(|cx| emit_writes(writes.clone(), options, cx))?,
             false => emit_writes(writes.clone(), options, cx)?,

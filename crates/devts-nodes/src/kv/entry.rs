@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// The [retention](Entry::retention) of a tombstone that is needed only until every replica has received it.
 pub(crate) const UNTIL_RECEIVED: Duration = Duration::from_millis(1);
+/// The retention of a revocation whose key is not known to have had a value, so that its TTL is unknown too.
+/// A node of 0.1.2 discards such a tombstone before all other revocations.
+pub(crate) const UNVERIFIED: Duration = Duration::from_millis(2);
 
 /// A write to one key.
 // This schema is frozen: see `compat::kv`.
@@ -64,9 +67,9 @@ impl Entry {
         self.saw.ttl(self.version).filter(|_| self.value.is_none())
     }
 
-    /// Sets the retention of a tombstone that has none.
+    /// Sets or replaces the retention of a tombstone.
     pub(crate) fn set_retention(&mut self, retention: Duration) {
-        self.saw.set_ttl(self.version, retention);
+        *self = Entry::new(self.version, None, &self.saw, Some(retention));
     }
 
     fn rank(&self) -> Rank {

@@ -4,7 +4,7 @@ use super::backup::{Export, Import, Imported, SavedEntry};
 use super::confirm::ConfirmWrite;
 use super::event::{NamedWritten, Written};
 use super::map::Write;
-use super::map::deadlines::{DeadlineSource, RemainingTtl};
+use super::map::deadlines::RemainingTtl;
 use super::name::map_name;
 use super::node::{Kv, KvInfo};
 use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
@@ -145,15 +145,8 @@ impl Kv {
     }
 
     fn apply_remote(&mut self, writes: Vec<Write>, cx: &Context<Self>) {
-        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
-        // arrival says nothing about when the TTL started.
-        let is_late = writes.iter().any(|write| write.entry.lifetime().is_some())
-            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
-        let source = if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured };
-        for mut write in writes {
-            self.retain_old_revocation(&mut write);
-            self.apply(write, source);
-        }
+        let source = self.note_arrival(&writes, cx);
+        writes.into_iter().for_each(|write| self.apply(write, source));
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {

@@ -29,7 +29,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use table::{Slot, Table};
-use tombstones::{Cause, Tombstones};
+use tombstones::{Cause, Tombstones, extended_retention};
 
 pub use devts_store::RemoteChange as Change;
 
@@ -206,11 +206,12 @@ impl KvMap {
     /// future, and a new one with the current time would be evicted immediately. In that case it is stamped
     /// after the newest.
     pub(crate) fn min_delete_stamp(&self, wall: Duration) -> Stamp {
-        let first = self.tombstones.of(Cause::Blind).first();
-        let last = self.tombstones.of(Cause::Blind).last();
-        let is_ahead = self.newest_evicted.is_some()
-            && first.is_some_and(|(version, _)| version.stamp > Stamp::at(wall));
-        last.filter(|_| is_ahead).map_or_else(Stamp::default, |(version, _)| version.stamp.next())
+        let after_newest = |cause| {
+            let (first, _) = self.tombstones.of(cause).first()?;
+            let (last, _) = self.tombstones.of(cause).last()?;
+            (self.newest_evicted.is_some() && first.stamp > Stamp::at(wall)).then(|| last.stamp.next())
+        };
+        after_newest(Cause::Blind).max(after_newest(Cause::Unverified)).unwrap_or_default()
     }
 
     /// Validates a batch of local writes and builds them, without applying them. A value of `None` deletes
@@ -344,7 +345,7 @@ impl KvMap {
     }
 
     /// `key` is converted only if it is new, so a key that is already an `Arc` is not copied.
-    fn merge_key(&mut self, key: impl AsRef<str> + Into<Arc<str>>, new: KeyState) -> Outcome {
+    fn merge_key(&mut self, key: impl AsRef<str> + Into<Arc<str>>, mut new: KeyState) -> Outcome {
         let Some(position) = self.table.find(key.as_ref()) else {
             let outcome = Outcome { is_change: new.entry.value.is_some(), lost: None };
             self.insert(key.into(), Slot::new(new.entry, new.context));
@@ -361,13 +362,23 @@ impl KvMap {
             let is_renewal = new.entry.version.is_derived() && new.entry.value == current.value;
             let is_change = !is_renewal && (new.entry.value.is_some() || current.value.is_some());
             let outcome = Outcome { is_change, lost: conflict(key, &new.entry, current) };
+            if let Some(retention) = extended_retention(key, &new.entry, current) {
+                new.entry.set_retention(retention);
+            }
             self.replace(key, position, Slot::new(new.entry, context));
             return outcome;
         }
         // The new write has lost. A duplicate of a write that has arrived before is not reported again.
         let is_duplicate = was_seen || order == Ordering::Equal;
         let lost = if is_duplicate { None } else { conflict(key, current, &new.entry) };
-        self.table.set_context(position, context);
+        match extended_retention(key, current, &new.entry) {
+            Some(retention) => {
+                let mut tombstone = current.clone();
+                tombstone.set_retention(retention);
+                self.replace(key, position, Slot::new(tombstone, context));
+            }
+            None => self.table.set_context(position, context),
+        }
         Outcome { is_change: false, lost }
     }
 

@@ -69,7 +69,9 @@ pub struct KvInfo {
 /// - A joining node receives the remaining time with the snapshot, and a node that restarts from disk queries
 ///   the other members for it. Where a write's timestamp agrees with their countdown, to within 2 to 10 s
 ///   depending on the TTL, the node uses the timestamp.
-/// - If all nodes were down at once, they use their wall clocks to determine how much time has passed.
+/// - If all nodes were down at once, each uses its own wall clock to determine how much time has passed, and
+///   they take the median, or the later of two deadlines. A node waits for up to 10 s for the
+///   [expected](devts::Builder::expect) nodes before it removes entries on that basis.
 /// - A node that was offline does not bring expired entries back.
 /// - Each node starts its countdown when it receives the write. If a partition delays the write and the
 ///   writing node is then replaced, the entry expires later by the length of that delay.
@@ -130,11 +132,13 @@ pub struct Kv {
 /// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryState {
-    /// Countdowns from snapshots that have not been converted to deadlines yet, because a node has no clock
-    /// until it has joined.
+    /// Countdowns from snapshots and from the journal that have not been converted to deadlines yet, because a
+    /// node has no clock until it has joined.
     pub(super) received: Vec<Countdowns>,
     /// Whether estimates are being checked with other members.
     pub(super) is_checking: bool,
+    /// When this node joined, on its monotonic clock.
+    pub(super) joined_at: Duration,
 }
 
 /// The progress of releasing tombstones. The counts are in the order of `Cause::HELD`.
@@ -310,7 +314,7 @@ impl Kv {
         let key = self.apply_to_map(write);
         // During replay the node has no clock yet, and `joined` estimates the deadline instead.
         if let Some(cluster) = &self.notifier.cluster {
-            self.map.start_countdown(&key, version, source, cluster.now());
+            self.map.start_countdown(&key, version, source, cluster);
         }
     }
 

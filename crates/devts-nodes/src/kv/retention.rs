@@ -7,7 +7,7 @@
 //! has returned to arrive. [`super::absence`] defines which replicas are missing.
 
 use super::absence::Roster;
-use super::map::tombstones::Cause;
+use super::map::tombstones::{Cause, Discarded, KEPT};
 use super::node::Kv;
 use devts::toolkit::{report_usage, warn_throttled};
 use devts::{Cluster, Context};
@@ -73,13 +73,27 @@ impl Kv {
             let explain = || format!("The first ones will be discarded. {TOMBSTONE_ADVICE}");
             report_usage(cx, bound, self.map.count_tombstones(cause) as u64, max, explain);
         }
-        if self.map.has_tombstone_overflow() {
-            let count = self.map.take_tombstone_overflow();
-            let counted = "tombstones that were discarded at their limit";
-            cx.increment_counter("devts_kv_tombstones_discarded_total", counted, count);
-            let text =
-                format_args!("discarded {count} tombstones at their limit of {max}. {TOMBSTONE_ADVICE}");
-            warn_throttled(cx, "devts::kv", "tombstones", text);
+        if self.map.has_discarded_tombstones() {
+            report_discarded(self.map.take_discarded_tombstones(), max, cx);
         }
+    }
+}
+
+fn report_discarded(discarded: Discarded, max: u64, cluster: &Cluster) {
+    if let count @ 1.. = discarded.held {
+        let counted = "tombstones that were discarded at their limit";
+        cluster.increment_counter("devts_kv_tombstones_discarded_total", counted, count);
+        let text = format_args!("discarded {count} tombstones at their limit of {max}. {TOMBSTONE_ADVICE}");
+        warn_throttled(cluster, "devts::kv", "tombstones", text);
+    }
+    if let count @ 1.. = discarded.revocations(cluster.wall()) {
+        let counted = "logouts and other revocations that were discarded early";
+        cluster.increment_counter("devts_kv_revocations_discarded_total", counted, count);
+        let text = format_args!(
+            "discarded {count} revocations or logouts early, because the map keeps only {KEPT} of unknown keys \
+             and {max} others. An instance that is down or cut off can bring those keys and sessions back, so \
+             let it rejoin only with an empty disk. If clients log out of made-up sessions, limit their rate"
+        );
+        warn_throttled(cluster, "devts::kv", "revocations", text);
     }
 }

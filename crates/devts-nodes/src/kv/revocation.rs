@@ -1,45 +1,25 @@
 //! `revoke` and `rename`: the writes that remove a key which is a credential.
 
-use super::entry::{Entry, UNTIL_RECEIVED};
+use super::entry::{Entry, UNTIL_RECEIVED, UNVERIFIED};
 use super::error::KvError;
 use super::map::Write;
+use super::map::tombstones::needed_retention;
 use super::node::Kv;
-use crate::compat::kv::logout::revoked_ttl;
 use crate::limits::WriteError;
 use devts::Context;
 use std::time::Duration;
 
-/// The shortest retention of a revocation. A replica that is cut off keeps renewing its value, so the TTL
-/// alone is not enough.
-const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
-
 impl Kv {
-    /// Marks a replayed revocation that 0.1.0 has stored as a plain delete. The retention affects neither the
-    /// order nor the digest.
-    pub(super) fn retain_old_revocation(&self, write: &mut Write) {
-        if let Some(ttl) = revoked_ttl(&self.map, write) {
-            write.entry.set_retention(ttl.max(MIN_RETENTION));
-        }
-    }
-
     /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
     pub(super) fn prepare_revoke(
         &self,
         keys: &[String],
         cx: &Context<Self>,
     ) -> Result<Vec<Write>, WriteError> {
-        let previous = keys.iter().filter_map(|key| self.map.entry(key));
-        // An expired value may have been renewed on another node. Only the tombstone of a key that never had
-        // a value here is no evidence of a credential.
-        let needed = |entry: &Entry| match entry.is_delete() {
-            true => entry.retention(),
-            false => Some(entry.lifetime().unwrap_or_default()),
-        };
-        let retention = previous.filter_map(needed).max();
+        let needed = keys.iter().filter_map(|key| needed_retention(self.map.entry(key)?));
+        let retention = needed.max().unwrap_or(UNVERIFIED);
         let mut writes = self.prepare(None, keys.iter().map(|key| (key.clone(), None)).collect(), cx)?;
-        if let Some(retention) = retention {
-            writes.iter_mut().for_each(|write| write.entry.set_retention(retention.max(MIN_RETENTION)));
-        }
+        writes.iter_mut().for_each(|write| write.entry.set_retention(retention));
         Ok(writes)
     }
 

@@ -52,7 +52,7 @@ impl Staging {
         let (Some(copy), Some(cluster)) = (&mut self.copy, &notifier.cluster) else { return };
         // The visible map rejects the same writes, and reports them.
         let Ok(outcome) = copy.apply_entry(key, entry.clone()) else { return };
-        copy.start_countdown(key, entry.version, source, cluster.now());
+        copy.start_countdown(key, entry.version, source, cluster);
         notifier.lost(outcome.lost);
         // Watchers see this write now, so the swap changes the key for them exactly if the write has lost.
         if copy.get(key) == entry.value.as_ref() {

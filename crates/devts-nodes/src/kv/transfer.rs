@@ -131,7 +131,7 @@ impl Kv {
             self.notifier.lost(outcome.lost);
             match remaining {
                 Some(remaining) if clocks.is_some() => entries.push(Countdown { key, version, remaining }),
-                Some(_) => self.estimate_deadline(&key, false),
+                Some(_) => self.estimate_deadline(&key),
                 None => {}
             }
         }
@@ -168,7 +168,7 @@ impl Kv {
         self.map.newest_evicted = self.map.newest_evicted.max(snapshot.newest_evicted);
         for write in std::mem::take(&mut snapshot.extra_writes) {
             let key = self.apply_to_map(write);
-            self.estimate_deadline(&key, false);
+            self.estimate_deadline(&key);
         }
         self.map.reindex_quotas();
         self.announce_changes()

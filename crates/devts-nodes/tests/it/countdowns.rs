@@ -209,20 +209,19 @@ impl Node for KvWithoutCountdowns {
     }
 }
 
-/// The TTL restarts once, when the entry passes through a snapshot without countdowns, but not on later
-/// transfers.
+/// After a snapshot without countdowns, the timestamp of the entry gives its deadline.
 #[test]
 fn snapshots_are_exchanged_with_a_release_without_countdowns() {
     let world = World::new(1);
     let ran = world.block_on(async {
         let first = KvHandle::from(devts::join((), Kv::default()).runtime(world.machine("a")).await?);
+        let deadline = world.now() + TTL;
         first.put("session", "Ada").ttl(TTL).await?;
-        world.sleep(100 * SECOND).await;
+        world.sleep(50 * SECOND).await;
         let old =
             devts::join(first.node().address(), KvWithoutCountdowns::default()).runtime(world.machine("b"));
         let old = old.must_join().await?;
         first.node().stop().await?;
-        let deadline = world.now() + TTL;
         let mut new = devts::join(old.address(), Kv::default()).runtime(world.machine("c")).await?;
         world.sleep(SECOND).await;
         old.stop().await?;

@@ -25,7 +25,7 @@ impl Nodes {
         });
         let nodes = Nodes { world: world.clone(), cluster, len };
         let ran = world.block_on(async {
-            for (node, by_ms) in offsets_ms.iter().enumerate() {
+            for (node, by_ms) in offsets_ms.iter().enumerate().filter(|(_, by_ms)| **by_ms != 0) {
                 nodes.set_clock(node, *by_ms)?;
             }
             nodes.start(0..len).await?;
@@ -77,7 +77,10 @@ impl Nodes {
         for kv in self.cluster.running().into_iter().map(KvHandle::from) {
             for key in ["put", "created", "updated", "shortened"] {
                 let left = kv.get_with_ttl(key).await?.and_then(|(_, left)| left);
-                assert!(left.is_some_and(|left| left.abs_diff(2 * SECOND) < SECOND), "{case}: {key}: {left:?}");
+                assert!(
+                    left.is_some_and(|left| left.abs_diff(2 * SECOND) < SECOND),
+                    "{case}: {key}: {left:?}"
+                );
             }
         }
         self.world.sleep(4 * SECOND).await;

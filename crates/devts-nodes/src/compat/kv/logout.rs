@@ -1,12 +1,13 @@
-//! Recognizes the logouts in a journal of 0.1.0.
+//! Recognizes the logouts that are stored as plain deletes: all of 0.1.0, and those of sessions that a node of
+//! 0.1.1 or 0.1.2 had not received.
 
 use super::redact::plain_session_id;
-use crate::kv::map::{KvMap, Write};
-use std::time::Duration;
 
-/// Returns the TTL of the session that a write ends, if the write is a logout of 0.1.0. That release logs out
-/// with a plain delete, whose tombstone a flood of other deletes would displace.
-pub(crate) fn revoked_ttl(map: &KvMap, Write { key, entry }: &Write) -> Option<Duration> {
-    let is_logout = entry.is_delete() && entry.retention().is_none() && plain_session_id(key).is_some();
-    if is_logout { map.entry(key)?.lifetime() } else { None }
+/// The length of the hash of a session id, in hex.
+const HASH_LEN: usize = 32;
+
+/// Returns whether the session store uses keys of this form for its sessions.
+pub(crate) fn is_session_key(key: &str) -> bool {
+    key.strip_prefix("session/~").is_some_and(|hash| hash.len() == HASH_LEN)
+        || plain_session_id(key).is_some()
 }

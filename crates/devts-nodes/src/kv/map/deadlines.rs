@@ -59,22 +59,25 @@ impl Deadline {
         RemainingTtl { time: self.at().saturating_sub(now), source: self.source }
     }
 
-    /// Returns whether this deadline has a better source than `other`, or an equal source and an earlier
-    /// time. Delays in transit only ever make a deadline late, so the earlier one is the more accurate.
+    /// Returns whether this deadline has a better source than `other`, or is the earlier of two measured ones,
+    /// which delays in transit only ever make late.
+    ///
+    /// A donor's estimate does not replace this node's own, because the donor's wall clock would then count
+    /// twice in the median.
     pub(super) fn is_better_than(self, other: Deadline) -> bool {
-        (self.source, self.at()) < (other.source, other.at())
+        self.source < other.source || (self.source == DeadlineSource::Measured && self.at() < other.at())
     }
 
-    /// Arms an estimate, after replacing it with the median of itself and the estimates of other members.
-    /// With the median, a single wrong wall clock cannot expire an entry early.
-    pub(super) fn armed(self, others: &[Duration]) -> Deadline {
-        let mut estimates = others.to_vec();
-        if self.source == DeadlineSource::Estimated {
-            estimates.push(self.at());
-        }
-        estimates.sort_unstable();
-        let at = estimates.get(estimates.len() / 2).copied().unwrap_or(self.at());
-        Deadline { is_armed: true, ..Deadline::new(self.source, at) }
+    /// Arms an estimate, after replacing it with the median of the estimates that have the best source, among
+    /// itself and those of other members. With the median, a single wrong wall clock cannot expire an entry
+    /// early.
+    pub(super) fn armed(self, others: &[Deadline]) -> Deadline {
+        let best = others.iter().map(|other| other.source).fold(self.source, DeadlineSource::min);
+        let all = others.iter().chain([&self]);
+        let mut times: Vec<_> =
+            all.filter(|estimate| estimate.source == best).map(|estimate| estimate.at()).collect();
+        times.sort_unstable();
+        Deadline { is_armed: true, ..Deadline::new(self.source, times[times.len() / 2]) }
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! | cause | always kept | the surplus is discarded |
 //! |---|---|---|
-//! | `Expired`, `Blind` | [`KEPT`] | at once |
+//! | `Expired`, `Blind`, `Unverified` | [`KEPT`] | at once |
 //! | `Deleted` | [`KEPT`] | once every replica has received it |
 //! | `Revoked` | [`KEPT`] | once every replica has received it, and its retention has passed |
 //! | `Renamed` | none | once every replica has received it |
@@ -14,16 +14,20 @@
 //! the [maximum](KvMap::max_tombstones).
 
 use super::KvMap;
-use crate::kv::entry::{Entry, UNTIL_RECEIVED};
+use crate::compat::kv::logout::is_session_key;
+use crate::kv::entry::{Entry, UNTIL_RECEIVED, UNVERIFIED};
 use crate::kv::version::Version;
 use devts_store::Stamp;
 use devts_store::internal::stamp::RawStamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const KEPT: usize = 100_000;
+pub(crate) const KEPT: usize = 100_000;
 /// The maximum number of tombstones of one cause, unless the map may have more keys than this.
 const MAX: usize = 1_000_000;
+/// The shortest retention of a revocation. A replica that is cut off keeps renewing its value, so the TTL
+/// alone is not enough.
+const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Why a key has no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +36,9 @@ pub(crate) enum Cause {
     Expired,
     /// It was deleted on a node that had no value for it, or by 0.1.0.
     Blind,
+    /// It was revoked, but this node has seen no sign that it ever had a value. Any client can log out of
+    /// made-up sessions, which must not displace the revocations of real ones.
+    Unverified,
     Deleted,
     Revoked,
     Renamed,
@@ -41,26 +48,79 @@ impl Cause {
     /// The causes whose surplus the node releases.
     pub(crate) const HELD: [Cause; 3] = [Cause::Deleted, Cause::Revoked, Cause::Renamed];
 
-    fn of(tombstone: &Entry) -> Cause {
+    fn of(key: &str, tombstone: &Entry) -> Cause {
         match (tombstone.version.is_derived(), tombstone.retention()) {
             (true, None) => Cause::Expired,
             (true, Some(_)) => Cause::Renamed,
+            (false, None) if is_session_key(key) => Cause::Unverified,
             (false, None) => Cause::Blind,
+            (false, Some(UNVERIFIED)) => Cause::Unverified,
             (false, Some(UNTIL_RECEIVED)) => Cause::Deleted,
             (false, Some(_)) => Cause::Revoked,
         }
     }
 }
 
+/// Returns for how long the revocation of a key with this entry must be kept, or `None` if the entry is no
+/// evidence that the key has had a value. An expired value counts, because another node may have renewed it.
+pub(crate) fn needed_retention(entry: &Entry) -> Option<Duration> {
+    let needed = match entry.is_delete() {
+        true => entry.retention().filter(|retention| *retention != UNVERIFIED)?,
+        false => entry.lifetime().unwrap_or_default(),
+    };
+    Some(needed.max(MIN_RETENTION))
+}
+
+/// Returns the longer retention that a tombstone needs after it has won against another write of its key.
+///
+/// An ordinary delete must not shorten the revocation that it replaces, and a revocation is verified once it
+/// meets the value. The retention affects neither the order of writes nor the digest.
+pub(super) fn extended_retention(key: &str, winner: &Entry, loser: &Entry) -> Option<Duration> {
+    let is_revocation = |entry: &Entry| {
+        entry.is_delete() && (entry.retention() > Some(UNTIL_RECEIVED) || is_session_key(key))
+    };
+    if !winner.is_delete() || !(is_revocation(winner) || is_revocation(loser)) {
+        return None;
+    }
+    let needed = needed_retention(winner).max(needed_retention(loser)).unwrap_or(UNVERIFIED);
+    (Some(needed) > winner.retention()).then_some(needed)
+}
+
+/// The tombstones that were discarded at a bound, and are not reported yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Discarded {
+    /// Those of all [held](Cause::HELD) causes.
+    pub(crate) held: u64,
+    revoked: u64,
+    unverified: u64,
+    /// The timestamp of the newest unverified revocation among them.
+    newest_unverified: Stamp,
+}
+
+impl Discarded {
+    pub(super) fn add(&mut self, other: Discarded) {
+        self.held += other.held;
+        self.revoked += other.revoked;
+        self.unverified += other.unverified;
+        self.newest_unverified = self.newest_unverified.max(other.newest_unverified);
+    }
+
+    /// Returns the number of revocations that were discarded too early. A map keeps unverified ones until they
+    /// are displaced, which is no loss if they are old.
+    pub(crate) fn revocations(&self, wall: Duration) -> u64 {
+        let is_early = self.newest_unverified > Stamp::at(wall.saturating_sub(MIN_RETENTION));
+        self.revoked + if is_early { self.unverified } else { 0 }
+    }
+}
+
 /// The tombstones of each cause, in the order in which they are discarded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tombstones {
-    by_cause: [BTreeSet<(Version, String)>; 5],
-    /// How many tombstones were discarded at the maximum, and are not reported yet.
-    pub(super) overflowed: u64,
+    by_cause: [BTreeSet<(Version, String)>; 6],
+    pub(super) discarded: Discarded,
 }
 
-/// Ignores the count, which is local to a node.
+/// Ignores the counts, which are local to a node.
 impl PartialEq for Tombstones {
     fn eq(&self, other: &Tombstones) -> bool {
         self.by_cause == other.by_cause
@@ -79,11 +139,11 @@ impl Tombstones {
     }
 
     pub(super) fn insert(&mut self, key: &str, tombstone: &Entry) {
-        self.by_cause[Cause::of(tombstone) as usize].insert((position(tombstone), key.to_owned()));
+        self.by_cause[Cause::of(key, tombstone) as usize].insert((position(tombstone), key.to_owned()));
     }
 
     pub(super) fn remove(&mut self, key: &str, tombstone: &Entry) {
-        self.by_cause[Cause::of(tombstone) as usize].remove(&(position(tombstone), key.to_owned()));
+        self.by_cause[Cause::of(key, tombstone) as usize].remove(&(position(tombstone), key.to_owned()));
     }
 }
 
@@ -121,13 +181,13 @@ impl KvMap {
         }
     }
 
-    pub(crate) fn has_tombstone_overflow(&self) -> bool {
-        self.tombstones.overflowed > 0
+    pub(crate) fn has_discarded_tombstones(&self) -> bool {
+        self.tombstones.discarded != Discarded::default()
     }
 
-    /// Returns how many tombstones were discarded at the maximum since the last call.
-    pub(crate) fn take_tombstone_overflow(&mut self) -> u64 {
-        std::mem::take(&mut self.tombstones.overflowed)
+    /// Returns what was discarded at a bound since the last call.
+    pub(crate) fn take_discarded_tombstones(&mut self) -> Discarded {
+        std::mem::take(&mut self.tombstones.discarded)
     }
 
     /// Enforces the bounds after a tombstone was added.
@@ -137,20 +197,30 @@ impl KvMap {
                 self.discard_first_tombstone(cause);
             }
         }
+        if self.count_tombstones(Cause::Unverified) > KEPT
+            && let Some(newest_unverified) = self.discard_first_tombstone(Cause::Unverified)
+        {
+            self.tombstones.discarded.add(Discarded {
+                unverified: 1,
+                newest_unverified,
+                ..Discarded::default()
+            });
+        }
         for cause in Cause::HELD {
             if self.count_tombstones(cause) > self.max_tombstones() {
                 self.discard_first_tombstone(cause);
-                self.tombstones.overflowed += 1;
+                self.tombstones.discarded.held += 1;
+                self.tombstones.discarded.revoked += u64::from(cause == Cause::Revoked);
             }
         }
     }
 
-    fn discard_first_tombstone(&mut self, cause: Cause) {
-        if let Some((_, key)) = self.tombstones.of(cause).first().cloned()
-            && let Some(tombstone) = self.remove(&key)
-        {
-            self.newest_evicted = self.newest_evicted.max(Some(tombstone.version.stamp));
-        }
+    /// Returns the timestamp of the discarded tombstone.
+    fn discard_first_tombstone(&mut self, cause: Cause) -> Option<Stamp> {
+        let (_, key) = self.tombstones.of(cause).first().cloned()?;
+        let stamp = self.remove(&key)?.version.stamp;
+        self.newest_evicted = self.newest_evicted.max(Some(stamp));
+        Some(stamp)
     }
 }
 
@@ -186,7 +256,17 @@ mod tests {
         let mut map = KvMap::default();
         add(&mut map, 0, HOUR);
         (1..=MAX + 3).for_each(|key| add(&mut map, key, UNTIL_RECEIVED));
-        assert_eq!((map.entries(), map.take_tombstone_overflow()), (MAX + 1, 3));
+        assert_eq!((map.entries(), map.take_discarded_tombstones().held), (MAX + 1, 3));
         assert!(map.entry("0").is_some() && map.entry("3").is_none() && map.entry("4").is_some());
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn revocations_that_are_discarded_early_are_counted() {
+        let mut map = KvMap::default();
+        (0..KEPT + 2).for_each(|key| add(&mut map, key, UNVERIFIED));
+        (KEPT + 2..KEPT + MAX + 5).for_each(|key| add(&mut map, key, MIN_RETENTION));
+        let discarded = map.take_discarded_tombstones();
+        assert_eq!([HOUR, MIN_RETENTION + HOUR].map(|wall| discarded.revocations(wall)), [5, 3]);
     }
 }

@@ -24,8 +24,8 @@ impl KvMap {
             return Some((entry, entry.lifetime()));
         };
         let mut remaining = deadline.at().saturating_sub(node.now());
-        // An assumed deadline is late on purpose, so that a wrong clock deletes nothing. Until it has been
-        // checked, the timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
+        // An assumed deadline from a donor of 0.1.2 can be the full TTL. Until it has been checked, the
+        // timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
         if deadline.source == DeadlineSource::Assumed && !deadline.is_armed {
             remaining = remaining.min(entry.ttl_start().saturating_add(ttl).saturating_sub(node.wall()));
         }
@@ -40,19 +40,25 @@ impl KvMap {
         self.entry_with_ttl(key, node)?.1
     }
 
-    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
+    /// Starts the countdown of a write, if it is the current one and has a TTL. Unless the write has just been
+    /// made, so that its deadline is measured, the countdown starts at its timestamp.
     pub(crate) fn start_countdown(
         &mut self,
         key: &str,
         version: Version,
         source: DeadlineSource,
-        now: Duration,
+        node: &Cluster,
     ) {
         self.table.update_deadline(key, |slot| {
             // A duplicate says nothing about when the entry was written.
             let is_new = slot.entry().version == version && slot.deadline().is_none();
             let ttl = slot.entry().lifetime().filter(|_| is_new)?;
-            Some(Deadline::new(source, now.saturating_add(ttl)))
+            if source == DeadlineSource::Measured {
+                return Some(Deadline::new(source, node.now().saturating_add(ttl)));
+            }
+            let remaining = slot.entry().ttl_start().saturating_add(ttl).saturating_sub(node.wall());
+            let source = if version.node == node.id().get() { DeadlineSource::Estimated } else { source };
+            Some(Deadline::new(source, node.now().saturating_add(remaining.min(ttl))))
         });
     }
 
@@ -66,7 +72,7 @@ impl KvMap {
     }
 
     /// Arms the estimated deadline of this version of a key, given the estimates of other members.
-    pub(crate) fn arm_deadline(&mut self, key: &str, version: Version, others: &[Duration]) {
+    pub(crate) fn arm_deadline(&mut self, key: &str, version: Version, others: &[Deadline]) {
         self.table.update_deadline(key, |slot| {
             let estimate = slot.deadline().filter(|deadline| !deadline.is_armed)?;
             (slot.entry().version == version).then(|| estimate.armed(others))

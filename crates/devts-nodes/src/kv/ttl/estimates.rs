@@ -21,6 +21,9 @@ const ENTRY_BYTES: usize = 64;
 const FEW_ENTRIES: usize = 100;
 /// The maximum number of members to query. The longest-running ones are preferred.
 const MAX_PEERS: usize = 16;
+/// How long a node that has joined waits for the expected replicas. After a crash of all nodes, the first one
+/// to start would otherwise delete entries by its own wall clock alone.
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Queries the remaining TTL of these entries. The response has `None` for an entry without a known deadline.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -46,6 +49,10 @@ impl Kv {
             return;
         }
         let peers = peers(cx);
+        let has_all_peers = peers.len() >= cx.expected().saturating_sub(1).min(MAX_PEERS);
+        if !has_all_peers && cx.now() < self.expiry.joined_at + PEER_TIMEOUT {
+            return;
+        }
         let has_many = self.map.unarmed().nth(FEW_ENTRIES).is_some();
         match peers.front().copied().filter(|_| has_many) {
             Some(peer) => {
@@ -73,17 +80,15 @@ impl Kv {
         }
         let responses = query_peers((**cx).clone(), peers, entries.clone());
         cx.then(responses, move |kv, cx, (peers, found)| {
-            let mut estimates: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
+            let mut estimates: BTreeMap<String, Vec<Deadline>> = BTreeMap::new();
             for (key, version, deadline) in found {
                 // The entry may have been overwritten meanwhile, and its new deadline must stay.
                 if kv.map.deadline(&key, version).is_none() {
                     continue;
                 }
                 match deadline.source {
-                    DeadlineSource::Measured | DeadlineSource::Assumed => {
-                        kv.map.offer_deadline(&key, version, deadline)
-                    }
-                    DeadlineSource::Estimated => estimates.entry(key).or_default().push(deadline.at()),
+                    DeadlineSource::Measured => kv.map.offer_deadline(&key, version, deadline),
+                    _ => estimates.entry(key).or_default().push(deadline),
                 }
             }
             for (key, version) in &entries {

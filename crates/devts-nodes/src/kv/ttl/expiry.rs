@@ -1,8 +1,9 @@
 //! TTL expiry.
 //!
 //! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
-//! starts when the write arrives, and snapshots pass it on. Where it was interrupted, a node
-//! estimates the deadline from wall clocks, and queries the other members for a better one (`estimates`).
+//! starts when the write arrives, and snapshots pass it on. Checkpoints and the journal store it with the time
+//! of the node's own wall clock. After a restart, the node estimates the deadline from that clock, and queries
+//! the other members for a better one (`estimates`).
 //!
 //! The longest-running node emits the tombstones for expired entries. The other nodes take over if it does
 //! not.
@@ -15,16 +16,15 @@ use crate::kv::map::deadlines::{Deadline, DeadlineSource, RemainingTtl};
 use crate::kv::map::rows::KEYS_PER_STEP;
 use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
-use crate::kv::snapshot::{Countdown, Countdowns};
+use crate::kv::snapshot::{Clocks, Countdown, Countdowns};
 use bytes::Bytes;
+use devts::toolkit::{record_time, replayed_time};
 use devts::{Cluster, Context, Member};
 use std::time::Duration;
 
 /// A node delays expiry by this much for each longer-running node, so that normally only one node emits a
 /// tombstone.
 const EXPIRY_STAGGER: Duration = Duration::from_secs(1);
-/// The clock skew that is assumed when a deadline is estimated from another node's timestamp.
-const ASSUMED_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of keys that one turn expires.
 const KEYS_PER_TURN: usize = 1000;
 
@@ -93,22 +93,49 @@ impl Kv {
         self.map.remaining_ttl(key, cx)
     }
 
+    /// Stores in the journal when the writes of an event have arrived, or reads that time back during replay.
+    /// Returns the source of their deadlines.
+    pub(crate) fn note_arrival(&mut self, writes: &[Write], cx: &Context<Self>) -> DeadlineSource {
+        if writes.iter().all(|write| write.entry.lifetime().is_none()) {
+            return DeadlineSource::Measured;
+        }
+        if let Some(wall) = replayed_time(cx) {
+            let countdown = |Write { key, entry }: &Write| {
+                let remaining = RemainingTtl { time: entry.lifetime()?, source: DeadlineSource::Measured };
+                Some(Countdown { key: key.as_str().into(), version: entry.version, remaining })
+            };
+            let clocks = Clocks { node: cx.id().get(), wall, now: Duration::ZERO };
+            self.adopt_countdowns(Countdowns {
+                clocks,
+                entries: writes.iter().filter_map(countdown).collect(),
+            });
+        }
+        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
+        // arrival says nothing about when the TTL started.
+        let is_late = cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        record_time(cx, (!is_late).then(|| cx.wall()));
+        if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured }
+    }
+
     /// Gives every entry with a TTL a deadline, once the node has joined and has a clock.
     pub(crate) async fn resume_countdowns(&mut self, cluster: &Cluster) {
+        self.expiry.joined_at = cluster.now();
         // Other tasks of the runtime get a chance between the steps.
-        for (step, countdowns) in std::mem::take(&mut self.expiry.received).into_iter().enumerate() {
-            if step > 0 {
+        let mut keys = 0;
+        for countdowns in std::mem::take(&mut self.expiry.received) {
+            if keys >= KEYS_PER_STEP {
+                keys = 0;
                 cluster.sleep(Duration::ZERO).await;
             }
+            keys += countdowns.entries.len();
             self.adopt_countdowns(countdowns);
         }
-        let is_first_node = self.longer_running_nodes(cluster) == 0;
         for first in (0..self.map.entries()).step_by(KEYS_PER_STEP) {
             let missing = self.map.missing_deadlines(first..first + KEYS_PER_STEP);
             if first > 0 && !missing.is_empty() {
                 cluster.sleep(Duration::ZERO).await;
             }
-            missing.iter().for_each(|key| self.estimate_deadline(key, is_first_node));
+            missing.iter().for_each(|key| self.estimate_deadline(key));
         }
     }
 
@@ -131,24 +158,12 @@ impl Kv {
 
     /// Estimates the deadline of a key from the timestamp of its write, if it needs one. Before the join,
     /// that is left to [`Kv::resume_countdowns`].
-    ///
-    /// Another node's clock may be wrong, so its writes get up to their full TTL again. The exception is
-    /// `is_first_node`: this node has just started as the longest-running one, so no member can know better.
-    pub(crate) fn estimate_deadline(&mut self, key: &str, is_first_node: bool) {
+    pub(crate) fn estimate_deadline(&mut self, key: &str) {
         let Some(cluster) = &self.notifier.cluster else { return };
         let map = self.staging.target(&mut self.map);
-        let Some(entry) = map.entry(key) else { return };
-        let version = entry.version;
-        let Some(ttl) = entry.lifetime().filter(|_| map.deadline(key, version).is_none()) else {
-            return;
-        };
-        let is_own_write = version.node == cluster.id().get();
-        let source = if is_own_write { DeadlineSource::Estimated } else { DeadlineSource::Assumed };
-        let skew = if is_first_node || is_own_write { Duration::ZERO } else { ASSUMED_CLOCK_SKEW };
-        let remaining =
-            entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(cluster.wall());
-        let deadline = Deadline::new(source, cluster.now().saturating_add(remaining.min(ttl)));
-        map.offer_deadline(key, version, deadline);
+        if let Some(version) = map.entry(key).map(|entry| entry.version) {
+            map.start_countdown(key, version, DeadlineSource::Assumed, cluster);
+        }
     }
 
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
