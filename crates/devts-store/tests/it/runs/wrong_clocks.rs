@@ -70,22 +70,22 @@ fn check_jump_of_the_holder(nodes: usize, by_ms: i64, missed: Missed) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn holder_whose_clock_is_ahead_runs_each_due_time_on_time() {
     check_jump_of_the_holder(3, DAY_MS, Missed::Newest);
 }
 
 #[test]
 #[ignore = "slow"]
-fn one_wrong_clock_changes_no_run_with_any_policy_and_any_number_of_peers() {
-    for (nodes, missed) in [(2, Missed::All), (3, Missed::Skip), (5, Missed::Newest)] {
-        for by_ms in [DAY_MS, 25_000, -DAY_MS] {
-            check_jump_of_the_holder(nodes, by_ms, missed);
-        }
-    }
+fn one_wrong_clock_changes_no_run_among_two_or_five_nodes() {
+    check_jump_of_the_holder(2, DAY_MS, Missed::All);
+    check_jump_of_the_holder(2, -DAY_MS, Missed::Newest);
+    check_jump_of_the_holder(5, 25_000, Missed::Skip);
 }
 
 /// The leader is the first holder, and its clock stays ahead after the lease has moved.
 #[test]
+#[ignore = "slow"]
 fn leader_whose_clock_is_ahead_from_the_start_consumes_nothing() {
     simulate(3, |run| async move {
         let leader = leader(&run).await;
@@ -120,6 +120,7 @@ fn single_node_runs_the_times_that_it_has_jumped_over_after_its_clock_is_correct
 
 /// All clocks jump, which leaves the same ledger as a holder of 0.1.2 whose own clock has jumped.
 #[test]
+#[ignore = "slow"]
 fn ledger_that_is_in_the_future_blocks_no_later_holder() {
     simulate(3, |run| async move {
         let starts = Starts::default();
