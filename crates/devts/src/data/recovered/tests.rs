@@ -205,3 +205,39 @@ fn origin_that_returns_after_being_forgotten_keeps_its_types() {
     let found = Recovered::read(Found { state: None, commits: vec![log.bytes.into()] }).unwrap();
     assert_eq!(found.listed_types(), [(other, vec![entry()])].into());
 }
+
+/// 0.1.2 passes this test too, so it can open a journal with the bytes of a time record.
+#[test]
+fn time_record_changes_no_replayed_event() {
+    let me = life(1, 1);
+    let mut records = Records::default();
+    records.types(me, 0, &[entry()]);
+    records.emitted(me, 1, &event());
+    for millis in [0, 1_800_000_000_000] {
+        records.bytes.extend([7, 40, 0, 0, 0]);
+        records.bytes.extend([1, 1, 1, 0, millis].map(u64::to_le_bytes).concat());
+    }
+    records.events(me, 2, 1, &event());
+    let found = Recovered::read(Found { state: None, commits: vec![records.bytes.into()] }).unwrap();
+    assert_eq!(found.turns.iter().map(|run| (run.first, run.count)).collect::<Vec<_>>(), [(1, 1), (2, 1)]);
+}
+
+#[test]
+fn time_record_applies_to_the_rest_of_its_commit() {
+    let me = life(1, 1);
+    let mut first = Records::default();
+    first.types(me, 0, &[entry()]);
+    first.emitted(me, 1, &event());
+    for (number, millis) in [(2, 0), (3, 9)] {
+        first.time(me, millis);
+        first.emitted(me, number, &event());
+    }
+    let stored = [&[7, 40, 0, 0, 0][..], &[1, 1, 1, 0, 9].map(u64::to_le_bytes).concat()].concat();
+    assert!(first.bytes.windows(stored.len()).any(|bytes| bytes == stored));
+    let mut second = Records::default();
+    second.emitted(me, 4, &event());
+    let commits = vec![first.bytes.into(), second.bytes.into()];
+    let found = Recovered::read(Found { state: None, commits }).unwrap();
+    let times: Vec<_> = found.turns.iter().map(|run| run.time.map(|time| time.as_millis())).collect();
+    assert_eq!(times, [None, None, Some(9), None]);
+}
