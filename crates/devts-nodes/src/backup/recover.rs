@@ -101,7 +101,8 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Fails if a store without a leader has no surviving replica, or fewer running nodes than it expects.
+    /// Fails if a store without a leader has no surviving replica, or fewer running nodes than it expects. Also
+    /// fails if the files of a disk machine have commands that no surviving Raft log has.
     pub async fn plan_recovery(&self) -> Result<Vec<Recovery>, BackupError> {
         let kinds = self.store_kinds();
         if kinds.is_empty() {
@@ -135,6 +136,17 @@ impl Backups {
         }
         if plan.source.survey.backup.is_none() && plan.missing_voters() == 0 {
             let why = format!("`{kind}` has no leader, but all its voters are running: see their logs");
+            return Err(BackupError::Refused { why });
+        }
+        // A recovery replaces the files of every node, and these may be the only copy of acknowledged writes.
+        let recovered = plan.source.survey.backup.unwrap_or(plan.source.survey.last.index);
+        if let Some(node) = plan.nodes.iter().find(|node| node.survey.files_ahead > Some(recovered)) {
+            let why = format!(
+                "the files of the state machine of `{kind}` on node {} are ahead of every Raft log, and a \
+                 recovery would replace them: import them into a new store, or stop that node to recover \
+                 without them",
+                node.member.id
+            );
             return Err(BackupError::Refused { why });
         }
         Ok(Some(plan))

@@ -21,7 +21,8 @@ impl Process {
         self.0.catches_early_signal.call_once(|| catch_early_signal(Arc::new(self.clone())));
     }
 
-    /// Runs the join of a node, unless a stop signal arrives first.
+    /// Runs the join of a node, unless a stop signal arrives first and stops the process. Such signals are
+    /// caught from the first join of a member on.
     pub(super) async fn join_unless_signalled(
         &self,
         join: impl Future<Output = Result<Arc<Core>, JoinError>>,
@@ -70,7 +71,8 @@ impl Stoppable for Process {
     fn stop_and_wait(&self) {
         let nodes = self.nodes();
         let Some(first) = nodes.first() else { return };
-        let text = "stopping the nodes, because the program has not called `run_until` after a stop signal";
+        let text = "stopping the nodes, because the program has called neither `run_until` nor `drain` after a \
+                    stop signal";
         first.log_line(Level::Warn, "devts", text);
         let (sender, stopped) = mpsc::channel();
         let process = self.clone();

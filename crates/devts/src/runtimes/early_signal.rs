@@ -59,7 +59,8 @@ pub(super) fn announce() {
     targets().iter().for_each(|target| target.on_signal());
 }
 
-/// Blocks while the program has time to react. Returns only if it has.
+/// Gives the program time to react to a signal that would have ended it. If it does not, this stops the nodes
+/// and ends the process.
 pub(super) fn enforce() {
     if WAS_UNHANDLED.get() != Some(&true) {
         return;

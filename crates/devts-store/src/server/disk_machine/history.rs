@@ -36,6 +36,11 @@ impl Server {
         }
     }
 
+    /// Returns the index of the last command in the files, if the Raft log does not have that command.
+    pub(in crate::server) fn files_ahead_of_log(&self) -> Option<u64> {
+        (self.has_machine_files() && !self.has_exportable_files()).then_some(self.worker.files.applied.index)
+    }
+
     /// Looks up the last command of the files in the map, so it must run before the map drops synced
     /// commands.
     pub(super) fn verify_files(&mut self, cx: &Cx) {

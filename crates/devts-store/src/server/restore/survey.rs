@@ -40,6 +40,8 @@ pub struct Survey {
     /// Whether the files of a disk machine are missing or do not match the Raft log, so that the node cannot
     /// be backed up.
     pub is_missing_machine_files: bool,
+    /// The index of the last command in the files of a disk machine, if the Raft log does not have it.
+    pub files_ahead: Option<u64>,
     /// A number of bytes that changes while the node checks, receives or installs a state.
     pub progress: Option<u64>,
     /// Whether a recovery must stream the data. Only 0.1.2 reads this, and otherwise holds a copy in memory.
@@ -67,6 +69,7 @@ impl Server {
             is_abstaining: self.is_abstaining(),
             leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
             is_missing_machine_files: !self.has_exportable_files(),
+            files_ahead: self.files_ahead_of_log(),
             ..survey
         }
     }

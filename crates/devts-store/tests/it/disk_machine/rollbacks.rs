@@ -206,6 +206,23 @@ fn files_that_are_ahead_of_a_rolled_back_log_are_no_source_for_a_backup_or_a_rec
     });
 }
 
+/// Two of five voters survive. The second is intact, but only the files of the first have the last commands.
+#[test]
+fn recovery_does_not_replace_files_that_are_ahead_of_every_log() {
+    with_hosts(8, async |world, hosts| {
+        let (mut survivors, volumes) = copy_then_append(world, hosts, 5).await?;
+        volumes[0].roll_back_log(&survivors[0]);
+        volumes[1].roll_back_all(&survivors[1]);
+        survivors.truncate(2);
+        survivors.extend(["n6", "n7", "n8"].map(|name| world.machine(name)));
+        let nodes = start(&survivors, 5).await?;
+        let plans = Backups::new(nodes[1].store.node()).plan_recovery().await;
+        let refusal = plans.err().map(|error| error.to_string());
+        assert!(refusal.as_ref().is_some_and(|text| text.contains("ahead of every Raft log")), "{refusal:?}");
+        Ok(())
+    });
+}
+
 /// Without a quorum, the survivor never learns that the last command of its files is committed.
 #[test]
 fn restarted_survivor_is_a_source_for_a_recovery() {

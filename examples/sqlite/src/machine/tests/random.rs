@@ -16,12 +16,12 @@ fn generated_statements_stop_no_replica_and_leave_all_equal() {
     let mut succeeded = 0;
     let mut failed = 0;
     for seed in setting("SQLITE_SEED").map_or(0..seeds, |seed| seed..seed + 1) {
-        println!("SQLITE_SEED={seed}");
+        eprintln!("SQLITE_SEED={seed}");
         for result in compare_replicas(seed) {
             *(if result["error"].is_null() { &mut succeeded } else { &mut failed }) += 1;
         }
     }
-    println!("{succeeded} results without an error, and {failed} with one");
+    eprintln!("{succeeded} results without an error, and {failed} with one");
     assert!(succeeded > (succeeded + failed) / 4, "the generated statements should often succeed");
 }
 
@@ -41,7 +41,7 @@ fn compare_replicas(seed: u64) -> Vec<Value> {
         generator.tables = tables(&reopened);
         let (body, is_transaction) = request(&mut generator, count);
         if std::env::var_os("SQLITE_SEED").is_some() {
-            println!("transaction: {is_transaction}, {body}");
+            eprintln!("transaction: {is_transaction}, {body}");
         }
         let at = At::new(remaining as u64, Duration::from_secs(50_000_000 - 90_000 * remaining as u64));
         let command = || (Request::parse(&body, is_transaction).unwrap(), at.clone());
