@@ -14,12 +14,16 @@ const STEPS_PER_CHECK: i32 = 1000;
 const HIDDEN_TABLES: [&str; 3] = ["_devts", "sqlite_dbpage", "dbstat"];
 const PRAGMAS: [&str; 6] =
     ["table_info", "table_xinfo", "index_list", "index_info", "quick_check", "integrity_check"];
+/// Further pragmas that a query may use, and the settings that it may read.
+const QUERY_PRAGMAS: [&str; 3] = ["foreign_key_list", "foreign_key_check", "index_xinfo"];
+const QUERY_SETTINGS: [&str; 2] = ["read_uncommitted", "user_version"];
 
 /// The request that a connection is running.
 #[derive(Default)]
 pub(crate) struct Running {
     /// False while the program runs its own statements.
     pub(crate) is_restricted: bool,
+    /// `None` in a query.
     pub(crate) at: Option<At>,
     pub(crate) revision: Revision,
     /// Whether a statement was prepared that can change the schema or the statistics.
@@ -62,7 +66,7 @@ pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
             AuthAction::Analyze { table_name: "_devts" } if !running.revision.is_first() => {
                 Authorization::Ignore
             }
-            _ if is_allowed(context, running.revision) => Authorization::Allow,
+            _ if is_allowed(context, &running) => Authorization::Allow,
             _ => Authorization::Deny,
         }
     }))?;
@@ -89,7 +93,7 @@ pub(crate) fn enforce(connection: &mut Connection) -> rusqlite::Result<Shared> {
 
 /// Refuses other files, transaction control, and state that lives in a connection instead of the database:
 /// temporary objects, settings and the buffers of virtual tables.
-fn is_allowed(context: AuthContext<'_>, revision: Revision) -> bool {
+fn is_allowed(context: AuthContext<'_>, running: &Running) -> bool {
     use AuthAction::*;
     let is_among = |names: &[&str], name: &str| names.iter().any(|listed| listed.eq_ignore_ascii_case(name));
     match context.action {
@@ -103,11 +107,15 @@ fn is_allowed(context: AuthContext<'_>, revision: Revision) -> bool {
         | DropTable { table_name }
         | CreateIndex { table_name, .. }
         | CreateTrigger { table_name, .. } => {
-            let is_hidden_statistics = revision.is_first() && is_among(&["sqlite_stat1"], table_name);
+            let is_hidden_statistics = running.revision.is_first() && is_among(&["sqlite_stat1"], table_name);
             !is_among(&HIDDEN_TABLES, table_name) && !is_hidden_statistics
         }
-        Analyze { .. } => !revision.is_first(),
-        Pragma { pragma_name, .. } => is_among(&PRAGMAS, pragma_name),
+        Analyze { .. } => !running.revision.is_first(),
+        Pragma { pragma_name, .. } if is_among(&PRAGMAS, pragma_name) => true,
+        Pragma { pragma_name, pragma_value } if running.at.is_none() => {
+            is_among(&QUERY_PRAGMAS, pragma_name)
+                || pragma_value.is_none() && is_among(&QUERY_SETTINGS, pragma_name)
+        }
         Select | Recursive | Function { .. } | Reindex { .. } => true,
         CreateView { .. } | DropView { .. } | DropIndex { .. } | DropTrigger { .. } => true,
         _ => false,

@@ -17,6 +17,9 @@ use devts_store::At;
 use rusqlite::{Connection, Error, ErrorCode, Result};
 use serde_json::{Value, json};
 
+const REFUSED: &str = "most pragmas, temporary objects, virtual tables and internal tables cannot be replicated. \
+                       For a transaction, add ?transaction, or put BEGIN and COMMIT into one string";
+
 pub(crate) enum Failure {
     /// The request fails on every replica, and the enclosing transaction cannot continue.
     Aborted(String),
@@ -185,8 +188,13 @@ impl Session {
             Some(DatabaseCorrupt) => return Stop::Request(Failure::Corrupt(error)),
             _ => return Stop::Request(Failure::Storage(error)),
         }
-        // Like rqlite, this does not quote the statement.
-        let message = if let Error::SqlInputError { msg, .. } = error { msg } else { error.to_string() };
+        let message = match error {
+            Error::SqlInputError { msg, .. } => msg, // like rqlite, this does not quote the statement
+            _ if error.sqlite_error_code() == Some(AuthorizationForStatementDenied) => {
+                format!("{error}: {REFUSED}")
+            }
+            _ => error.to_string(),
+        };
         // `OR ROLLBACK` and `RAISE(ROLLBACK)` ignore savepoints.
         if self.connection.is_autocommit() {
             Stop::Request(Failure::Aborted(message))

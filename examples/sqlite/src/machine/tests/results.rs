@@ -71,3 +71,18 @@ fn the_table_of_the_position_is_not_listed() {
         assert!(replica.run(sql).as_array().unwrap().contains(&json!(["t"])), "{sql}");
     }
 }
+
+#[test]
+fn a_query_can_use_the_pragmas_with_which_clients_inspect_a_schema() {
+    let mut replica = Replica::new();
+    replica.run("CREATE TABLE child (v REFERENCES t (v)); INSERT INTO child VALUES (1)");
+    let query = |sql| {
+        let reader = Session::reader(replica.machine.files.pin().unwrap()).unwrap();
+        reader.run(&command(1, &json!([sql])).0, None).ok().unwrap().remove(0)
+    };
+    assert_eq!(query("PRAGMA read_uncommitted")["values"], json!([[0]]));
+    assert_eq!(query("PRAGMA main.foreign_key_list(child)")["values"][0][2], "t");
+    assert_eq!(query("PRAGMA foreign_key_check")["values"], json!([["child", 1, "t", 0]]));
+    assert!(query("PRAGMA read_uncommitted = 1")["error"].is_string());
+    replica.assert_fails("PRAGMA user_version = 1", "not authorized");
+}
