@@ -3,6 +3,7 @@
 //! A handler's future is wrapped so that its job is known during each poll. That works on every runtime, and
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
+use super::error::QueueError;
 use super::machine::job::{MANY_CHILDREN, MAX_CHILDREN};
 use super::report::JobId;
 use super::shared::Shared;
@@ -10,11 +11,11 @@ use super::{logging, sip};
 use devts::Cluster;
 use devts_store::internal::sync::lock;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 thread_local! {
@@ -33,8 +34,8 @@ pub(super) struct Parent {
     occurrences: Mutex<BTreeMap<u64, u64>>,
     single_pushes: AtomicU64,
     bulk_jobs: AtomicU64,
-    /// Whether no bulk push has succeeded since the latest one started.
-    has_unfinished_push: AtomicBool,
+    /// The queues to which a bulk push has stopped early, and no other has started since.
+    unfinished_pushes: Mutex<BTreeSet<String>>,
 }
 
 impl Parent {
@@ -48,7 +49,7 @@ impl Parent {
             occurrences: Mutex::default(),
             single_pushes: AtomicU64::new(0),
             bulk_jobs: AtomicU64::new(0),
-            has_unfinished_push: AtomicBool::new(false),
+            unfinished_pushes: Mutex::default(),
         }
     }
 
@@ -80,7 +81,7 @@ impl Parent {
     }
 
     pub(super) fn has_unfinished_push(&self) -> bool {
-        self.has_unfinished_push.load(Relaxed)
+        !lock(&self.unfinished_pushes).is_empty()
     }
 
     pub(super) fn warn_about_children(&self, node: &Cluster) {
@@ -115,12 +116,14 @@ impl Inherited {
 pub(super) struct Marks {
     parent: Arc<Parent>,
     job_hashes: Vec<u64>,
+    /// The target queue, until the push has got as far as it ever can.
+    unfinished: Option<String>,
 }
 
 impl Marks {
-    pub(super) fn new(parent: Arc<Parent>) -> Marks {
-        parent.has_unfinished_push.store(true, Relaxed);
-        Marks { parent, job_hashes: Vec::new() }
+    pub(super) fn new(parent: Arc<Parent>, queue: &str) -> Marks {
+        lock(&parent.unfinished_pushes).remove(queue);
+        Marks { parent, job_hashes: Vec::new(), unfinished: Some(queue.into()) }
     }
 
     /// Returns the mark of the next job.
@@ -132,15 +135,21 @@ impl Marks {
         sip::words(&[job_hash, *count, self.parent.round])
     }
 
-    /// Keeps the numbers of a push that has succeeded.
-    pub(super) fn keep(mut self) {
-        self.job_hashes.clear();
-        self.parent.has_unfinished_push.store(false, Relaxed);
+    /// Records the result of the push.
+    pub(super) fn end(mut self, result: &Result<(), QueueError>) {
+        if result.is_ok() {
+            self.job_hashes.clear();
+        }
+        // An invalid job fails in every run, so waiting for it would keep the round open for ever.
+        if matches!(result, Ok(()) | Err(QueueError::Invalid { .. })) {
+            self.unfinished = None;
+        }
     }
 }
 
 impl Drop for Marks {
     fn drop(&mut self) {
+        lock(&self.parent.unfinished_pushes).extend(self.unfinished.take());
         let mut occurrences = self.parent.occurrences();
         for job_hash in &self.job_hashes {
             occurrences.entry(*job_hash).and_modify(|count| *count -= 1);

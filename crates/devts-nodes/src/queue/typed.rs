@@ -196,7 +196,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// resumes too. The handler must await the push itself, not in a task that it spawns.
     ///
     /// A [postponement](super::Retry::after) is not a retry: the next run pushes all its jobs again, unless
-    /// the last call before the postponement has failed.
+    /// the last call for some queue was cancelled, or has failed for another reason than an invalid job.
     ///
     /// ```no_run
     /// # async fn readers_of(issue: u32) -> std::io::Result<Vec<String>> { Ok(Vec::new()) }

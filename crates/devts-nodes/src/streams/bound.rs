@@ -5,7 +5,9 @@
 //! it can be from an empty store that ran before the restore. So it hides all of them.
 
 use super::cursor::Cursor;
+use super::log::Log;
 use devts_store::internal::SKIPPED_VERSIONS;
+use std::time::Duration;
 
 /// The lower bound of a subscriber's cursor.
 #[derive(Clone, Copy, Debug)]
@@ -24,13 +26,13 @@ impl Bound {
 
     /// Returns the position up to which the store of `position` is hidden. `applied` is the index that its
     /// Raft log has reached.
-    pub(super) fn resolve(&mut self, position: Cursor, applied: u64) -> Cursor {
+    pub(super) fn resolve(&mut self, position: Cursor, applied: u64, log: &Log) -> Cursor {
         if self.local.store != position.store {
             self.local = match self.requested.store {
                 0 => Cursor { index: 0, ..position },
                 store if store == position.store => self.requested,
                 _ => Cursor {
-                    index: hidden_up_to(self.requested.index, applied).min(position.index),
+                    index: hidden_up_to(self.requested.index, applied, log).min(position.index),
                     ..position
                 },
             };
@@ -45,14 +47,17 @@ impl Bound {
     }
 }
 
-/// Returns the last index that a bound from another store hides.
-fn hidden_up_to(bound: u64, applied: u64) -> u64 {
-    // No Raft log gets this far without a restore.
-    if bound.max(applied) < SKIPPED_VERSIONS {
-        // This store started empty, so it has only messages from after the loss of the bound's store.
-        return 0;
+/// Returns the last index that a bound from another store hides. `bound` is its index in that store.
+fn hidden_up_to(bound: u64, applied: u64, log: &Log) -> u64 {
+    // Only a restore takes a Raft log to `SKIPPED_VERSIONS`, which is 2^32.
+    let is_restored = applied >= SKIPPED_VERSIONS;
+    if is_restored {
+        // No message is retained for 2^32 entries, so one that is further back was restored, and is hidden.
+        // So is all up to `bound`, because this instance may have missed a later restore.
+        return bound.max(applied - SKIPPED_VERSIONS);
     }
-    // No message is retained for that many entries, so those further back are restored ones. A bound beyond
-    // `applied` hides all that there is, because this instance may have missed a restore.
-    bound.max(applied.saturating_sub(SKIPPED_VERSIONS))
+    // This store started empty. If that was after the bound's store was lost, nothing is to be hidden. If
+    // instead this instance has missed a restore, everything is. The index of a restored store is a time
+    // between the two cases, and any other index is a time before all messages.
+    log.last_before(Duration::from_micros(bound))
 }

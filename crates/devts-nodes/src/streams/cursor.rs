@@ -27,7 +27,8 @@ impl Cursor {
     /// Starts a subscription at the oldest message that is still retained.
     ///
     /// If the stream has lost earlier messages, or this instance cannot rule that out, the retained ones
-    /// follow a [`Lagged`](super::StreamItem::Lagged).
+    /// follow a [`Lagged`](super::StreamItem::Lagged). Later replays can get it too, so do not react to it
+    /// by starting over.
     pub const OLDEST: Cursor = Cursor { store: 0, index: 1 };
     /// Starts a subscription before the first message ever appended. It is the default on an instance that
     /// has no replica yet, and so does not know the present position. Unlike `OLDEST`, it continues at the

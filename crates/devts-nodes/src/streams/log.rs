@@ -133,6 +133,12 @@ impl Log {
         self.messages.values().next().map(|message| &**message)
     }
 
+    /// Returns the index of the last retained message from before this time of the store, or 0.
+    pub(super) fn last_before(&self, time: Duration) -> u64 {
+        let earlier = self.messages.values().take_while(|message| message.time() < time);
+        earlier.last().map_or(0, |message| message.index)
+    }
+
     pub(super) fn newest_of(&self, stream: &str) -> Option<&Message> {
         self.streams.get(stream)?.messages.back().map(|message| &**message)
     }

@@ -238,7 +238,7 @@ impl State {
             *cursor = Cursor { index: 0, ..position };
             return Step::FoundStart;
         }
-        let hidden = bound.resolve(position, self.applied);
+        let hidden = bound.resolve(position, self.applied, &self.log);
         if *cursor == Cursor::OLDEST {
             let step = self.start_replay(sources, *bound, cursor, position);
             if step == Step::Lagged {

@@ -126,6 +126,8 @@ impl<T: DeserializeOwned> Subscription<T> {
     ///
     /// A bound from before the store was restored or recovered hides all restored messages. A subscriber that
     /// would have received any of them gets [`Lagged`](StreamItem::Lagged), and then the later messages.
+    /// If the backup was taken after an earlier restore, and that was less than 72 minutes before this one,
+    /// the messages from between the two restores can stay visible.
     ///
     /// ```
     /// use devts_nodes::streams::{Cursor, Streams, Subscription};

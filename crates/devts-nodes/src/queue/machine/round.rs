@@ -10,6 +10,9 @@ use super::job::Job;
 use crate::queue::report::JobId;
 use crate::queue::sip;
 
+/// The number of marks that end a round: one of each kind of [`Marker`].
+const MARKERS: usize = 3;
+
 /// The round to which a run belongs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
@@ -22,7 +25,7 @@ pub(crate) struct Round {
 /// What a worker has to record to end a round.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RoundEnd {
-    pub(crate) marks: [u64; 3],
+    pub(crate) marks: [u64; MARKERS],
     /// The number of marks that the job has afterwards.
     pub(crate) children: usize,
 }
@@ -31,19 +34,19 @@ pub(crate) struct RoundEnd {
 #[derive(Clone, Copy)]
 enum Marker {
     /// The round with this number has ended.
-    Ended(u64),
+    RoundNumber(u64),
     /// The run that was due at this time has ended a round.
-    EndedBy(u64),
+    DueTime(u64),
     /// A round has ended with this number of marks.
-    EndedWith(usize),
+    MarkCount(usize),
 }
 
 impl Marker {
     fn mark(self) -> u64 {
         match self {
-            Marker::Ended(number) => sip::words(&[0, number]),
-            Marker::EndedBy(due) => sip::words(&[1, due]),
-            Marker::EndedWith(children) => sip::words(&[2, children as u64]),
+            Marker::RoundNumber(number) => sip::words(&[0, number]),
+            Marker::DueTime(due) => sip::words(&[1, due]),
+            Marker::MarkCount(children) => sip::words(&[2, children as u64]),
         }
     }
 
@@ -60,7 +63,7 @@ impl Round {
         let mut upper_bound = job.count_children() as u64;
         while ended < upper_bound {
             let middle = ended.midpoint(upper_bound);
-            if Marker::Ended(middle).is_in(job) {
+            if Marker::RoundNumber(middle).is_in(job) {
                 ended = middle + 1;
             } else {
                 upper_bound = middle;
@@ -68,7 +71,9 @@ impl Round {
         }
         // A postponement changes the due time. If that is unchanged, the worker was lost between the markers
         // and its report, and this run repeats the interrupted one.
-        Round { number: ended.saturating_sub(Marker::EndedBy(due).is_in(job).into()), due }
+        let is_repetition = Marker::DueTime(due).is_in(job);
+        let number = if is_repetition { ended.saturating_sub(1) } else { ended };
+        Round { number, due }
     }
 }
 
@@ -77,10 +82,11 @@ impl Queues {
     /// polls therefore costs no further command, and does not grow.
     pub(crate) fn round_end(&self, queue: &str, id: JobId, round: Round) -> Option<RoundEnd> {
         let job = self.queues.get(queue)?.jobs.get(id)?;
-        let has_pushed = job.children.is_some() && !Marker::EndedWith(job.count_children()).is_in(&job);
-        let children = job.count_children() + 3;
-        let markers = [Marker::Ended(round.number), Marker::EndedBy(round.due), Marker::EndedWith(children)];
-        (has_pushed && !markers[0].is_in(&job))
-            .then(|| RoundEnd { marks: markers.map(Marker::mark), children })
+        let has_pushed = job.children.is_some() && !Marker::MarkCount(job.count_children()).is_in(&job);
+        let children = job.count_children() + MARKERS;
+        let markers =
+            [Marker::RoundNumber(round.number), Marker::DueTime(round.due), Marker::MarkCount(children)];
+        let has_ended = Marker::RoundNumber(round.number).is_in(&job);
+        (has_pushed && !has_ended).then(|| RoundEnd { marks: markers.map(Marker::mark), children })
     }
 }

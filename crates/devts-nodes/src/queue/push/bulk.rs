@@ -132,7 +132,10 @@ fn commit<'a>(
 ) -> Pin<Box<dyn Future<Output = Result<PushedAll, PushAllError>> + Send + 'a>> {
     Box::pin(async move {
         let mut pushed = PushedAll::default();
-        match send_batches(&target, drafts, stall_timeout, &mut pushed).await {
+        let mut marks = Parent::current(target.node()).map(|parent| Marks::new(parent, &target.queue));
+        let result = send_batches(&target, drafts, marks.as_mut(), stall_timeout, &mut pushed).await;
+        marks.into_iter().for_each(|marks| marks.end(&result));
+        match result {
             Ok(()) => Ok(pushed),
             Err(error) => Err(PushAllError { pushed, error }),
         }
@@ -142,16 +145,16 @@ fn commit<'a>(
 async fn send_batches(
     target: &Target,
     drafts: Drafts<'_>,
+    mut marks: Option<&mut Marks>,
     stall_timeout: Duration,
     pushed: &mut PushedAll,
 ) -> Result<(), QueueError> {
     let parent = Parent::current(target.node());
-    let mut marks = parent.clone().map(Marks::new);
     let mut sender = Sender::new(target, Mode::Bulk, parent.as_deref()).await?;
     let mut unsent = Unsent { drafts: Some(drafts), jobs: Vec::new(), bytes: 0, error: None };
     let mut batch_len = MAX_BATCH;
     loop {
-        unsent.fill(target, marks.as_mut());
+        unsent.fill(target, marks.as_deref_mut());
         if unsent.jobs.is_empty() {
             break;
         }
@@ -163,9 +166,7 @@ async fn send_batches(
         unsent.remove_first(results.len());
         batch_len = (results.len() * 2).clamp(MIN_BATCH, MAX_BATCH);
     }
-    unsent.error.map_or(Ok(()), Err)?;
-    marks.into_iter().for_each(Marks::keep);
-    Ok(())
+    unsent.error.map_or(Ok(()), Err)
 }
 
 /// Warns once per attempt, when the jobs that it has pushed reach [`MANY_CHILDREN`].

@@ -9,6 +9,7 @@ use crate::queue::machine::command::{
 };
 use crate::queue::machine::job::{MANY_CHILDREN, MAX_CHILDREN};
 use crate::queue::parent::Parent;
+use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts_store::StoreError;
 use devts_store::internal::attempt::{COMMIT_TIMEOUT, first};
@@ -28,8 +29,10 @@ pub(super) fn is_placeholder(job: &ClaimedJob) -> bool {
     job.payload == PLACEHOLDER
 }
 
-/// Makes the next run push its children anew. The error is the outcome to report instead of the postponement,
-/// after which that run would skip them.
+/// Ends the job's round, so that its next run pushes all children again.
+///
+/// If the round cannot be ended, postponing the job would make its next run skip the children. The error is
+/// the outcome to report instead.
 pub(super) async fn end_round(context: &Context, job: &ClaimedJob, parent: &Parent) -> Result<(), Outcome> {
     if parent.has_unfinished_push() {
         // A fan-out that waits for capacity in this way would never finish if each run started over.
@@ -73,8 +76,7 @@ async fn add_marks(context: &Context, job: &ClaimedJob, marks: &[u64]) -> Result
     };
     let Response::Pushed(reply) = reply.0 else { unreachable!("not a response to a push") };
     if let Some(placeholder) = reply.results.first() {
-        let delete = Operation::DeleteWaiting { queue: queue.clone(), jobs: placeholder.id().into() };
-        _ = context.store.apply(Command(delete)).await;
+        delete_placeholder(context, placeholder.id()).await;
     }
     match reply.refusal {
         Some(Refusal::TooManyChildren) if reply.results.is_empty() => {
@@ -82,6 +84,17 @@ async fn add_marks(context: &Context, job: &ClaimedJob, marks: &[u64]) -> Result
         }
         // The first mark is enough to end the round, and a job that has ended needs none.
         _ => Ok(()),
+    }
+}
+
+async fn delete_placeholder(context: &Context, id: JobId) {
+    let delete = Operation::DeleteWaiting { queue: context.queue.clone(), jobs: id.into() };
+    if let Err(error) = context.store.apply(Command(delete)).await {
+        let text = format_args!(
+            "cannot delete the placeholder job {id}, which a worker will discard after {} s: {error}",
+            PLACEHOLDER_DELAY / 1000
+        );
+        context.warn("placeholder", text);
     }
 }
 

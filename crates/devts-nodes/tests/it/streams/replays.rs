@@ -98,6 +98,12 @@ fn instance_that_starts_from_a_snapshot_reports_exactly_the_missing_beginnings()
         instances.start(0..3).await?;
         let restarted = instances.streams(0).await;
         assert_eq!(take(&mut restarted.subscribe("expired", Cursor::OLDEST)).await, [None, Some(2)]);
+
+        // Nor can one tell a new stream from an expired one, except by a cursor from before its first append.
+        let start = restarted.cursor().await?;
+        restarted.append("new", 3_u64).await?;
+        assert_eq!(take(&mut restarted.subscribe("new", Cursor::OLDEST)).await, [None, Some(3)]);
+        assert_eq!(take(&mut restarted.subscribe("new", start)).await, [Some(3)]);
         Ok(())
     });
 }
@@ -186,12 +192,31 @@ fn bound_from_a_lost_store_hides_nothing_in_an_empty_one() {
 }
 
 #[test]
+fn bound_from_a_restored_store_hides_nothing_in_a_later_empty_one() {
+    Instances::run(1, Retention::default(), async |instances| {
+        let web = instances.web(0).await;
+        web.services.backups().replace(&web.services.backups().take().await?).await?;
+        instances.sleep(2 * SECOND).await;
+        let joined_at = instances.streams(0).await.append("room", 1_u64).await?;
+        lose_all_disks(instances).await?;
+        let streams = instances.streams(0).await;
+        streams.append("room", 100_u64).await?;
+        instances.sleep(SECOND).await;
+        for mut subscription in earliest_subscriptions(&streams, joined_at).await? {
+            assert_eq!(take(&mut subscription).await, [Some(100)]);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn instance_that_has_missed_a_restore_hides_its_history_from_a_later_bound() {
     Instances::run(1, Retention::default(), async |instances| {
         let streams = instances.streams(0).await;
         streams.append("room", 1_u64).await?;
         instances.sleep(SECOND).await;
-        let from_restored_store = Cursor::from(format!("{:016x}{:016x}", 7, 1_800_000_000_000_000_u64));
+        let restored_at = streams.store().time().await?.as_micros();
+        let from_restored_store = Cursor::from(format!("{:016x}{restored_at:016x}", 7));
         for mut subscription in earliest_subscriptions(&streams, from_restored_store).await? {
             assert_eq!(take(&mut subscription).await, [None]);
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use devts::sim::{Fault, Shared};
 use devts::toolkit::to_cbor;
 use devts::{Error, Result};
-use devts_nodes::queue::{Queue, Retry, Selection};
+use devts_nodes::queue::{Queue, QueueError, Retry, Selection};
 use devts_nodes::store::RemoteStore;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -197,5 +197,44 @@ fn single_and_keyed_pushes_are_repeated_in_every_round_also_from_a_full_queue() 
         hosts.sleep(6 * SECOND).await;
         assert_eq!(mails.stats().await?.completed, 3 * (1 + GUESTS));
         Ok(())
+    });
+}
+
+#[test]
+fn failed_push_is_resumed_although_a_push_to_another_queue_has_succeeded_later() {
+    with_instances(1, async |hosts| {
+        let small = mails(hosts, 0).capacity(8);
+        let texts = hosts.queues[0].queue::<u64>("texts");
+        let outbox = texts.clone();
+        hosts.jobs(0).workers(1, async move |_| {
+            let mails = small.push_all(0..GUESTS).stall_timeout(SECOND).await;
+            let texts = outbox.push_all(0..GUESTS).await;
+            mails.and(texts).map(drop).map_err(|_| Retry::after(SECOND))
+        });
+        hosts.jobs(0).push(0).await?;
+        hosts.sleep(5 * SECOND).await;
+        mails(hosts, 0).workers(4, async |_| {});
+        hosts.sleep(10 * SECOND).await;
+        assert_eq!(hosts.jobs(0).stats().await?.completed, 1);
+        assert_eq!([mails(hosts, 0).stats().await?.completed, texts.stats().await?.ready], [GUESTS; 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn push_of_an_invalid_job_does_not_keep_the_round_open() {
+    with_instances(1, async |hosts| {
+        let outbox = mails(hosts, 0);
+        let runs = Shared::<u32>::default();
+        hosts.jobs(0).workers(1, async move |_| {
+            outbox.push_all(0..GUESTS).await?;
+            let invalid = outbox.push_all([0]).dedup_key(|_| "x".repeat(1 << 20)).await;
+            assert!(matches!(invalid.unwrap_err().error, QueueError::Invalid { .. }));
+            runs.with(|runs| *runs += 1);
+            if runs.get() < 3 { Err(Retry::after(SECOND).into()) } else { Result::Ok(()) }
+        });
+        hosts.jobs(0).push(0).await?;
+        hosts.sleep(6 * SECOND).await;
+        assert_rounds(hosts, 0, 3).await
     });
 }
