@@ -59,11 +59,16 @@ impl Clocks {
     /// back. The exception is a clock that has evidently been set back, which would freeze the time just the
     /// same.
     pub(crate) fn median(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
+        let (earlier, later) = self.middle(own_wall, now);
+        if earlier < agreed.saturating_sub(TOLERANCE) { later } else { earlier }
+    }
+
+    /// Returns the two middle values of all clocks, which are the same if their number is odd.
+    pub(crate) fn middle(&self, own_wall: Duration, now: Duration) -> (Duration, Duration) {
         let estimate = |reading: &Reading| reading.estimate(own_wall, now);
         let mut times: Vec<Duration> = self.peers.values().map(estimate).chain([own_wall]).collect();
         times.sort_unstable();
-        let earlier = times[(times.len() - 1) / 2];
-        if earlier < agreed.saturating_sub(TOLERANCE) { times[times.len() / 2] } else { earlier }
+        (times[(times.len() - 1) / 2], times[times.len() / 2])
     }
 }
 

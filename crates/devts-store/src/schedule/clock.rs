@@ -24,10 +24,11 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// `reached` is a time that is known to have passed.
-    pub(super) fn new(lease: &LeaseClient, reached: Duration) -> Clock {
-        let now = lease.store.node().now();
-        Clock { lease: lease.clone(), time: reached, read_at: now, created_at: now }
+    /// Starts at this node's own wall clock. If two clocks disagree already, nothing shows which one is wrong:
+    /// even the time of the last run may have come from the wrong one.
+    pub(super) fn new(lease: &LeaseClient) -> Clock {
+        let node = lease.store.node();
+        Clock { lease: lease.clone(), time: node.wall(), read_at: node.now(), created_at: node.now() }
     }
 
     /// Returns the time since the Unix epoch. Waits while too few clocks are known, which ends with the lease

@@ -32,7 +32,7 @@ type NextAttempt = (Arc<ScheduledJob>, u64, u32);
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
 pub(crate) async fn run(lease: HeldLease, group: Arc<JobGroup>) -> devts::Result {
-    let clock = Clock::new(lease.client(), Duration::from_secs(lease.plan().last));
+    let clock = Clock::new(lease.client());
     let mut scheduler = Scheduler { lease, group, clock, ledger: Ledger::default(), cursor: 0 };
     match scheduler.run().await {
         // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
@@ -304,7 +304,10 @@ impl Scheduler {
     }
 
     async fn record_skipped(&mut self, record: RunRecord) -> Result<(), StoreError> {
-        self.ledger.settled = secs(record.last_due);
+        let last_due = secs(record.last_due);
+        // A successor would take a later time that has run early for an unrecorded run if `settled` went back.
+        self.ledger.settled =
+            if self.lease.has_passed(last_due) { self.ledger.settled.max(last_due) } else { last_due };
         self.ledger.runs.add(record.clone());
         self.save().await?;
         self.log_skipped(record);

@@ -194,6 +194,7 @@ impl Server {
             }
         }
         self.check_clock(cx);
+        self.check_majority_of_clocks(cx);
         if let Some(sample) = local.sample() {
             samples.push((self.me, sample));
             self.compare_states(index, sample, &samples, cx);
@@ -207,7 +208,7 @@ impl Server {
     }
 
     /// Returns the time by which schedules run, or `None` until this node has read a quorum of clocks.
-    /// `reached` is a time that is known to have passed.
+    /// A clock that is behind `reached` counts as set back.
     ///
     /// Unlike the time of commands, this one follows the clocks back after most of them were ahead.
     pub(crate) fn time_for_schedules(&self, reached: Duration, cx: &Cx) -> Option<Duration> {
@@ -221,6 +222,19 @@ impl Server {
     /// Returns whether this node has read the clock of every running node of the store.
     pub(crate) fn has_all_clocks(&self, cx: &Cx) -> bool {
         self.peers(cx).iter().all(|(disk, _)| self.clocks.has_reading(*disk))
+    }
+
+    fn check_majority_of_clocks(&self, cx: &Cx) {
+        let (earlier, later) = self.clocks.middle(cx.wall(), cx.now());
+        let offset = later - earlier;
+        if offset > clock::TOLERANCE && self.jobs.has_schedules() {
+            let text = format!(
+                "the wall clocks of the store's nodes differ by {offset:.0?}, and no majority shows which is \
+                 right, so schedules may run early or late by that much. Check the time synchronisation of \
+                 these machines"
+            );
+            warn_throttled(cx, LOG_TARGET, "clock majority", text);
+        }
     }
 
     fn check_clock(&self, cx: &Cx) {

@@ -161,3 +161,61 @@ fn renumber_keeps_one_outcome_for_each_due_time() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn holder_with_the_right_clock_runs_on_time_although_its_only_peer_is_behind() {
+    simulate(2, |run| async move {
+        set_clock(&run, 1, -DAY_MS)?;
+        let starts = Starts::default();
+        spawn(&run, 0, Missed::Newest, &starts);
+        assert_on_time(&run, &starts, 20).await;
+        assert!(logs::count("no majority shows which is right") > 0);
+        Ok(())
+    });
+}
+
+/// Both clocks jump, and only that of the first holder stays ahead.
+#[test]
+#[ignore = "slow"]
+fn run_in_the_future_does_not_make_the_next_holder_follow_a_wrong_clock() {
+    simulate(2, |run| async move {
+        let starts = Starts::default();
+        let task = spawn(&run, 0, Missed::Newest, &starts);
+        at(&run, 11).await;
+        (0..2).try_for_each(|node| set_clock(&run, node, 3_600_000))?;
+        at(&run, 18).await;
+        task.cancel();
+        set_clock(&run, 1, -3_600_000)?;
+        spawn(&run, 1, Missed::Newest, &starts);
+        at(&run, 45).await;
+        assert_eq!(due_times(&starts), [10, 3610, 20, 30, 40]);
+        Ok(())
+    });
+}
+
+/// Second 70 runs early. After the correction, the second schedule is cancelled while it waits for its turn.
+#[test]
+fn skip_at_a_reclaimed_time_does_not_repeat_a_run_that_was_early() {
+    simulate(1, |run| async move {
+        let attempts = super::Attempts::default();
+        let spawn = |cron| super::spawn(&run, 0, schedule(&run, 0, cron).retries(1), 2, &attempts);
+        let first = spawn(EVERY_TEN);
+        at(&run, 5).await;
+        let second = spawn("*/20 * * * * *");
+        for (second, by_ms) in [(13, 60_000), (19, -60_000)] {
+            at(&run, second).await;
+            set_clock(&run, 0, by_ms)?;
+        }
+        at(&run, 21).await;
+        second.cancel();
+        at(&run, 25).await;
+        first.cancel();
+        at(&run, 26).await;
+        spawn(EVERY_TEN);
+        at(&run, 45).await;
+        assert_eq!(super::due_times(&attempts), [10, 60, 70, 20, 30, 40]);
+        assert_eq!(runs(&run).await.interrupted, 0);
+        Ok(())
+    });
+}
