@@ -6,7 +6,7 @@ use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
 use super::pauses::has_just_resumed;
-use super::signing::{is_signed, sign};
+use super::signing::{is_signed, report_ignored_logout, sign};
 use super::store::SessionStore;
 use super::upgrade::is_in_rollback_window;
 use super::users::{Ending, endings, fields};
@@ -330,6 +330,9 @@ impl SessionStore {
         let may_exist = has_checksum(id)
             || self.shared.expects_old_ids(self.kv.node())
             || is_signed(&self.kv, *id).await?;
+        if !may_exist {
+            report_ignored_logout(self.kv.node());
+        }
         let hashed = may_exist.then_some(keys.hashed);
         Ok(plain.into_iter().chain(hashed).collect())
     }

@@ -7,6 +7,8 @@
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use bytes::Bytes;
+use devts::Cluster;
+use devts::toolkit::warn_throttled;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tower_sessions_core::session::Id;
@@ -37,6 +39,17 @@ pub(super) async fn sign(kv: &KvHandle, id: Id, new_secret: Id) -> Result<Option
 
 pub(super) async fn is_signed(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
     Ok(secrets(kv).await?.iter().any(|(_, secret)| with_signature(id, secret) == id))
+}
+
+/// Reports the logout of an unknown id that no known secret has signed. Such an id looks the same whether it is
+/// made up or its secret has not arrived, so both are reported.
+pub(super) fn report_ignored_logout(node: &Cluster) {
+    let counted = "logouts of ids that this node could not recognize";
+    node.increment_counter("devts_sessions_logouts_ignored_total", counted, 1);
+    let text = "ignored a logout, because this instance has neither the session nor a secret that has signed its \
+                id. That is harmless if the cookie is old or made up. If this instance is cut off or catching \
+                up, the session may still be valid on the others";
+    warn_throttled(node, "devts::sessions", "ignored logout", text);
 }
 
 /// Returns each secret after its remaining TTL.

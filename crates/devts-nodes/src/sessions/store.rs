@@ -71,7 +71,8 @@ use tower_sessions_core::session_store::{Error, Result};
 ///
 /// - A `delete` on an instance that has not received the session is a [revocation](KvHandle::revoke) of an
 ///   unknown key. If the session started empty and the instance does not have the secret of its signature
-///   either, the id looks made up, and the `delete` does nothing.
+///   either, the id looks made up. The `delete` then has no effect, which is logged and counted in
+///   `devts_sessions_logouts_ignored_total`.
 /// - An instance needs a few seconds to notice that it is cut off. It does not notice a partition that closes
 ///   or refuses its connections, because that normally means that the other processes have exited.
 /// - A logout is lost if every instance that has received it loses its state. Without a data directory, that

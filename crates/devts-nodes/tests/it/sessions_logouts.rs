@@ -50,8 +50,12 @@ impl Three {
     }
 
     async fn discarded_revocations(&self, node: usize) -> Result<u64> {
+        self.counter(node, "devts_kv_revocations_discarded_total").await
+    }
+
+    async fn counter(&self, node: usize, name: &str) -> Result<u64> {
         let counters = self.kv(node).node().stats().await?.custom_counters;
-        let counter = counters.iter().find(|counter| counter.name == "devts_kv_revocations_discarded_total");
+        let counter = counters.iter().find(|counter| counter.name == name);
         Ok(counter.map_or(0, |counter| counter.value))
     }
 }
@@ -159,6 +163,24 @@ fn displaced_revocation_is_counted_and_logged() {
         for key in ["late", "raced", "known"] {
             assert!(three.has_tombstone(EXACT, key).await?, "{key}");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn logout_of_an_id_whose_secret_is_unknown_is_counted_and_logged() {
+    Three::run(async |three| {
+        logs::capture();
+        three.isolate(AHEAD)?;
+        let session = Session::new(None, Arc::new(three.store(AHEAD)), sliding(TTL));
+        session.save().await?;
+        session.insert("user", "Ada").await?;
+        session.save().await?;
+        for (node, ignored) in [(AHEAD, 0), (EXACT, 1)] {
+            Session::new(session.id(), Arc::new(three.store(node)), sliding(TTL)).flush().await?;
+            assert_eq!(three.counter(node, "devts_sessions_logouts_ignored_total").await?, ignored);
+        }
+        assert_eq!(logs::count("ignored a logout"), 1);
         Ok(())
     });
 }
