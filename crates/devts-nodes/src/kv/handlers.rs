@@ -11,6 +11,7 @@ use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchReque
 use super::snapshot::NodeSnapshot;
 use super::transfer::Mode;
 use super::ttl::estimates::RemainingTtlsRequest;
+use super::ttl::expiry::deadline_source;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
 use crate::limits::WriteError;
 use devts::handlers::Deferred;
@@ -145,7 +146,8 @@ impl Kv {
     }
 
     fn apply_remote(&mut self, writes: Vec<Write>, cx: &Context<Self>) {
-        let source = self.note_arrival(&writes, cx);
+        let source = deadline_source(&writes, cx);
+        self.journal_arrival(&writes, source, cx);
         writes.into_iter().for_each(|write| self.apply(write, source));
     }
 

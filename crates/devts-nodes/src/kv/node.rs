@@ -18,6 +18,7 @@ use devts::toolkit::SharedState;
 use devts::{Context, Feed};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The status that a `Kv` publishes when its map has stopped changing. Nodes with equal digests held the same
@@ -72,6 +73,8 @@ pub struct KvInfo {
 /// - If all nodes were down at once, each uses its own wall clock to determine how much time has passed, and
 ///   they take the median, or the later of two deadlines. A node waits for up to 10 s for the
 ///   [expected](devts::Builder::expect) nodes before it removes entries on that basis.
+/// - If no node has a countdown for an entry, as after a crash of all nodes during their join, its timestamp
+///   gives the deadline, at most one TTL from then.
 /// - A node that was offline does not bring expired entries back.
 /// - Each node starts its countdown when it receives the write. If a partition delays the write and the
 ///   writing node is then replaced, the entry expires later by the length of that delay.
@@ -135,6 +138,8 @@ pub(super) struct ExpiryState {
     /// Countdowns from snapshots and from the journal that have not been converted to deadlines yet, because a
     /// node has no clock until it has joined.
     pub(super) received: Vec<Countdowns>,
+    /// Whether a snapshot was taken before the join, and therefore without those countdowns.
+    pub(super) has_omitted_countdowns: AtomicBool,
     /// Whether estimates are being checked with other members.
     pub(super) is_checking: bool,
     /// When this node joined, on its monotonic clock.

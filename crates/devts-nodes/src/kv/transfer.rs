@@ -17,6 +17,7 @@ use super::staging::Staging;
 use crate::limits::WriteError;
 use devts::toolkit::{unblock_disk, warn_throttled};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// What a snapshot does to the keys that it does not contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,6 +32,9 @@ impl Kv {
     pub(super) fn freeze(&self) -> NodeSnapshot {
         let cluster = self.notifier.cluster.as_ref();
         let clocks = cluster.map(|node| Clocks { node: node.id().get(), wall: node.wall(), now: node.now() });
+        if clocks.is_none() && !self.expiry.received.is_empty() {
+            self.expiry.has_omitted_countdowns.store(true, Relaxed);
+        }
         NodeSnapshot::new(self.map.freeze(), self.map.newest_evicted, clocks)
     }
 

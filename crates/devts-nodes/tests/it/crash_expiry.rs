@@ -145,3 +145,30 @@ fn late_arrival_of_a_write_does_not_extend_its_ttl() {
         nodes.assert_expiry(deadline, "").await
     });
 }
+
+/// The writer returns only for long enough to deliver its write, so no node has a countdown for it.
+#[test]
+fn late_write_of_a_clock_that_is_behind_does_not_expire_early() {
+    Nodes::run(&[0, 0, -HOUR_MS], async |nodes| {
+        let writer = MachineId(2);
+        nodes.cluster.apply(&Fault::isolate(writer, 3))?;
+        nodes.kv(2).put("late", "").ttl(TTL).await?;
+        let deadline = nodes.world.now() + TTL;
+        nodes.world.sleep(2 * SECOND).await;
+        nodes.cluster.apply(&Fault::kill(writer))?;
+        nodes.world.sleep(10 * SECOND).await;
+        nodes.cluster.apply(&Fault::Heal)?;
+        nodes.cluster.start(2)?;
+        while nodes.kv(0).inspect(|map, _| map.entry("late").is_none()).await? {
+            assert!(nodes.world.now() < deadline, "the write has not arrived");
+            nodes.world.sleep(SECOND / 1000).await;
+        }
+        nodes.cluster.apply(&Fault::kill(writer))?;
+        let arrival = nodes.world.now();
+        nodes.world.sleep(deadline - SECOND - arrival).await;
+        assert!(nodes.kv(0).get("late").await?.is_some());
+        nodes.world.sleep(arrival + TTL + 3 * SECOND - nodes.world.now()).await;
+        assert_eq!(nodes.kv(0).scan("").await?, []);
+        Ok(())
+    });
+}

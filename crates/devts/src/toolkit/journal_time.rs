@@ -1,4 +1,4 @@
-//! Stores the wall-clock time of events in the journal, for state that depends on when they were handled.
+//! Stores wall-clock times in the data directory, for state that depends on when its events were handled.
 
 use crate::api::cluster::Cluster;
 use crate::sync::lock;
@@ -16,4 +16,12 @@ pub fn record_time(cluster: &Cluster, time: Option<Duration>) {
 /// is `None` for an event that 0.1.2 or an earlier release has stored.
 pub fn replayed_time(cluster: &Cluster) -> Option<Duration> {
     lock(&cluster.core.replayed_time).filter(|_| cluster.core.is_replay())
+}
+
+/// Takes a checkpoint soon after the running turn. The checkpoint of a join precedes the `joined` hook, so it
+/// lacks whatever a node can only store once it has a clock. Does nothing without a data directory.
+pub fn request_checkpoint(cluster: &Cluster) {
+    if let Some(log) = &cluster.core.log {
+        log.request_checkpoint();
+    }
 }

@@ -10,6 +10,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How far the clock of a writer that has exited may have been behind, without its entries expiring early.
+const ASSUMED_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
+
 impl KvMap {
     /// Returns the deadline of a key, if this version is its current one.
     pub(crate) fn deadline(&self, key: &str, version: Version) -> Option<Deadline> {
@@ -24,8 +27,8 @@ impl KvMap {
             return Some((entry, entry.lifetime()));
         };
         let mut remaining = deadline.at().saturating_sub(node.now());
-        // An assumed deadline from a donor of 0.1.2 can be the full TTL. Until it has been checked, the
-        // timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
+        // An assumed deadline can be late on purpose, so that a wrong clock deletes nothing. Until it has been
+        // checked, the timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
         if deadline.source == DeadlineSource::Assumed && !deadline.is_armed {
             remaining = remaining.min(entry.ttl_start().saturating_add(ttl).saturating_sub(node.wall()));
         }
@@ -40,8 +43,7 @@ impl KvMap {
         self.entry_with_ttl(key, node)?.1
     }
 
-    /// Starts the countdown of a write, if it is the current one and has a TTL. Unless the write has just been
-    /// made, so that its deadline is measured, the countdown starts at its timestamp.
+    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
     pub(crate) fn start_countdown(
         &mut self,
         key: &str,
@@ -49,16 +51,37 @@ impl KvMap {
         source: DeadlineSource,
         node: &Cluster,
     ) {
+        if source != DeadlineSource::Measured {
+            return self.estimate_countdown(key, version, ASSUMED_CLOCK_SKEW, node);
+        }
+        self.set_first_deadline(key, version, |_, ttl| Deadline::new(source, node.now().saturating_add(ttl)));
+    }
+
+    /// Starts the countdown of a write at its timestamp. If another node has made the write, that node's clock
+    /// may have been behind by `skew`.
+    pub(crate) fn estimate_countdown(&mut self, key: &str, version: Version, skew: Duration, node: &Cluster) {
+        let (source, skew) = match version.node == node.id().get() {
+            true => (DeadlineSource::Estimated, Duration::ZERO),
+            false => (DeadlineSource::Assumed, skew),
+        };
+        self.set_first_deadline(key, version, |entry, ttl| {
+            let end = entry.ttl_start().saturating_add(ttl).saturating_add(skew);
+            Deadline::new(source, node.now().saturating_add(end.saturating_sub(node.wall()).min(ttl)))
+        });
+    }
+
+    /// Computes the deadline of this version of a key from its entry and its TTL, unless it has a deadline.
+    fn set_first_deadline(
+        &mut self,
+        key: &str,
+        version: Version,
+        deadline: impl Fn(&Entry, Duration) -> Deadline,
+    ) {
         self.table.update_deadline(key, |slot| {
             // A duplicate says nothing about when the entry was written.
             let is_new = slot.entry().version == version && slot.deadline().is_none();
             let ttl = slot.entry().lifetime().filter(|_| is_new)?;
-            if source == DeadlineSource::Measured {
-                return Some(Deadline::new(source, node.now().saturating_add(ttl)));
-            }
-            let remaining = slot.entry().ttl_start().saturating_add(ttl).saturating_sub(node.wall());
-            let source = if version.node == node.id().get() { DeadlineSource::Estimated } else { source };
-            Some(Deadline::new(source, node.now().saturating_add(remaining.min(ttl))))
+            Some(deadline(slot.entry(), ttl))
         });
     }
 

@@ -18,7 +18,7 @@ use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::snapshot::{Clocks, Countdown, Countdowns};
 use bytes::Bytes;
-use devts::toolkit::{record_time, replayed_time};
+use devts::toolkit::{record_time, replayed_time, request_checkpoint};
 use devts::{Cluster, Context, Member};
 use std::time::Duration;
 
@@ -94,27 +94,14 @@ impl Kv {
     }
 
     /// Stores in the journal when the writes of an event have arrived, or reads that time back during replay.
-    /// Returns the source of their deadlines.
-    pub(crate) fn note_arrival(&mut self, writes: &[Write], cx: &Context<Self>) -> DeadlineSource {
-        if writes.iter().all(|write| write.entry.lifetime().is_none()) {
-            return DeadlineSource::Measured;
+    pub(crate) fn journal_arrival(&mut self, writes: &[Write], source: DeadlineSource, cx: &Context<Self>) {
+        if !has_ttl(writes) {
+            return;
         }
-        if let Some(wall) = replayed_time(cx) {
-            let countdown = |Write { key, entry }: &Write| {
-                let remaining = RemainingTtl { time: entry.lifetime()?, source: DeadlineSource::Measured };
-                Some(Countdown { key: key.as_str().into(), version: entry.version, remaining })
-            };
-            let clocks = Clocks { node: cx.id().get(), wall, now: Duration::ZERO };
-            self.adopt_countdowns(Countdowns {
-                clocks,
-                entries: writes.iter().filter_map(countdown).collect(),
-            });
+        match replayed_time(cx) {
+            Some(wall) => self.adopt_countdowns(countdowns_since(wall, writes, cx)),
+            None => record_time(cx, (source == DeadlineSource::Measured).then(|| cx.wall())),
         }
-        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
-        // arrival says nothing about when the TTL started.
-        let is_late = cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
-        record_time(cx, (!is_late).then(|| cx.wall()));
-        if is_late { DeadlineSource::Assumed } else { DeadlineSource::Measured }
     }
 
     /// Gives every entry with a TTL a deadline, once the node has joined and has a clock.
@@ -136,6 +123,10 @@ impl Kv {
                 cluster.sleep(Duration::ZERO).await;
             }
             missing.iter().for_each(|key| self.estimate_deadline(key));
+        }
+        // A checkpoint without countdowns may have replaced the files that had them.
+        if std::mem::take(self.expiry.has_omitted_countdowns.get_mut()) {
+            request_checkpoint(cluster);
         }
     }
 
@@ -162,7 +153,7 @@ impl Kv {
         let Some(cluster) = &self.notifier.cluster else { return };
         let map = self.staging.target(&mut self.map);
         if let Some(version) = map.entry(key).map(|entry| entry.version) {
-            map.start_countdown(key, version, DeadlineSource::Assumed, cluster);
+            map.estimate_countdown(key, version, Duration::ZERO, cluster);
         }
     }
 
@@ -191,4 +182,27 @@ impl Kv {
             |member: &&Member| member.kind == replica_kind(cluster) && (member.boot, member.id) < seniority;
         cluster.view().iter().filter(is_older).count() as u32
     }
+}
+
+fn has_ttl(writes: &[Write]) -> bool {
+    writes.iter().any(|write| write.entry.lifetime().is_some())
+}
+
+/// Returns the source of the deadlines for the writes of the event that is being handled.
+///
+/// If the writer has exited since, the event may have sat on its disk for any length of time, so its arrival
+/// says nothing about when the TTL started.
+pub(crate) fn deadline_source(writes: &[Write], cx: &Context<Kv>) -> DeadlineSource {
+    let has_exited = || cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+    if has_ttl(writes) && has_exited() { DeadlineSource::Assumed } else { DeadlineSource::Measured }
+}
+
+/// Returns the countdowns of writes that arrived when this node's wall clock showed `wall`.
+fn countdowns_since(wall: Duration, writes: &[Write], node: &Cluster) -> Countdowns {
+    let countdown = |Write { key, entry }: &Write| {
+        let remaining = RemainingTtl { time: entry.lifetime()?, source: DeadlineSource::Measured };
+        Some(Countdown { key: key.as_str().into(), version: entry.version, remaining })
+    };
+    let clocks = Clocks { node: node.id().get(), wall, now: Duration::ZERO };
+    Countdowns { clocks, entries: writes.iter().filter_map(countdown).collect() }
 }

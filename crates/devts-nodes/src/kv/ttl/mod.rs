@@ -1,6 +1,6 @@
 //! TTL expiry: how deadlines are set and renewed, and how they survive snapshots and restarts.
 
 pub(super) mod estimates;
-mod expiry;
+pub(super) mod expiry;
 pub(crate) mod renewal;
 pub(super) mod timestamps;
