@@ -6,7 +6,7 @@ use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
 use super::lookup::{Found, Lookup, look_up};
 use super::pauses::has_just_resumed;
-use super::signing::{is_signed, sign};
+use super::signing::{is_signed, report_ignored_logout, sign};
 use super::store::SessionStore;
 use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
@@ -328,6 +328,9 @@ impl SessionStore {
         let may_exist = has_checksum(id)
             || self.shared.expects_old_ids(self.kv.node())
             || is_signed(&self.kv, *id).await?;
+        if !may_exist {
+            report_ignored_logout(self.kv.node());
+        }
         Ok(may_exist.then_some(keys.hashed).into_iter().collect())
     }
 
