@@ -87,16 +87,18 @@ fn tables(replica: &Replica) -> Vec<(String, Vec<String>)> {
     select.query_map([], table).unwrap().map(rusqlite::Result::unwrap).collect()
 }
 
-/// Reads every table with plain SQLite.
-fn contents(replica: &Replica) -> Vec<Vec<rusqlite::types::Value>> {
+/// Reads every table with plain SQLite, which fails for one whose generated columns form a loop.
+fn contents(replica: &Replica) -> Vec<rusqlite::Result<Vec<String>>> {
     let reader = replica.machine.files.pin().unwrap();
-    let read = |table: &str| {
-        let mut select = reader.prepare(&format!("SELECT * FROM {table} NOT INDEXED")).unwrap();
+    let read = |table: String| {
+        let mut select = reader.prepare(&format!("SELECT * FROM {table} NOT INDEXED"))?;
         let columns = select.column_count();
-        let rows = select.query_map([], |row| (0..columns).map(|index| row.get(index)).collect());
-        rows.unwrap().map(rusqlite::Result::unwrap).collect::<Vec<Vec<_>>>()
+        let describe = |row: &rusqlite::Row<'_>| {
+            Ok(format!("{:?}", Vec::from_iter((0..columns).map(|index| row.get_ref_unwrap(index)))))
+        };
+        select.query_map([], describe)?.collect()
     };
     let mut names = reader.prepare("SELECT name FROM sqlite_schema WHERE type = 'table'").unwrap();
-    let names = names.query_map([], |row| row.get::<_, String>(0)).unwrap().map(rusqlite::Result::unwrap);
-    names.chain(["sqlite_schema".into()]).flat_map(|table| read(&table)).collect()
+    let names = names.query_map([], |row| row.get(0)).unwrap().map(rusqlite::Result::unwrap);
+    names.chain(["sqlite_schema".into()]).map(read).collect()
 }
