@@ -89,9 +89,12 @@ impl Parameters<'_> {
 
 /// Runs the statement to its end.
 fn rows(statement: &mut Statement<'_>, running: &Shared) -> Result<Value> {
-    let names: Vec<_> = statement.columns().map(|column| column.name().to_owned()).collect();
-    let declared: Vec<_> =
-        statement.columns().map(|column| column.decl_type().unwrap_or("").to_lowercase()).collect();
+    let mut names = Vec::new();
+    let mut declared = Vec::new();
+    for column in statement.columns() {
+        names.push(column.name().to_owned());
+        declared.push(column.decl_type().unwrap_or("").to_lowercase());
+    }
     let mut types = declared.clone();
     let mut converted_rows = Vec::new();
     let mut rows = statement.raw_query();
