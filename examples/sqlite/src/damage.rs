@@ -1,6 +1,7 @@
 //! Distinguishes a damaged file, which is local, from the inconsistencies that SQL can cause on all replicas.
 
-use rusqlite::{Connection, ErrorCode, Result};
+use crate::sql;
+use rusqlite::{Connection, Error, ErrorCode, Result};
 
 /// The indexes that no SQL can make differ from their table: those that copy stored columns of every row. A
 /// column named `true`, `false` or in double quotes may have been a constant when the index was built.
@@ -20,21 +21,30 @@ pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
         Some(index) => plain_indexes.iter().any(|plain| plain == index),
         None => problem.starts_with("*** in database") || problem.starts_with("row not in PRIMARY KEY order"),
     };
-    let mut check = connection.prepare("PRAGMA integrity_check(2147483647)")?;
-    for problem in check.query_map([], |row| row.get::<_, String>(0))? {
-        match problem {
-            Ok(problem) if is_damage(&problem) => return Ok(Some(problem)),
-            Ok(_) => {}
-            // An expression in the schema has failed. The structure of the file is checked before any runs.
-            Err(error)
-                if matches!(error.sqlite_error_code(), Some(ErrorCode::Unknown | ErrorCode::TooBig)) =>
-            {
-                break;
-            }
-            Err(error) => return Err(error),
+    let check = |argument: &str| {
+        let mut pragma = connection.prepare(&format!("PRAGMA integrity_check({argument})"))?;
+        let mut problems = pragma.query_map([], |row| row.get::<_, String>(0))?;
+        problems.find(|problem| problem.as_ref().map_or(true, |problem| is_damage(problem))).transpose()
+    };
+    match check(&i32::MAX.to_string()) {
+        Err(error) if is_from_expression(&error) => {}
+        damage => return damage,
+    }
+    // The failing expression belongs to one table, so the others can still be checked.
+    let mut select = connection.prepare("SELECT name FROM sqlite_schema WHERE type = 'table'")?;
+    for table in select.query_map([], |row| row.get::<_, String>(0))? {
+        match check(&sql::quote(&table?)) {
+            Err(error) if is_from_expression(&error) => {}
+            Ok(None) => {}
+            damage => return damage,
         }
     }
     Ok(None)
+}
+
+/// Returns whether an expression in the schema cannot be compiled or evaluated, which is no damage.
+fn is_from_expression(error: &Error) -> bool {
+    matches!(error.sqlite_error_code(), None | Some(ErrorCode::Unknown | ErrorCode::TooBig))
 }
 
 /// Returns the index in a problem such as `row 1 missing from index i` or `wrong # of entries in index i`.

@@ -204,6 +204,9 @@ fn an_index_that_sql_has_invalidated_does_not_stop_the_node() {
     let mut replica = Replica::new();
     replica.run("CREATE TABLE u (at, x); CREATE INDEX i ON u (at) WHERE date(at) > '1970-01-01'");
     replica.run("INSERT INTO u (at) VALUES ('now')");
+    // The search for damage must get past a table that cannot be read.
+    replica.run(r#"CREATE TABLE unreadable (v, a AS ("b") NOT NULL); ALTER TABLE unreadable ADD b AS (a)"#);
+    replica.assert_fails("PRAGMA integrity_check", "loop");
     // A day earlier, the row does not belong into the index, so its entry stays.
     let (request, _) = command(
         2,
