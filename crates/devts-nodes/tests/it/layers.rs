@@ -30,6 +30,7 @@ const LAYERS: &[&str] = &[
     "kv",
     "session_policy",
     "sessions",
+    "queue::sip",
     "queue::limits",
     "queue::logging",
     "queue::error",
