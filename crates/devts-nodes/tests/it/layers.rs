@@ -60,6 +60,7 @@ const LAYERS: &[&str] = &[
     "streams::log",
     "streams::removals",
     "streams::wake_queue",
+    "streams::bound",
     "streams::mirror",
     "streams::machine",
     "streams",
