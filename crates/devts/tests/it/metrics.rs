@@ -263,7 +263,7 @@ fn the_manual_lists_exactly_the_published_metrics() {
         .into_iter()
         .partition(|line| line.starts_with("| `devts_kv_") || line.starts_with("| `devts_store_"));
     // `Hub`, the session store, the streams and disk machines are in other crates too.
-    let theirs = ["| `devts_hub_", "| `devts_sessions`", "| `devts_stream", "| `devts_disk_machine_"];
+    let theirs = ["| `devts_hub_", "| `devts_sessions", "| `devts_stream", "| `devts_disk_machine_"];
     let is_ours = |line: &&str| !theirs.iter().any(|prefix| line.starts_with(prefix));
     let listed: Vec<&str> = listed.into_iter().filter(is_ours).collect();
     for (name, text) in &texts {
