@@ -83,6 +83,7 @@ mod lease_state;
 mod machine;
 mod raft;
 mod remote;
+mod rules;
 mod schedule;
 mod server;
 mod status;

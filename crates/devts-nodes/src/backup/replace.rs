@@ -9,6 +9,7 @@ use super::progress::Progress;
 use super::survey::SurveyedNode;
 use super::upload::Source;
 use devts::{Event, NodeId};
+use devts_store::internal::stall::StallWatch;
 use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -130,7 +131,7 @@ impl<'a> Coordinator<'a> {
         let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
         let mut wait = self.start_check(node);
         self.request_with_progress(node.member.id, replace, &mut wait).await?;
-        wait.extend();
+        wait.watch.restart(self.client.cluster.now());
         loop {
             let survey = self.survey(node.member.id).await?;
             if let Some(new) = survey.disk.filter(|new| *new != disk) {
@@ -168,7 +169,7 @@ impl<'a> Coordinator<'a> {
             if !nodes.is_empty() {
                 let started = self.client.cluster.now();
                 self.replace_empty_store(&Vec::from_iter(&nodes)).await?;
-                wait.deadline = wait.deadline.saturating_add(self.client.cluster.now() - started);
+                wait.watch.postpone(self.client.cluster.now() - started);
             }
             wait.pause().await?;
         }
@@ -205,10 +206,6 @@ async fn keep_uploads(
     }
 }
 
-fn step_timeout(client: &Backups) -> Duration {
-    client.timeout.saturating_add(STEP_TIMEOUT)
-}
-
 /// A wait for the nodes of a store, which times out only if none of them makes progress.
 struct Wait<'a> {
     client: &'a Backups,
@@ -218,36 +215,31 @@ struct Wait<'a> {
     seen: BTreeMap<NodeId, Option<u64>>,
     /// The one among them that has changed last.
     latest: u64,
-    deadline: Duration,
+    watch: StallWatch,
 }
 
 impl<'a> Wait<'a> {
     fn start(client: &'a Backups, kind: &'a str, step: String) -> Wait<'a> {
-        let deadline = client.cluster.now().saturating_add(step_timeout(client));
         Wait {
             client,
             kind,
             progress: Progress::start(client, step),
             seen: BTreeMap::new(),
             latest: 0,
-            deadline,
+            watch: StallWatch::start(client.timeout.saturating_add(STEP_TIMEOUT), 0, client.cluster.now()),
         }
     }
 
     fn observe(&mut self, node: NodeId, survey: &Survey) {
         if self.seen.insert(node, survey.progress).is_some_and(|before| before != survey.progress) {
             self.latest = survey.progress.unwrap_or(self.latest);
-            self.extend();
+            self.watch.restart(self.client.cluster.now());
         }
-    }
-
-    fn extend(&mut self) {
-        self.deadline = self.client.cluster.now().saturating_add(step_timeout(self.client));
     }
 
     /// Sleeps until the next survey is due.
     async fn pause(&mut self) -> Result<(), BackupError> {
-        if self.client.cluster.now() >= self.deadline {
+        if self.watch.has_stalled(self.client.cluster.now()) {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
         self.progress.report(self.latest, None);

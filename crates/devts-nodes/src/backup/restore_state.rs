@@ -8,6 +8,7 @@ use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode, Position, Report};
 use devts_store::internal::Section;
+use devts_store::internal::stall::StallWatch;
 use std::cmp::Reverse;
 
 /// The restore of one kind, which all its running replicas have accepted.
@@ -118,7 +119,7 @@ impl Backups {
         let follow = BackupRequest::Follow { donor: installed.emitted, generation: installed.generation };
         let mut progress = Progress::start(self, format!("replicating {kind}"));
         let mut most_stored = 0;
-        let mut last_progress = self.cluster.now();
+        let mut watch = StallWatch::start(self.timeout.saturating_add(STATE_TIMEOUT), 0, self.cluster.now());
         loop {
             let replicas = self.query_replicas(kind, &follow).await;
             let has_stored =
@@ -128,11 +129,9 @@ impl Backups {
             if stored == running && replicas.reports.iter().any(|report| report.is_persistent) {
                 return Ok(());
             }
-            if stored > most_stored {
-                most_stored = stored;
-                last_progress = self.cluster.now();
-            }
-            if self.cluster.now() - last_progress >= self.timeout.saturating_add(STATE_TIMEOUT) {
+            most_stored = most_stored.max(stored);
+            watch.observe(most_stored as u64, self.cluster.now());
+            if watch.has_stalled(self.cluster.now()) {
                 let why = format!(
                     "only {stored} of the {running} running nodes of `{kind}` have stored the backup in time: \
                      see their logs, and retry"

@@ -40,11 +40,11 @@ impl<M: Machine> ErasedContext for Context<Store<M>> {
     }
 
     fn every(&self, period: Duration, mut turn: Periodic) {
-        Context::every(self, period, move |store, cx| turn(store.server(), cx));
+        Context::every(self, period, move |store, cx| turn(&mut store.server(), cx));
     }
 
     fn then_boxed(&self, future: BoxFuture<'static, Callback<()>>) {
-        self.then(future, |store, cx, turn| turn(store.server(), cx));
+        self.then(future, |store, cx, turn| turn(&mut store.server(), cx));
     }
 
     fn unblock_boxed(&self, work: Box<dyn FnOnce() -> AnyValue + Send>) -> BoxFuture<'static, AnyValue> {
@@ -54,6 +54,6 @@ impl<M: Machine> ErasedContext for Context<Store<M>> {
 
 impl<M: Machine> ErasedHandle for NodeHandle<Store<M>> {
     fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>> {
-        Box::pin(self.with(move |store, cx| turn(store.server(), cx)))
+        Box::pin(self.with(move |store, cx| turn(&mut store.server(), cx)))
     }
 }

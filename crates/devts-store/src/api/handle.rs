@@ -438,7 +438,7 @@ impl<M: Machine> StoreHandle<M> {
 ///
 /// Fails if the node has stopped.
 pub async fn applied_index<M: Machine>(store: &StoreHandle<M>) -> Result<u64, StoreError> {
-    Ok(store.client.node().with(|server, _| server.applied_index()).await?)
+    Ok(store.client.node().with(|server, _| server.applied()).await?)
 }
 
 /// A write that is performed when it is awaited. Created by [`StoreHandle::put`] and [`StoreHandle::delete`].

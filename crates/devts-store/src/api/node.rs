@@ -15,7 +15,6 @@ use crate::remote::backup::{BackupRequest, StaleBackupRequest};
 use crate::remote::handlers::{self, ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
 use crate::remote::machine::MachineRequest;
 use crate::schedule::abandoned_runs::AbandonedRuns;
-use crate::server::Server;
 use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::server::context::Cx;
 use crate::server::disk_machine::leadership::CampaignRequest;
@@ -29,6 +28,7 @@ use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
 use crate::server::shutdown::standby::{Activity, ActivityRequest};
 use crate::server::snapshot::SnapshotOffer;
+use crate::server::{Checked, Server};
 use crate::status::{RunsRequest, Status, StatusRequest};
 use crate::storage::backup::Piece;
 use bytes::Bytes;
@@ -172,8 +172,8 @@ impl<M: Machine> Store<M> {
         Store { server: Mutex::new(server), machine: PhantomData }
     }
 
-    pub(super) fn server(&mut self) -> &mut Server {
-        self.server.get_mut().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn server(&mut self) -> Checked<'_> {
+        Checked(self.server.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reports this node's commands and reads to a linearizability checker, for tests. See [`Check`].
@@ -220,25 +220,22 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     async fn stopping(&mut self, cx: &mut Context<Self>) {
-        self.server().report_departure(cx);
-        self.server().release_leases(cx).await;
-        self.server().close_disk_machine(cx).await;
+        self.server().stop(cx).await;
     }
 
     #[on]
     fn hello(&mut self, hello: Hello, cx: &mut Context<Self>) {
-        self.server().receive_hello(hello, cx);
-        self.server().advance(cx);
+        self.server().on_hello(hello, cx);
     }
 
     #[on]
     fn raft(&mut self, packet: Packet, cx: &mut Context<Self>) {
-        self.server().receive(packet, &mut None, cx);
+        self.server().on_packet(packet, cx);
     }
 
     #[on]
     fn snapshot_offer(&mut self, offer: SnapshotOffer, cx: &mut Context<Self>) -> Result {
-        self.server().receive_snapshot(offer, cx.accept()?, cx);
+        self.server().on_snapshot_offer(offer, cx.accept()?, cx);
         Ok(())
     }
 
@@ -256,7 +253,7 @@ impl<M: Machine> devts::Node for Store<M> {
     fn client_request(&mut self, request: ClientRequest, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
         let (reply, deferred) = cx.defer();
         match request {
-            ClientRequest::Write(write) => _ = handlers::write(self.server(), write, reply, cx),
+            ClientRequest::Write(write) => _ = handlers::write(&mut self.server(), write, reply, cx),
             ClientRequest::Read => self.server().begin_read(reply, cx),
         }
         deferred
@@ -269,8 +266,9 @@ impl<M: Machine> devts::Node for Store<M> {
         cx: &mut Context<Self>,
     ) -> Deferred<ClientResponse> {
         let (reply, deferred) = cx.defer();
-        match request.term == self.server().term() {
-            true => handlers::propose(self.server(), request.propose, reply, cx),
+        let mut server = self.server();
+        match request.term == server.term() {
+            true => handlers::propose(&mut server, request.propose, reply, cx),
             false => reply.send(ClientResponse::Refused(Refusal::NotLeader)),
         }
         deferred
@@ -278,20 +276,20 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn commands(&mut self, commands: CommandBatch, cx: &mut Context<Self>) -> BatchResponse {
-        let response = self.server().append_batch_from(cx.from(), commands);
-        self.server().advance(cx);
-        response
+        self.server().on_commands(commands, cx)
     }
 
     #[on]
     fn proposal_position(&mut self, ProposalPosition { id, at }: ProposalPosition) {
         let applied = self.server().applied();
-        self.server().writers().placed(id, at, applied);
+        if let Some(writers) = self.server().writers() {
+            writers.placed(id, at, applied);
+        }
     }
 
     #[on]
     fn peer_stopping(&mut self, _: StopAnnouncement, cx: &mut Context<Self>) -> LeavePermission {
-        self.server().on_stopping(cx)
+        self.server().on_stop_announcement(cx)
     }
 
     #[on]
@@ -316,7 +314,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn activity(&mut self, _: ActivityRequest, cx: &mut Context<Self>) -> Activity {
-        Activity::of(self.server(), cx)
+        Activity::of(&mut self.server(), cx)
     }
 
     #[on]
@@ -333,20 +331,20 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn machine_info(&mut self, request: MachineInfoRequest, cx: &mut Context<Self>) -> MachineInfo {
-        request.respond(self.server(), cx)
+        request.respond(&self.server(), cx)
     }
 
     #[on]
     fn back_up(&mut self, request: BackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
         let (reply, deferred) = cx.defer();
-        request.respond(self.server(), reply, cx);
+        request.respond(&mut self.server(), reply, cx);
         deferred
     }
 
     #[on]
     fn back_up_replica(&mut self, _: StaleBackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
         let (reply, deferred) = cx.defer();
-        StaleBackupRequest::respond(self.server(), reply, cx);
+        StaleBackupRequest::respond(&mut self.server(), reply, cx);
         deferred
     }
 
@@ -409,7 +407,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn watch(&mut self, request: WatchRequest, cx: &mut Context<Self>) -> Result {
-        request.respond(self.server(), cx.accept()?, cx);
+        request.respond(&mut self.server(), cx.accept()?, cx);
         Ok(())
     }
 

@@ -45,8 +45,9 @@ impl Route {
             _ => Some(server.permit().ok_or(Refusal::Busy)?),
         };
         let id = cx.random();
+        let writers = server.writers().ok_or(Refusal::NotLeader)?;
         let forwarded = write.map(|write| {
-            let outcome = server.writers().sent(id, write.clone(), term);
+            let outcome = writers.sent(id, write.clone(), term);
             (Propose { write, id }, outcome)
         });
         Ok(Route { leader, term, forwarded, permit })
@@ -171,7 +172,7 @@ impl Client {
             Either::Right((Attempt::Lost, _)) => {}
             Either::Right((attempt, _)) => return attempt,
         }
-        _ = self.node.with(move |server, _| server.writers().lost(id)).await;
+        _ = self.node.with(move |server, _| server.writers().map(|writers| writers.lost(id))).await;
         match self.node.with_timeout(self.time_until(deadline), from_log).await {
             Ok(Some(FeedItem::Item(response))) => Attempt::Response(response),
             _ => Attempt::Lost,

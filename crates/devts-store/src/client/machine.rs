@@ -7,7 +7,6 @@ use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
 use crate::server::machine::admission::{Admission, Call};
 use crate::server::machine::polling::confirm;
-use crate::storage::map::Map;
 use crate::support::limits::VALUE_MAX;
 use crate::support::logging::warn_throttled;
 use crate::support::network::scale_timeout;
@@ -171,20 +170,6 @@ impl Client {
             Ok(feed)
         };
         self.read_monotonic(observe).await?
-    }
-
-    /// Returns the map for a backup, including every acknowledged write, and the index of its last entry.
-    pub(crate) async fn map_for_backup(&self) -> Result<(u64, Map), StoreError> {
-        let copy = |server: &mut Server| {
-            let map = server.map_at(0)?.clone();
-            let served = server.machine().served_state(&map.machine);
-            Some((server.applied(), map, served))
-        };
-        let (applied, mut map, served) = self.read_linearizable(copy).await?.ok_or(StoreError::NoMajority)?;
-        if let Some(served) = served {
-            served.correct(&mut map.machine, self.node()).await?;
-        }
-        Ok((applied, map))
     }
 
     /// Reads the local state, once it is at least as recent as any state that was read before. After a disk

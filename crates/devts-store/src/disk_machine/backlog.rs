@@ -59,6 +59,10 @@ impl Backlog {
         self.commands.front().map(|command| command.position)
     }
 
+    pub(crate) fn last(&self) -> Option<Position> {
+        self.commands.back().map(|command| command.position)
+    }
+
     /// Returns how long the first command has been waiting.
     pub(crate) fn lag(&self, now: Duration) -> Duration {
         self.commands.front().map_or(Duration::ZERO, |command| now.saturating_sub(command.since))

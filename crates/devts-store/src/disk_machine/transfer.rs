@@ -1,5 +1,6 @@
 //! The progress of an image that a node receives and installs.
 
+use crate::storage::activity::Activity;
 use devts::toolkit::format_size;
 use std::fmt;
 use std::io::{self, Read};
@@ -12,8 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 pub(crate) struct Transfer {
     /// The sender's estimate of the size, or 0 if it has none.
     expected: AtomicU64,
-    received: AtomicU64,
-    installed: AtomicU64,
+    received: Activity,
+    installed: Activity,
     is_cancelled: AtomicBool,
 }
 
@@ -23,12 +24,12 @@ impl Transfer {
     }
 
     pub(crate) fn add_received(&self, bytes: u64) {
-        self.received.fetch_add(bytes, Relaxed);
+        self.received.add(bytes as usize);
     }
 
     /// Returns the bytes received plus the bytes installed.
     pub(crate) fn progress(&self) -> u64 {
-        self.received.load(Relaxed) + self.installed.load(Relaxed)
+        self.received.bytes() + self.installed.bytes()
     }
 
     /// Makes the installation fail at its next read.
@@ -38,15 +39,15 @@ impl Transfer {
 
     /// Wraps the image that is being installed.
     pub(crate) fn track<R: Read>(self: Arc<Self>, image: R) -> impl Read {
-        Tracked { image, transfer: self }
+        Cancellable { image: self.installed.watch_reader(image), transfer: self }
     }
 }
 
 impl fmt::Display for Transfer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = |bytes: u64| format_size(usize::try_from(bytes).unwrap_or(usize::MAX));
-        let received = size(self.received.load(Relaxed));
-        match (self.installed.load(Relaxed), self.expected.load(Relaxed)) {
+        let received = size(self.received.bytes());
+        match (self.installed.bytes(), self.expected.load(Relaxed)) {
             (0, 0) => write!(f, "receiving a snapshot: {received}"),
             (0, expected) => write!(f, "receiving a snapshot: {received} of about {}", size(expected)),
             (installed, _) => write!(f, "installing a snapshot: {} of {received}", size(installed)),
@@ -54,18 +55,16 @@ impl fmt::Display for Transfer {
     }
 }
 
-struct Tracked<R> {
+struct Cancellable<R> {
     image: R,
     transfer: Arc<Transfer>,
 }
 
-impl<R: Read> Read for Tracked<R> {
+impl<R: Read> Read for Cancellable<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.transfer.is_cancelled.load(Relaxed) {
             return Err(io::Error::other("the node is stopping"));
         }
-        let count = self.image.read(out)?;
-        self.transfer.installed.fetch_add(count as u64, Relaxed);
-        Ok(count)
+        self.image.read(out)
     }
 }

@@ -17,6 +17,7 @@ use crate::storage::discard::discard;
 use crate::storage::encoded::{BaseState, EncodedMachine};
 use crate::storage::record::Position;
 use crate::storage::scratch::Scratch;
+use crate::support::busy::{Busy, BusyToken};
 use crate::support::hash::hash_bytes;
 use crate::support::logging::warn_throttled;
 use devts::Cluster;
@@ -32,15 +33,13 @@ pub(crate) struct RunningMachine {
     running: DecodedMachine,
     pub(crate) scratch: Scratch,
     pub(crate) thread: StateThread,
-    /// Whether commands are being moved to a scratch file.
-    pub(crate) is_spilling: bool,
+    /// Set while a snapshot is being received, even for a replica that has been closed since.
+    pub(crate) receiving: Busy,
     /// Whether this node has seen two different states after the same command.
     has_diverged: bool,
-    /// How often the state has been replaced. A compaction of an earlier state is discarded.
-    restores: u64,
     compaction: Compaction,
-    /// Whether a compaction is running, possibly of a state that has been replaced since.
-    is_compacting: bool,
+    /// Set while a compaction is running, even of a state that has been replaced since.
+    compacting: Busy,
     /// The schema fingerprints of the commands and of the state.
     fingerprints: [u64; 2],
     callers: Callers<Box<dyn AnyReply>>,
@@ -57,7 +56,7 @@ pub(crate) struct RunningCompaction {
     index: u64,
     takes_sample: bool,
     started: Duration,
-    restores: u64,
+    _busy: BusyToken,
 }
 
 impl fmt::Debug for RunningMachine {
@@ -73,11 +72,10 @@ impl RunningMachine {
             running: DecodedMachine::initial(machine_type),
             scratch,
             thread: StateThread::default(),
-            is_spilling: false,
+            receiving: Busy::default(),
             has_diverged: false,
-            restores: 0,
             compaction: Compaction::new(machine_type.max_bytes),
-            is_compacting: false,
+            compacting: Busy::default(),
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
             observers: Observers::default(),
@@ -118,12 +116,8 @@ impl RunningMachine {
         &self.compaction
     }
 
-    pub(crate) fn restores(&self) -> u64 {
-        self.restores
-    }
-
     pub(crate) fn is_compacting(&self) -> bool {
-        self.is_compacting
+        self.compacting.is_set()
     }
 
     pub(crate) fn callers(&mut self) -> &mut Callers<Box<dyn AnyReply>> {
@@ -141,8 +135,7 @@ impl RunningMachine {
     /// Encodes the running state for a backup, unless that would block the node for long without any sign
     /// that it is needed.
     pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
-        let is_in_memory = !self.machine_type.is_none() && !self.machine_type.is_on_disk();
-        let is_needed = self.has_diverged || (is_in_memory && can_encode_in_turn(encoded));
+        let is_needed = self.has_diverged || can_encode_in_turn(encoded);
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
             scratch: self.scratch.clone(),
@@ -195,7 +188,6 @@ impl RunningMachine {
     /// Replaces the running state, from a snapshot or from the disk.
     pub(crate) fn restore(&mut self, loaded: DecodedMachine, node: &Cluster) {
         self.callers.on_snapshot_restored();
-        self.restores += 1;
         self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);
         discard(node, std::mem::replace(&mut self.running, loaded));
@@ -233,12 +225,11 @@ impl RunningMachine {
         encoded: &EncodedMachine,
         now: Duration,
     ) -> Option<(RunningCompaction, impl FnOnce() -> Result<Compacted, String> + Send + use<>)> {
-        if self.is_compacting {
+        if self.is_compacting() {
             return None;
         }
         let NextCompaction { index, served, takes_sample } =
             self.compaction.next(&self.running, encoded, now)?;
-        self.is_compacting = true;
         let machine_type = self.machine_type;
         let encoded = encoded.clone();
         let scratch = self.scratch.clone();
@@ -246,21 +237,17 @@ impl RunningMachine {
         let work = move || {
             thread.run(encoded, move |encoded| compact(machine_type, &scratch, &encoded, index, served))
         };
-        Some((RunningCompaction { index, takes_sample, started: now, restores: self.restores }, work))
+        Some((RunningCompaction { index, takes_sample, started: now, _busy: self.compacting.set() }, work))
     }
 
-    /// Records the result of a compaction. Returns the new base of the encoded state, if there is one.
+    /// Records the result of a compaction, whose state must not have been replaced meanwhile. Returns the new
+    /// base of the encoded state, if there is one.
     pub(crate) fn finish_compaction(
         &mut self,
         running: RunningCompaction,
         result: Result<Compacted, String>,
         node: &Cluster,
     ) -> Option<BaseState> {
-        self.is_compacting = false;
-        if self.restores != running.restores {
-            discard(node, result);
-            return None;
-        }
         let Compacted { base, digest, replayed } = match result {
             Ok(compacted) => compacted,
             Err(why) => {

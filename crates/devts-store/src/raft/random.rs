@@ -161,7 +161,7 @@ impl World {
         machine.reading = work.reads;
     }
 
-    /// Processes the replica's output in the same way as `Server::advance`.
+    /// Processes the replica's output in the same way as `Member::advance`.
     fn advance(&mut self, id: DiskId) {
         self.catch_up(id);
         loop {

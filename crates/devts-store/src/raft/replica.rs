@@ -65,6 +65,8 @@ pub(crate) struct Replica {
     on_disk: Position,
     /// The last log position that will be durable once that write completes.
     being_written: Position,
+    /// The index of the last snapshot that was installed, which is applied before it is durable.
+    installed: u64,
     /// Whether the election timer, or the leader's heartbeat timer, has to be reset.
     resets_timer: bool,
     /// The bytes of records since the last checkpoint.
@@ -129,6 +131,7 @@ impl Replica {
             released_commit: committed,
             on_disk: last,
             being_written: last,
+            installed: 0,
             resets_timer: false,
             since_checkpoint,
             round: 0,
@@ -156,6 +159,11 @@ impl Replica {
 
     pub(crate) fn founders(&self) -> &BTreeSet<DiskId> {
         &self.founders
+    }
+
+    /// Returns the disk that had the initial state of the store.
+    pub(crate) fn founder(&self) -> DiskId {
+        self.founders.first().copied().unwrap_or_default()
     }
 
     /// Returns the id of the store. Every packet carries it, so that two stores in one cluster ignore each
@@ -378,6 +386,7 @@ impl Replica {
         }
         let old = std::mem::replace(&mut self.map, map);
         self.applied = at.index;
+        self.installed = at.index;
         self.proposals.forget(at);
         // The new state supersedes the pending records. The pending responses are dropped as well: they
         // report the old, short log, and would make the leader send the snapshot again.

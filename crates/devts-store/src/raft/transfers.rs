@@ -1,4 +1,4 @@
-//! The snapshot transfers that are in progress, so that a slow follower is not sent the same snapshot twice.
+//! Paces the transfers of snapshots, so that a slow follower is not sent the same snapshot twice.
 
 use crate::storage::record::DiskId;
 use devts::toolkit::Backoff;
@@ -14,7 +14,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 pub(crate) struct Transfers {
     /// When each follower may be sent its next snapshot.
     next: BTreeMap<DiskId, Duration>,
-    is_receiving: bool,
     /// When this node accepts the next snapshot.
     accepts_at: Duration,
     backoff: Backoff,
@@ -22,7 +21,7 @@ pub(crate) struct Transfers {
 
 impl Default for Transfers {
     fn default() -> Transfers {
-        Transfers { next: BTreeMap::new(), is_receiving: false, accepts_at: Duration::ZERO, backoff: BACKOFF }
+        Transfers { next: BTreeMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF }
     }
 }
 
@@ -39,22 +38,16 @@ impl Transfers {
         self.next.insert(to, now + RETRY);
     }
 
-    pub(crate) fn is_receiving(&self) -> bool {
-        self.is_receiving
-    }
-
-    /// Returns false if another snapshot is being received, or has failed too recently.
-    pub(crate) fn start_receiving(&mut self, now: Duration) -> bool {
-        now >= self.accepts_at && !std::mem::replace(&mut self.is_receiving, true)
+    /// Returns false if a snapshot has failed too recently.
+    pub(crate) fn may_receive(&self, now: Duration) -> bool {
+        now >= self.accepts_at
     }
 
     pub(crate) fn finish_receiving(&mut self) {
-        self.is_receiving = false;
         self.backoff.reset();
     }
 
     pub(crate) fn fail_receiving(&mut self, now: Duration) {
-        self.is_receiving = false;
         self.accepts_at = now + self.backoff.next_delay();
     }
 }

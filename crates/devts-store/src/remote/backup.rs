@@ -4,10 +4,9 @@ use crate::client::Client;
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
 use crate::storage::archive::StoreFile;
-use crate::storage::backup::{Piece, encode_start};
+use crate::storage::backup::Piece;
 use devts::Event;
 use devts::handlers::Reply;
-use devts::toolkit::unblock_disk;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -41,17 +40,13 @@ impl BackupRequest {
             return server.downloads().resume(from, reply);
         }
         let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
-        let file = prepare(store, cx.handle(), server.machine_type().is_on_disk());
+        let file = prepare(store, cx.handle());
         server.downloads().start(Box::pin(file), reply, cx);
     }
 }
 
 /// Prepares a backup that includes every write acknowledged before the call.
-async fn prepare(store: Client, node: Handle, is_on_disk: bool) -> devts::Result<StoreFile> {
-    if is_on_disk {
-        let index = store.read_linearizable(|server| server.applied()).await?;
-        return node.with(move |server, cx| server.applied_backup(index, cx)).await?.await;
-    }
-    let (index, map) = store.map_for_backup().await?;
-    Ok(unblock_disk(&node, move || StoreFile::without_image(encode_start(index, &map))).await?)
+async fn prepare(store: Client, node: Handle) -> devts::Result<StoreFile> {
+    let index = store.read_linearizable(|server| server.applied()).await?;
+    node.with(move |server, cx| server.applied_backup(index, cx)).await?.await
 }

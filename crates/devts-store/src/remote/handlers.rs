@@ -167,7 +167,7 @@ pub(crate) fn write(
     reply: Reply<ClientResponse>,
     cx: &mut Cx,
 ) -> Option<Position> {
-    if reply.is_awaited() || server.refusal(Some(&write.clone().into())).is_none() {
+    if reply.is_awaited() || server.would_append(&write.clone().into()) {
         return server.propose(write.into(), reply, cx);
     }
     // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,

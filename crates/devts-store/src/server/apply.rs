@@ -1,8 +1,10 @@
 //! Performs the effects of the replica's output: sends its packets, and applies committed entries.
 
-use super::Server;
+use super::common::Common;
 use super::context::{Cx, TooLarge};
 use super::machine::upgrades::establish;
+use super::member::Member;
+use super::phase::Fault;
 use crate::raft::message::Packet;
 use crate::raft::replica::Effects;
 use crate::storage::record::DiskId;
@@ -17,11 +19,16 @@ const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.
 const MIN_ENTRY_BYTES: usize = 4 << 10;
 
-impl Server {
+impl Member {
     /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after
     /// scheduling another turn.
-    pub(super) fn perform(&mut self, effects: Effects, cx: &mut Cx) -> ControlFlow<()> {
-        self.rollback.persisted(effects.progress);
+    pub(super) fn perform(
+        &mut self,
+        effects: Effects,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<ControlFlow<()>, Fault> {
+        self.reports.persisted(effects.progress);
         for (to, packet) in effects.packets {
             self.send(to, packet, cx);
         }
@@ -30,53 +37,50 @@ impl Server {
                 "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \
                  restored from an old copy, or does not honor fsync. Find the cause: if two disks do this at \
                  the same time, committed data can be lost",
-                self.members.name(disk)
+                self.known.members.name(disk)
             );
             log_line(cx, Level::Warn, LOG_TARGET, text);
             self.report_rollback(disk, cx);
         }
-        self.apply(effects.commit, cx);
-        effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
-        if self.replica.as_ref().is_some_and(|replica| replica.applied() < effects.commit) {
-            cx.then(async {}, |server, cx, ()| server.advance(cx));
-            return ControlFlow::Break(());
+        self.apply(effects.commit, common, cx)?;
+        effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, common, cx));
+        if self.replica.applied() < effects.commit {
+            self.then(cx, async {}, |member, common, cx, ()| member.advance(common, cx));
+            return Ok(ControlFlow::Break(()));
         }
-        ControlFlow::Continue(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Applies entries up to `commit`, within the budget of one turn.
-    fn apply(&mut self, commit: u64, cx: &mut Cx) {
-        let Some(replica) = &mut self.replica else { return };
+    fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
+        let replica = &mut self.replica;
         let mut bytes = 0;
         let last_command = replica.map().machine.last();
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
-            establish(&mut self.vocabulary, &applied.effect, &self.machine);
-            if self.machine_type.is_on_disk() {
-                self.worker.enqueue(&applied, cx.now());
-            } else if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
-                return self.halt(why, cx);
-            }
+            establish(&mut self.known.vocabulary, &applied.effect, &common.machine);
+            common.host.apply(&applied, replica, &mut common.machine, cx)?;
             self.writers.respond(&applied);
-            self.watchers.applied(&applied);
+            common.watchers.applied(&applied);
             bytes += applied.len.max(MIN_ENTRY_BYTES);
         }
         if replica.map().machine.last() > last_command {
             replica.broadcast_commit(); // callers on followers get their reply only once their node applies the command
         }
-        self.machine.notify_observers_at(replica.applied(), cx);
-        self.readers.applied(replica.applied());
+        common.machine.notify_observers_at(replica.applied(), cx);
+        common.readers.applied(replica.applied());
+        Ok(())
     }
 
     /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
-    pub(crate) fn send(&self, to: DiskId, packet: Packet, cx: &mut Cx) {
-        if let Some(node) = self.members.node(to)
+    pub(super) fn send(&self, to: DiskId, packet: Packet, cx: &mut Cx) {
+        if let Some(node) = self.known.members.node(to)
             && let Err(TooLarge { len, max }) = cx.send_packet(node, packet)
         {
             let text = format!(
                 "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",
-                self.members.name(to)
+                self.known.members.name(to)
             );
             warn_throttled(cx, LOG_TARGET, "large state", text);
         }

@@ -1,7 +1,9 @@
 //! Reports when the store survives fewer failures than its settings and its number of nodes suggest.
 
 use super::Server;
+use super::common::Common;
 use super::context::Cx;
+use super::member::Member;
 use crate::raft::voters::MIN_RESILIENT;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
@@ -21,20 +23,20 @@ pub(super) struct Shortfall {
     is_logged: bool,
 }
 
-impl Server {
-    /// Returns `None` if this node has not joined a store.
-    pub(super) fn availability(&self, cx: &Cx) -> Option<Availability> {
-        let voters = self.replica.as_ref()?.voters().voters;
-        if self.is_superseded() {
+impl Member {
+    pub(super) fn availability(&self, common: &Common, cx: &Cx) -> Availability {
+        let voters = self.replica.voters().voters;
+        if self.known.is_superseded() {
             let problem = format!(
                 "the instance at {} has a superseded store, and refuses all calls. See its log",
                 cx.address()
             );
-            return Some(Availability { failures_tolerated: 0, problem: Some(problem) });
+            return Availability { failures_tolerated: 0, problem: Some(problem) };
         }
         let present = self.present();
+        let is_full = self.is_journal_full() || common.host.is_disk_full();
         let works = |disk: &DiskId| {
-            let is_broken = *disk == self.me && (self.is_disk_full() || !self.has_machine_files());
+            let is_broken = *disk == self.known.me && (is_full || !common.host.has_state(&self.replica));
             present.contains(disk) && !is_broken && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
@@ -46,33 +48,37 @@ impl Server {
         let effect = match tolerated {
             None => "it has no quorum".into(),
             Some(tolerated) if tolerated >= intended => {
-                return Some(Availability { failures_tolerated: tolerated as u64, problem: None });
+                return Availability { failures_tolerated: tolerated as u64, problem: None };
             }
             Some(0) => "the next failure will stop it".into(),
             Some(tolerated) => {
                 format!("it survives only {tolerated} of the {intended} failures that it should")
             }
         };
-        let broken = broken.iter().map(|disk| self.members.name(*disk)).collect::<Vec<_>>().join(" and ");
+        let broken =
+            broken.iter().map(|disk| self.known.members.name(*disk)).collect::<Vec<_>>().join(" and ");
         let remedy = match tolerated {
             None => format!("Restart or repair {broken}. If their disks are lost, run `devts store recover`"),
             Some(_) if !broken.is_empty() => format!("Restart, repair or replace {broken}"),
             Some(_) if present.len() < intended_voters => format!("Run at least {intended_voters} instances"),
             Some(_) => "Wait for the new instances to become voters".into(),
         };
-        Some(Availability {
+        Availability {
             failures_tolerated: tolerated.unwrap_or(0) as u64,
             problem: Some(format!(
                 "{} of {} voters work, so {effect}. {remedy}",
                 working.len(),
                 voters.len()
             )),
-        })
+        }
     }
+}
 
+impl Server {
     /// Sets the gauges, and logs the start and the end of a lasting shortfall.
     pub(super) fn publish_availability(&mut self, cx: &Cx) {
-        let availability = self.availability(cx);
+        let member = self.phase.member();
+        let availability = member.map(|member| member.availability(&self.common, cx));
         let tolerated = availability.as_ref().map_or(0, |availability| availability.failures_tolerated);
         let is_degraded = availability.as_ref().is_none_or(|availability| availability.problem.is_some());
         let text = "how many more voters can fail before the store loses its quorum";
@@ -81,14 +87,16 @@ impl Server {
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
 
         // A missing store or quorum, and a superseded store, have warnings of their own.
-        let Some(availability) = availability.filter(|_| self.is_serving()) else { return };
+        let Some(availability) = availability.filter(|_| member.is_some_and(Member::accepts_calls)) else {
+            return;
+        };
         let Some(problem) = availability.problem else {
-            if self.shortfall.take().is_some_and(|shortfall| shortfall.is_logged) {
+            if self.common.shortfall.take().is_some_and(|shortfall| shortfall.is_logged) {
                 log_line(cx, Level::Info, LOG_TARGET, "the store is as available as intended again");
             }
             return;
         };
-        let shortfall = self.shortfall.get_or_insert(Shortfall { since: cx.now(), is_logged: false });
+        let shortfall = self.common.shortfall.get_or_insert(Shortfall { since: cx.now(), is_logged: false });
         if cx.now() >= shortfall.since + LOG_AFTER && !std::mem::replace(&mut shortfall.is_logged, true) {
             let text = format!("the store is less available than intended: {problem}");
             log_line(cx, Level::Warn, LOG_TARGET, text);

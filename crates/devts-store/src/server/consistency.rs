@@ -3,10 +3,10 @@
 
 use super::Server;
 use super::context::Cx;
+use super::member::Member;
+use super::phase::Fault;
 use crate::raft::members::short;
 use crate::raft::replica::Conflict;
-use crate::storage::journal::JournalState;
-use crate::support::logging::with_store_name;
 use devts::{Event, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -24,68 +24,60 @@ pub(crate) struct DigestRequest {
     pub(crate) until: u64,
 }
 
+/// The digests that peers have responded with, as `(index, digest)`.
+type Digests = Vec<(NodeId, (u64, u64))>;
+
 impl Server {
     /// Returns the most recent digest of the map at or before index `until`, as `(index, digest)`.
     pub(crate) fn digest(&self, until: u64) -> Option<(u64, u64)> {
-        self.replica.as_ref()?.digest(until)
+        self.phase.replica()?.digest(until)
     }
 
-    /// Compares the map's digest with those of the peers. This node stops if it is in the minority, or on a
-    /// tie if it is not the leader.
+    /// Compares the map's digest with those of the peers.
     pub(crate) fn compare_maps(&mut self, cx: &mut Cx) {
-        let Some(replica) = &self.replica else { return };
-        let until = replica.applied();
+        let Some(member) = self.phase.member() else { return };
+        let until = member.replica.applied();
         let node = cx.handle();
-        let others =
-            self.members.of_store(replica.founders()).into_iter().filter_map(|disk| self.members.node(disk));
+        let others = member.present_peers().into_iter().filter_map(|disk| member.known.members.node(disk));
         let others: Vec<NodeId> = others.collect();
-        let responses = async move {
+        let digests = async move {
             let query = async |to| {
                 Some((to, node.request(to, DigestRequest { until }).timeout(REQUEST_TIMEOUT).await.ok()??))
             };
-            join_all(others.into_iter().map(query)).await
+            join_all(others.into_iter().map(query)).await.into_iter().flatten().collect()
         };
-        cx.then(responses, |server, cx, responses| {
-            let Some(replica) = &server.replica else { return };
-            let local_digest = |index| replica.digest(index).filter(|(at, _)| *at == index);
-            let known =
-                responses.into_iter().flatten().filter(|(_, (index, _))| local_digest(*index).is_some());
-            let (same, differ): (Vec<_>, Vec<_>) =
-                known.partition(|(_, digest)| local_digest(digest.0) == Some(*digest));
-            if let Some((other, _)) = differ.first()
-                && differ.len() + usize::from(!replica.is_leader()) > same.len() + 1
-            {
-                server.halt_diverged(
-                    &format!("the map of node {} differs from that of this node", short(*other)),
-                    cx,
-                );
+        member.then(cx, digests, |member, _, _, digests| member.compare_digests(digests));
+    }
+}
+
+impl Member {
+    /// Fails if this node is in the minority, or on a tie if it is not the leader.
+    fn compare_digests(&self, digests: Digests) -> Result<(), Fault> {
+        let local_digest = |index| self.replica.digest(index).filter(|(at, _)| *at == index);
+        let known = digests.into_iter().filter(|(_, (index, _))| local_digest(*index).is_some());
+        let (same, differ): (Vec<_>, Vec<_>) =
+            known.partition(|(_, digest)| local_digest(digest.0) == Some(*digest));
+        match differ.first() {
+            Some((other, _)) if differ.len() + usize::from(!self.replica.is_leader()) > same.len() + 1 => {
+                Err(diverged(&format!("the map of node {} differs from that of this node", short(*other))))
             }
-        });
+            _ => Ok(()),
+        }
     }
 
-    /// Stops the node because the leader's log conflicts with a committed entry.
-    pub(super) fn halt_on_conflict(&mut self, Conflict { with, index }: Conflict, cx: &Cx) {
-        let other = self.members.name(with);
-        let text = format!(
+    /// Returns the fault for a leader whose log conflicts with a committed entry.
+    pub(super) fn conflict_fault(&self, Conflict { with, index }: Conflict) -> Fault {
+        let other = self.known.members.name(with);
+        diverged(&format!(
             "entry {index} is committed on this node, but the leader, {other}, has a different entry there"
-        );
-        self.halt_diverged(&text, cx);
+        ))
     }
+}
 
-    /// Stops the node after replicas have diverged. Only an operator can decide which of them has the right
-    /// data.
-    fn halt_diverged(&mut self, why: &str, cx: &Cx) {
-        let text = "Disks were restored from old copies, or have lost data. This node stops to avoid serving \
-                    inconsistent results. To continue with the data of the other nodes, restart it with an \
-                    empty directory";
-        self.halt(format!("{why}. {text}"), cx);
-    }
-
-    /// Stops the node with an error. The replica and the journal are closed first, so that nothing more is
-    /// persisted or served.
-    pub(super) fn halt(&mut self, why: String, cx: &Cx) {
-        self.replica = None;
-        self.journal = JournalState::Closed;
-        cx.stop_with_error(with_store_name(cx, why));
-    }
+/// Only an operator can decide which of two diverged replicas has the right data.
+fn diverged(why: &str) -> Fault {
+    let text = "Disks were restored from old copies, or have lost data. This node stops to avoid serving \
+                inconsistent results. To continue with the data of the other nodes, restart it with an empty \
+                directory";
+    Fault::Halt(format!("{why}. {text}"))
 }

@@ -1,56 +1,76 @@
 //! The inputs that drive Raft: timer ticks, and messages from peers.
 
 use super::Server;
+use super::common::Common;
 use super::context::Cx;
+use super::member::Member;
+use super::phase::Fault;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::Packet;
 
 impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
-        self.latency.observe(cx.now());
-        self.lateness.on_tick(cx.now());
-        if cx.now() >= self.timer.deadline() {
-            self.restart_timer(cx);
-            self.on_timeout(cx);
+        self.common.lateness.on_tick(cx.now());
+        if let Some(member) = self.phase.member_mut() {
+            member.latency.observe(cx.now());
+            member.check_timer(&self.common, cx);
         }
-        if self.journal.get().is_some() {
-            self.review_membership(cx);
-        }
-        if self.members.take_newcomer() {
+        self.review_membership(cx);
+        if self.phase.known_mut().members.take_newcomer() {
             self.poll_peers(cx); // poll now, because commands are held until the new peer has responded
         }
-        self.machine.tick(self.machine_applied_at(), cx.now());
-        self.review_disk_machine(cx);
-        self.maintain_scratch(cx);
-        self.advance(cx);
-        self.heartbeat_during_write(cx);
+        self.review_machine(cx);
+        self.as_member(cx, |member, common, cx| {
+            member.maintain_scratch(common, cx)?;
+            member.advance(common, cx)?;
+            member.heartbeat_during_write(cx);
+            Ok(())
+        });
         self.publish_readiness(cx);
-        self.review_progress(cx);
+        if let Some(member) = self.phase.member_mut() {
+            member.review_progress(&self.common, cx);
+            self.common.note_writer.save_if_due(member, &self.common.directory, cx);
+        }
         self.review_replacement(cx);
-        self.save_notes(cx);
     }
 
+    /// Times out the local callers, and lets the host do its periodic work.
+    fn review_machine(&mut self, cx: &mut Cx) {
+        let Common { machine, host, replacement, .. } = &mut self.common;
+        machine.tick(host.applied_at(self.phase.replica()), cx.now());
+        if let Err(fault) = host.review(self.phase.member(), machine, replacement, cx) {
+            self.on_fault(fault, cx);
+        }
+    }
+
+    pub(crate) fn on_packet(&mut self, packet: Packet, cx: &mut Cx) {
+        self.as_member(cx, |member, common, cx| member.receive(packet, &mut None, common, cx));
+    }
+}
+
+impl Member {
     /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken
     /// only if the snapshot is installed.
-    pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<DecodedMachine>, cx: &mut Cx) {
-        if self.replica.as_ref().is_none_or(|replica| replica.store_id() != packet.store_id) {
-            return;
+    pub(super) fn receive(
+        &mut self,
+        packet: Packet,
+        loaded: &mut Option<DecodedMachine>,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        if self.replica.store_id() != packet.store_id {
+            return Ok(());
         }
-        let Some(packet) = self.throttle(packet, cx) else { return };
-        let Some((packet, replica)) = self.admit(packet).zip(self.replica.as_mut()) else { return };
-        if self.journal.is_full() && replica.is_droppable(&packet) {
-            return; // the entries would pile up in memory
+        let throttled = common.host.throttle(packet, &self.replica, cx);
+        let Some(packet) = throttled.and_then(|packet| self.admit(packet)) else { return Ok(()) };
+        if self.is_journal_full() && self.replica.is_droppable(&packet) {
+            return Ok(()); // the entries would pile up in memory
         }
-        match replica.receive(packet) {
-            Ok(None) => {}
-            Ok(Some(old)) => {
-                if let Err(why) = self.install_snapshot(old, loaded, cx) {
-                    return self.halt(why, cx);
-                }
-            }
-            Err(conflict) => return self.halt_on_conflict(conflict, cx),
+        if let Some(old) = self.replica.receive(packet).map_err(|conflict| self.conflict_fault(conflict))? {
+            self.install_snapshot(old, loaded, common, cx)?;
         }
-        self.advance(cx);
-        self.campaign_if_leader_is_demoted(cx);
+        self.advance(common, cx)?;
+        self.campaign_if_leader_is_demoted(common, cx);
+        Ok(())
     }
 }

@@ -1,7 +1,9 @@
 //! Watches a store that is loading its data. Loading may take any time, as long as it makes progress.
 
-use super::Server;
+use super::common::Directory;
+use crate::storage::activity::Activity;
 use crate::support::logging::log_line;
+use crate::support::stall::StallWatch;
 use devts::Cluster;
 use devts::errors::JoinError;
 use devts::toolkit::{extend_join, format_size};
@@ -14,47 +16,41 @@ const LOG_TARGET: &str = "devts_nodes::store::server::loading";
 const POLL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-impl Server {
-    /// Awaits a step of the startup and logs its progress. Fails once the store has processed no data for the
-    /// length of the join timeout.
-    pub(super) fn watch_loading<F: Future>(
-        &self,
-        node: &Cluster,
-        step: F,
-    ) -> impl Future<Output = Result<F::Output, JoinError>> + use<F> {
-        let node = node.clone();
-        let activity = self.machine.scratch.activity.clone();
-        let what = match self.directory.as_os_str().is_empty() {
-            true => format!("the store `{}`", node.kind()),
-            false => format!("the store `{}` from {}", node.kind(), self.directory.display()),
-        };
-        async move {
-            let timeout = node.config().join_timeout;
-            let started = node.now();
-            let mut step = pin!(step);
-            let mut bytes = activity.bytes();
-            let mut progressed_at = started;
-            let mut logged_at = started;
-            while node.now() - progressed_at < timeout {
-                extend_join(&node);
-                if let Ok(output) = node.with_timeout(POLL.min(timeout / 4), &mut step).await {
-                    return Ok(output);
-                }
-                if activity.bytes() > bytes {
-                    bytes = activity.bytes();
-                    progressed_at = node.now();
-                }
-                if node.now() - logged_at >= LOG_INTERVAL {
-                    logged_at = node.now();
-                    let seconds = (logged_at - started).as_secs();
-                    let size = format_size(bytes as usize);
-                    let text = format!(
-                        "still loading after {seconds} s: processed {size} in all passes over the data"
-                    );
-                    log_line(&node, Level::Info, LOG_TARGET, text);
-                }
+/// Awaits a step of the startup and logs its progress. Fails once the store has processed no data for the
+/// length of the join timeout.
+pub(super) fn watch_loading<F: Future>(
+    node: &Cluster,
+    directory: &Directory,
+    activity: &Activity,
+    step: F,
+) -> impl Future<Output = Result<F::Output, JoinError>> + use<F> {
+    let node = node.clone();
+    let activity = activity.clone();
+    let what = match directory.path.as_os_str().is_empty() {
+        true => format!("the store `{}`", node.kind()),
+        false => format!("the store `{}` from {}", node.kind(), directory.path.display()),
+    };
+    async move {
+        let timeout = node.config().join_timeout;
+        let started = node.now();
+        let mut step = pin!(step);
+        let mut watch = StallWatch::start(timeout, activity.bytes(), started);
+        let mut logged_at = started;
+        while !watch.has_stalled(node.now()) {
+            extend_join(&node);
+            if let Ok(output) = node.with_timeout(POLL.min(timeout / 4), &mut step).await {
+                return Ok(output);
             }
-            Err(JoinError::Loading { what, after: timeout })
+            watch.observe(activity.bytes(), node.now());
+            if node.now() - logged_at >= LOG_INTERVAL {
+                logged_at = node.now();
+                let seconds = (logged_at - started).as_secs();
+                let size = format_size(activity.bytes() as usize);
+                let text =
+                    format!("still loading after {seconds} s: processed {size} in all passes over the data");
+                log_line(&node, Level::Info, LOG_TARGET, text);
+            }
         }
+        Err(JoinError::Loading { what, after: timeout })
     }
 }

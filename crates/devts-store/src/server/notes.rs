@@ -4,12 +4,13 @@
 //! CBOR. It is replaced atomically. Peers exchange its contents, so a node whose file is missing or damaged
 //! learns them again.
 
-use super::Server;
+use super::common::Directory;
 use super::context::Cx;
-use super::machine::upgrades::Upgrade;
-use super::second_store::Rival;
+use super::known::Known;
+use super::member::Member;
 use crate::machine::format::encode;
-use crate::machine::vocabulary::{Established, Vocabulary};
+use crate::machine::vocabulary::Established;
+use crate::rules::rival::Rival;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::codecs::Codec;
@@ -32,8 +33,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Notes {
     /// A restore gives the directory a new disk id, which makes the notes void.
     disk: DiskId,
-    established: Established,
-    rival: Option<Rival>,
+    pub(super) established: Established,
+    pub(super) rival: Option<Rival>,
 }
 
 impl Notes {
@@ -70,6 +71,11 @@ impl Notes {
 /// Identifies the contents of the notes, and is cheap to compare on every tick.
 type Revision = (DiskId, u32, Option<Rival>);
 
+fn revision(known: &Known) -> Revision {
+    (known.me, known.vocabulary.checksum(), known.rival.clone())
+}
+
+/// Outlasts the phases, so that two writes of the file never overlap.
 #[derive(Debug, Default)]
 pub(super) struct NoteWriter {
     saved: Option<Revision>,
@@ -77,47 +83,32 @@ pub(super) struct NoteWriter {
     next_write: Duration,
 }
 
-impl Server {
-    /// Starts over with the notes of a disk that this process has not opened before.
-    pub(super) fn adopt_notes(&mut self, notes: Option<Notes>, cx: &Cx) {
-        self.rival = notes.as_ref().and_then(|notes| notes.rival.clone());
-        self.log_rival(cx);
-        let stored = notes.map(|notes| notes.established);
-        self.upgrade = Upgrade::default();
-        self.vocabulary = Vocabulary::new(self.machine_type, stored.clone());
-        let is_saved = *self.vocabulary.established() == stored.unwrap_or_default();
-        self.note_writer.saved = is_saved.then(|| self.revision_of_notes());
-    }
-
-    fn revision_of_notes(&self) -> Revision {
-        (self.me, self.vocabulary.checksum(), self.rival.clone())
+impl NoteWriter {
+    /// Starts over with a disk that this process has not opened before, and the notes that it has.
+    pub(super) fn start_over(&mut self, known: &Known, stored: Option<Notes>) {
+        let is_saved =
+            *known.vocabulary.established() == stored.map(|notes| notes.established).unwrap_or_default();
+        self.saved = is_saved.then(|| revision(known));
     }
 
     /// Writes the notes in the background if they have changed.
-    pub(super) fn save_notes(&mut self, cx: &Cx) {
-        let revision = self.revision_of_notes();
-        let is_due =
-            self.note_writer.saved.as_ref() != Some(&revision) && cx.now() >= self.note_writer.next_write;
-        if !is_due || self.applied() == 0 || self.journal.is_full() {
+    pub(super) fn save_if_due(&mut self, member: &Member, directory: &Directory, cx: &Cx) {
+        let known = &member.known;
+        let revision = revision(known);
+        let is_due = self.saved.as_ref() != Some(&revision) && cx.now() >= self.next_write;
+        if !is_due || member.replica.applied() == 0 || member.is_journal_full() {
             return;
         }
-        self.note_writer.next_write = Duration::MAX;
-        let notes = Notes {
-            disk: self.me,
-            established: self.vocabulary.established().clone(),
-            rival: self.rival.clone(),
-        };
-        let disk = self.disk.clone();
+        self.next_write = Duration::MAX;
+        let established = known.vocabulary.established().clone();
+        let notes = Notes { disk: known.me, established, rival: known.rival.clone() };
+        let disk = directory.disk.clone();
         cx.then(unblock_disk(cx, move || notes.save(&*disk)), move |server, cx, saved| {
-            server.note_writer = match saved {
+            server.common.note_writer = match saved {
                 Ok(()) => NoteWriter { saved: Some(revision), next_write: cx.now() },
                 Err(error) => {
-                    warn_throttled(
-                        cx,
-                        LOG_TARGET,
-                        "notes",
-                        format!("cannot write `{FILE}`, retrying: {error}"),
-                    );
+                    let text = format!("cannot write `{FILE}`, retrying: {error}");
+                    warn_throttled(cx, LOG_TARGET, "notes", text);
                     NoteWriter { saved: None, next_write: cx.now() + RETRY }
                 }
             };

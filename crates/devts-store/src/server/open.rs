@@ -1,25 +1,32 @@
-//! Opens a store's directory, and decodes what it holds. All of this blocks the thread.
+//! Opens a store's directory on a blocking thread, and decodes what it holds.
 
-use super::disk_id::NewDiskId;
+use super::common::{Common, Directory};
+use super::context::Cx;
 use super::notes::Notes;
+use super::phase::Backup;
+use super::restore::replace::{FoundBackup, Source};
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
+use crate::rules::disk_id::NewDiskId;
+use crate::storage::archive::Archive;
 use crate::storage::backup::{self, BackupFile, RECEIVED};
 use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
-use crate::storage::incoming::remove_partial_uploads;
 use crate::storage::journal::rewrite;
 use crate::storage::lost_store;
 use crate::storage::progress::{self, PeerProgress};
-use crate::storage::record::{DiskId, DurableState, RecoveredState, read};
+use crate::storage::record::{RecoveredState, read};
 use crate::storage::retained::RetainedLog;
-use crate::storage::scratch::{Scratch, remove_leftovers};
+use crate::storage::scratch::Scratch;
+use crate::storage::temporary::TemporaryFiles;
+use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::NodeId;
 use devts::data::{DataError, Identity, Journal, Owner};
+use devts::errors::JoinError;
 use devts::rt::{Disk, is_full};
-use std::collections::BTreeSet;
+use log::Level;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,14 +34,9 @@ pub(super) struct Opened {
     pub(super) journal: Journal,
     /// The contents of the disk, or the reason why this binary cannot use them.
     pub(super) contents: Result<Contents, String>,
-    pub(super) peers: PeerProgress,
+    pub(super) peer_progress: PeerProgress,
     pub(super) notes: Option<Notes>,
-    /// The index of the backup that the disk is waiting to restore, or that was uploaded to it.
-    pub(super) backup_index: Option<u64>,
-    pub(super) has_received: bool,
-    /// If a recovery has uploaded the backup, the founders of the store that it is from.
-    pub(super) lost: Option<BTreeSet<DiskId>>,
-    pub(super) retained: RetainedLog,
+    pub(super) found_backup: Option<FoundBackup>,
 }
 
 /// The contents of a disk, with the decoded state machine.
@@ -42,83 +44,158 @@ pub(super) enum Contents {
     Nothing,
     /// The disk belongs to no store yet, and has a backup to bootstrap one from.
     Backup {
-        saved: Box<DurableState>,
-        loaded: DecodedMachine,
-        image: Option<Blob>,
+        backup: Box<Backup>,
+        /// The index of the last entry in the backup.
+        index: u64,
         /// The other node kinds that the file names.
         other_kinds: Vec<String>,
     },
-    Replica(Box<Replica>, DecodedMachine),
+    Replica {
+        replica: Box<Replica>,
+        loaded: Box<DecodedMachine>,
+        retained: RetainedLog,
+    },
 }
 
-/// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only to
-/// the node kind.
-pub(super) fn open(
+/// Opens the journal, waiting until no other process has it locked.
+pub(super) fn open_when_unlocked(
+    common: &Common,
+    cx: &mut Cx,
+) -> impl Future<Output = Result<Opened, DataError>> + use<> {
+    let scratch = common.machine.scratch.clone();
+    let opener = Opener {
+        machine_type: common.machine_type,
+        disk: scratch.activity.watch(common.directory.disk.clone()),
+        temporary: common.directory.temporary.clone(),
+        scratch,
+        node: cx.id(),
+        new_id: NewDiskId::new(cx.wall(), cx.random(), common.host.initial_size()),
+        wall: cx.wall(),
+    };
+    cx.open_when_unlocked(common.directory.path.clone(), move || opener.open())
+}
+
+/// What the blocking thread needs.
+#[derive(Clone)]
+struct Opener {
     machine_type: MachineType,
     disk: Arc<dyn Disk>,
-    scratch: &Scratch,
+    temporary: TemporaryFiles,
+    scratch: Scratch,
     node: NodeId,
-    new: NewDiskId,
-    now: Duration,
-) -> Result<Opened, DataError> {
-    let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
-    let mut file = backup::find(&*disk);
-    let name = file.as_ref().map(|file| file.name);
-    let new = if file.is_some() { new.with_backup() } else { new };
-    let identity = Identity { node, disk: new.id };
-    let (mut journal, (stored, logged, archive)) =
-        Journal::open_in_pieces(disk.clone(), &owner, identity, |found, checkpoint| {
-            remove_partial_uploads(&*disk);
-            remove_leftovers(&*disk);
-            let logged = found.commits.iter().map(Bytes::len).sum();
-            let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
-            let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
-            Ok((stored, logged, archive))
-        })?;
-    if stored.is_none() && new.replaces(journal.identity().disk) {
-        // A backup or a database has arrived or gone since an earlier start. With the present id, the wrong
-        // disk would be the founder.
-        journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
-        drop((journal, archive));
-        return open(machine_type, disk, scratch, node, new, now);
-    }
-    let last_index = stored
-        .as_ref()
-        .map_or(0, |RecoveredState { saved, .. }| saved.start.index + saved.entries.len() as u64);
-    let retained = RetainedLog::open(&*disk, journal.identity().disk, last_index);
-    let has_received = name == Some(RECEIVED);
-    let lost = if has_received { lost_store::load(&*disk)? } else { None };
-    let mut backup_index = file.filter(|_| has_received).and_then(|file| file.index(machine_type.kind));
-    let contents = match (stored, archive.zip(name)) {
-        (Some(mut stored), _) => load(machine_type, scratch, &mut journal, &mut stored).map(|loaded| {
-            Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
-        }),
-        (None, Some((archive, name))) => {
-            let data = backup::select(&archive, machine_type.kind).map_err(|why| format!("`{name}` {why}"));
-            data.and_then(|mut data| {
-                backup_index = Some(data.index);
-                let loaded = decode(machine_type, scratch, &mut data.map.machine)?;
-                let other_kinds = std::mem::take(&mut data.other_kinds);
-                Ok(Contents::Backup {
-                    image: data.image.take(),
-                    saved: data.restore(now).into(),
-                    loaded,
-                    other_kinds,
-                })
-            })
+    new_id: NewDiskId,
+    wall: Duration,
+}
+
+impl Opener {
+    /// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only
+    /// to the node kind.
+    fn open(&self) -> Result<Opened, DataError> {
+        let Opener { machine_type, disk, scratch, .. } = self;
+        let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
+        let mut file = backup::find(&**disk);
+        let name = file.as_ref().map(|file| file.name);
+        let new_id = if file.is_some() { self.new_id.with_backup() } else { self.new_id };
+        let identity = Identity { node: self.node, disk: new_id.id };
+        let (mut journal, (stored, logged, archive)) =
+            Journal::open_in_pieces(disk.clone(), &owner, identity, |found, checkpoint| {
+                self.temporary.sweep();
+                let logged = found.commits.iter().map(Bytes::len).sum();
+                let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
+                let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
+                Ok((stored, logged, archive))
+            })?;
+        let me = journal.identity().disk;
+        if stored.is_none() && new_id.replaces(me) {
+            // A backup or a database has arrived or gone since an earlier start. With the present id, the
+            // wrong disk would be the founder.
+            journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
+            drop((journal, archive));
+            return self.open();
         }
-        (None, None) => Ok(Contents::Nothing),
+        let last_index = stored
+            .as_ref()
+            .map_or(0, |RecoveredState { saved, .. }| saved.start.index + saved.entries.len() as u64);
+        let retained = RetainedLog::open(&**disk, me, last_index);
+        let source = match name {
+            Some(RECEIVED) => lost_store::load(&**disk)?.map_or(Source::Restore, Source::Recovery),
+            _ => Source::Copy,
+        };
+        let contents = match (stored, archive.zip(name)) {
+            (Some(mut stored), _) => {
+                load(*machine_type, scratch, &mut journal, &mut stored).map(|loaded| Contents::Replica {
+                    replica: Box::new(Replica::restart(me, stored, logged)),
+                    loaded: Box::new(loaded),
+                    retained,
+                })
+            }
+            (None, Some((archive, name))) => self.load_backup(&archive, name),
+            (None, None) => Ok(Contents::Nothing),
+        };
+        let found_backup = match (&contents, file) {
+            (Ok(Contents::Backup { index, .. }), _) => Some(FoundBackup { source, index: Some(*index) }),
+            // A node keeps an uploaded backup until it has the data of the restored store.
+            (_, Some(file)) if file.name == RECEIVED => {
+                Some(FoundBackup { source, index: file.index(machine_type.kind) })
+            }
+            _ => None,
+        };
+        let notes = Notes::load(&**disk, me)?;
+        Ok(Opened { journal, contents, peer_progress: progress::load(&**disk), notes, found_backup })
+    }
+
+    fn load_backup(&self, archive: &Archive, name: &str) -> Result<Contents, String> {
+        let mut data =
+            backup::select(archive, self.machine_type.kind).map_err(|why| format!("`{name}` {why}"))?;
+        let loaded = decode(self.machine_type, &self.scratch, &mut data.map.machine)?;
+        let index = data.index;
+        let other_kinds = std::mem::take(&mut data.other_kinds);
+        let backup = Backup { image: data.image.take(), saved: data.restore(self.wall), loaded };
+        Ok(Contents::Backup { backup: Box::new(backup), index, other_kinds })
+    }
+}
+
+impl Opened {
+    /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
+    pub(super) fn log_contents(&self, Directory { path, .. }: &Directory, cx: &Cx) {
+        let summary = match &self.contents {
+            Ok(Contents::Nothing) => {
+                self.journal.warn_of_leftovers(path);
+                "none yet"
+            }
+            Ok(Contents::Backup { backup, other_kinds, .. }) => {
+                backup::check_clock(&backup.saved, cx);
+                backup::warn_of_other_kinds(other_kinds, cx);
+                "a backup to restore"
+            }
+            Ok(Contents::Replica { .. }) => "a replica of a store",
+            Err(_) => return,
+        };
+        if !path.as_os_str().is_empty() {
+            let disk = self.journal.identity().disk;
+            let text = format!("data in {}: {summary}, on the disk {disk:016x}", path.display());
+            log_line(cx, Level::Info, "devts", text);
+        }
+    }
+}
+
+/// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes and
+/// writes that the node has acknowledged.
+pub(super) fn explain(source: DataError, Directory { path, .. }: &Directory) -> devts::Error {
+    let what = match &source {
+        DataError::Damaged { file, .. } if file == backup::FILE || file == RECEIVED => {
+            let text = backup::DAMAGED;
+            return devts::Error::msg(format!("`{}` {text}", path.join(file).display()));
+        }
+        DataError::Damaged { file, at } => format!("`{file}` is damaged at byte {at}"),
+        DataError::Incomplete { file } => format!("`{file}` or its end is missing"),
+        _ => return JoinError::Data { directory: path.clone(), source }.into(),
     };
-    Ok(Opened {
-        notes: Notes::load(&*disk, journal.identity().disk)?,
-        journal,
-        contents,
-        peers: progress::load(&*disk),
-        backup_index,
-        has_received,
-        lost,
-        retained,
-    })
+    devts::Error::msg(format!(
+        "data in {}: {what}. Start this node with an empty directory, and it will get the data from the other \
+         nodes",
+        path.display()
+    ))
 }
 
 /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that

@@ -6,6 +6,8 @@
 
 use super::Server;
 use super::context::Cx;
+use super::member::Member;
+use super::phase::Closure;
 use std::time::Duration;
 
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
@@ -40,54 +42,52 @@ pub(super) struct Readiness {
     join_step: Option<(JoinStep, Duration)>,
 }
 
+impl Member {
+    fn join_step(&self, cx: &Cx) -> Option<JoinStep> {
+        let voters = self.replica.voters().voters;
+        if voters.contains(&self.known.me) {
+            None
+        } else if self.replica.applied() == 0 {
+            Some(JoinStep::Data)
+        } else {
+            (self.can_quorum_vote(cx.now()) && !voters.is_subset(&self.present())).then_some(JoinStep::Vote)
+        }
+    }
+}
+
 impl Server {
     /// An election does not affect readiness, because calls wait for it.
-    pub(crate) fn publish_readiness(&mut self, cx: &Cx) {
+    pub(super) fn publish_readiness(&mut self, cx: &Cx) {
         self.track_readiness(cx);
-        if self.journal.is_full() {
+        if self.phase.member().is_some_and(Member::is_journal_full) {
             return cx.mark_not_ready("the store's disk is full");
         }
-        if self.journal.get().is_none() && !self.replacement.is_in_progress {
+        if self.phase.closure().is_some_and(|reason| reason != Closure::Restoring) {
             return cx.mark_not_ready("the store's disk has failed");
         }
-        if self.is_superseded() {
+        if self.phase.known().is_superseded() {
             return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
         }
-        if let Some(problem) = self.machine_problem() {
+        if let Some(problem) = self.common.host.problem(self.phase.replica()) {
             return cx.mark_not_ready(problem);
         }
         match self.unavailability(cx) {
             None => cx.mark_ready(),
-            Some(reason) if self.readiness.is_startup_over => cx.mark_degraded(reason),
+            Some(reason) if self.common.readiness.is_startup_over => cx.mark_degraded(reason),
             Some(reason) => cx.mark_not_ready(reason),
-        }
-    }
-
-    /// Returns whether the voters that are present, and whose votes are not suspended, form a quorum.
-    pub(super) fn has_quorum(&self, cx: &Cx) -> bool {
-        let Some(replica) = self.replica.as_ref().filter(|_| self.has_joined_store) else { return false };
-        let may_vote = |disk| disk == self.me || self.members.may_vote(disk, replica.founders());
-        replica.is_quorum(|disk| may_vote(disk) && !self.abstains(disk, cx.now()))
-    }
-
-    fn join_step(&self, cx: &Cx) -> Option<JoinStep> {
-        let Some(replica) = &self.replica else { return self.awaits_hello(cx).then_some(JoinStep::Hello) };
-        let voters = replica.voters().voters;
-        if voters.contains(&self.me) {
-            None
-        } else if replica.applied() == 0 {
-            Some(JoinStep::Data)
-        } else {
-            (self.has_quorum(cx) && !voters.is_subset(&self.present())).then_some(JoinStep::Vote)
         }
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.
     fn track_join(&mut self, cx: &Cx) -> bool {
-        let step = if self.readiness.has_caught_up { None } else { self.join_step(cx) };
+        let step = match self.phase.member() {
+            _ if self.common.readiness.has_caught_up => None,
+            Some(member) => member.join_step(cx),
+            None => self.phase.known().awaits_hello(cx).then_some(JoinStep::Hello),
+        };
         // A transfer can take any time, and a deployment that continued without it could lose the data.
         let is_receiving = step == Some(JoinStep::Data) && self.leader(cx.id()).is_some();
-        let tracked = &mut self.readiness.join_step;
+        let tracked = &mut self.common.readiness.join_step;
         if is_receiving || tracked.map(|(step, _)| step) != step {
             *tracked = step.map(|step| (step, cx.now()));
         }
@@ -95,17 +95,18 @@ impl Server {
     }
 
     fn track_readiness(&mut self, cx: &Cx) {
-        let has_quorum = self.has_quorum(cx);
         let is_joining = self.track_join(cx);
-        let is_current = !is_joining
-            && self.replica.as_ref().is_some_and(|replica| replica.has_caught_up(self.machine_applied_at()));
+        let can_vote = self.phase.member().is_some_and(|member| member.can_quorum_vote(cx.now()));
+        let replica = self.phase.replica();
+        let applied = self.common.host.applied_at(replica);
+        let is_current = !is_joining && replica.is_some_and(|replica| replica.has_caught_up(applied));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
         let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;
-        let keeps_waiting = is_joining || is_missing_data || (has_quorum && self.leader(cx.id()).is_some());
+        let keeps_waiting = is_joining || is_missing_data || (can_vote && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.
-        let may_be_current = has_quorum && !self.is_abstaining();
-        let readiness = &mut self.readiness;
+        let may_be_current = can_vote && !self.phase.known().rollback.is_abstaining();
+        let readiness = &mut self.common.readiness;
         readiness.has_caught_up = may_be_current && (readiness.has_caught_up || is_current);
         let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
         readiness.waits_since = Some(since);
@@ -114,23 +115,24 @@ impl Server {
 
     /// Returns why calls to the store cannot succeed at the moment.
     fn unavailability(&self, cx: &Cx) -> Option<String> {
-        Some(if self.is_machine_far_behind(cx.now()) {
+        let readiness = &self.common.readiness;
+        let member = self.phase.member();
+        Some(if self.common.host.is_far_behind(cx.now()) {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
-        } else if self.readiness.has_caught_up {
+        } else if readiness.has_caught_up {
             return None;
-        } else if self.replacement.is_in_progress {
+        } else if self.phase.closure() == Some(Closure::Restoring) {
             "the store is being restored".into()
-        } else if self.is_abstaining() {
+        } else if self.phase.known().rollback.is_abstaining() {
             "the store's disk is an old copy, and has not caught up with a leader".into()
-        } else if matches!(self.readiness.join_step, Some((JoinStep::Vote, _))) {
+        } else if matches!(readiness.join_step, Some((JoinStep::Vote, _))) {
             "the store is catching up, and has yet to replace a missing voter".into()
-        } else if self.has_quorum(cx) {
-            let stuck = self
-                .awaited_founder()
-                .filter(|_| self.readiness.is_startup_over && self.leader(cx.id()).is_none());
-            stuck.unwrap_or_else(|| "the store is electing a leader or catching up with it".into())
-        } else if self.replica.is_some() && self.join_step(cx) != Some(JoinStep::Data) {
+        } else if let Some(member) = member.filter(|member| member.can_quorum_vote(cx.now())) {
+            let is_stuck = readiness.is_startup_over && member.leader(cx.id()).is_none();
+            let awaited = member.awaited_founder().filter(|_| is_stuck);
+            awaited.unwrap_or_else(|| "the store is electing a leader or catching up with it".into())
+        } else if member.is_some_and(|member| member.join_step(cx) != Some(JoinStep::Data)) {
             "the store has no quorum".into()
         } else {
             // A joiner can have an empty replica, if a leader admitted it just before losing its quorum.

@@ -2,10 +2,11 @@
 //!
 //! Every node retains log, because any of them may be the leader when a follower returns.
 
-use super::Server;
+use super::common::Common;
 use super::context::Cx;
-use crate::machine::erased::MachineType;
+use super::member::Member;
 use crate::raft::replica::Replica;
+use crate::storage::encoded::EncodedMachine;
 use crate::storage::record::{DiskId, DurableState};
 use crate::storage::retained::{RetainedFile, RetainedLog};
 use crate::support::logging::warn_throttled;
@@ -26,7 +27,7 @@ const MAX_REMOVALS: usize = 16;
 const SUSPENSION: Duration = Duration::from_secs(600);
 
 /// The bounds of the Raft log, in bytes.
-struct Limits {
+pub(super) struct Limits {
     /// The minimum size of the journal for a checkpoint.
     journal: usize,
     memory: usize,
@@ -39,21 +40,23 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(machine_type: &MachineType, replica: &Replica) -> Limits {
-        if let Some(log_bytes) = machine_type.log_bytes {
-            return Limits {
-                journal: log_bytes.min(16 << 20) as usize,
-                memory: log_bytes.min(IN_MEMORY as u64) as usize,
-                memory_if_needed: 32 << 20,
-                disk: Some(log_bytes),
-                disk_if_needed: log_bytes.saturating_mul(16).max(8 << 30),
-            };
+    /// Returns the limits for a state whose size is unknown, given the `LOG_BYTES` of its machine.
+    pub(super) fn for_log_bytes(log_bytes: u64) -> Limits {
+        Limits {
+            journal: log_bytes.min(16 << 20) as usize,
+            memory: log_bytes.min(IN_MEMORY as u64) as usize,
+            memory_if_needed: 32 << 20,
+            disk: Some(log_bytes),
+            disk_if_needed: log_bytes.saturating_mul(16).max(8 << 30),
         }
-        let machine = &replica.map().machine;
+    }
+
+    /// Returns the limits for a state that is part of the map, and may grow to `max_bytes`.
+    pub(super) fn for_state(machine: &EncodedMachine, max_bytes: usize) -> Limits {
         let snapshot_len = (machine.state_len() + machine.commands_len()) as u64;
         // A snapshot leaves the outcome of a follower's pending commands unknown, so even a small state
         // machine keeps more of its log for a follower that is connected.
-        let grace = machine_type.max_bytes / 4;
+        let grace = max_bytes / 4;
         Limits {
             journal: IN_MEMORY,
             memory: IN_MEMORY,
@@ -64,15 +67,27 @@ impl Limits {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Retention {
-    pub(super) log: RetainedLog,
+    log: RetainedLog,
     /// Whether files are being written or removed.
     is_busy: bool,
     suspended_until: Option<Duration>,
 }
 
 impl Retention {
+    pub(super) fn new(log: RetainedLog) -> Retention {
+        Retention { log, is_busy: false, suspended_until: None }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.log.bytes()
+    }
+
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.log.last_index()
+    }
+
     /// Ends a suspension that has expired. Only a checkpoint does so, or the retained log could take the
     /// space for every checkpoint before it is due.
     pub(super) fn on_checkpoint(&mut self, now: Duration) {
@@ -88,16 +103,16 @@ impl Retention {
     }
 }
 
-impl Server {
+impl Member {
     /// Trims the in-memory log, and returns the state for a checkpoint if one is due. The replica's output
     /// must just have been taken.
-    pub(super) fn compact_log(&mut self) -> Option<DurableState> {
-        let replica = self.replica.as_mut()?;
-        let limits = Limits::of(&self.machine_type, replica);
+    pub(super) fn compact_log(&mut self, common: &Common) -> Option<DurableState> {
+        let replica = &mut self.replica;
+        let limits = common.host.log_limits(common.machine_type, replica);
         let retained = self.retention.next_after(&limits, replica);
         let is_due = !self.writes_checkpoint && replica.needs_checkpoint(limits.journal);
         let state = is_due.then(|| replica.checkpoint(retained));
-        let is_connected = |disk| self.members.node(disk).is_some();
+        let is_connected = |disk| self.known.members.node(disk).is_some();
         let needed = match retained {
             None => replica.needed_after(is_connected),
             Some(_) if replica.bytes_in_memory() > 4 * limits.memory => retained,
@@ -109,20 +124,20 @@ impl Server {
             }
         };
         replica.trim_log(limits.memory, limits.memory_if_needed, needed);
-        if !self.machine_type.is_none() {
+        if !common.machine_type.is_none() {
             replica.drop_first_entry();
         }
         state
     }
 
     /// Writes the next file of the retained log if one is due, and removes the files beyond its bounds.
-    pub(super) fn retain_log(&mut self, cx: &mut Cx) {
+    pub(super) fn retain_log(&mut self, common: &Common, cx: &Cx) {
         let retention = &mut self.retention;
-        let Some((replica, journal)) = self.replica.as_mut().zip(self.journal.get()) else { return };
-        let limits = Limits::of(&self.machine_type, replica);
+        let replica = &mut self.replica;
+        let limits = common.host.log_limits(common.machine_type, replica);
         let after = retention.next_after(&limits, replica);
         if after.is_some() && after == retention.log.last_index() {
-            let needed = replica.needed_after(|disk| self.members.node(disk).is_some());
+            let needed = replica.needed_after(|disk| self.known.members.node(disk).is_some());
             retention.log.trim(limits.disk.unwrap_or(0), needed.unwrap_or(u64::MAX));
             retention.log.trim(limits.disk_if_needed, u64::MAX);
         } else {
@@ -137,28 +152,29 @@ impl Server {
             return;
         }
         retention.is_busy = true;
-        let disk = self.disk.clone();
-        let me = self.me;
+        let disk = common.directory.disk.clone();
+        let me = self.known.me;
         let store_id = replica.store_id();
         // The journal holds the directory lock, so the directory is not reopened before the result is known.
-        let lock = journal.clone();
+        let lock = self.journal.clone();
         let written = unblock_disk(cx, move || {
             obsolete.iter().for_each(|file| file.remove(&*disk));
             (excerpt.map(|excerpt| RetainedFile::write(&*disk, me, store_id, &excerpt)), lock)
         });
-        cx.then(written, |server, cx, (written, _lock)| {
+        self.then(cx, written, |member, common, cx, (written, _lock)| {
             match written {
-                Some(Ok(file)) => server.retention.log.push(file),
-                Some(Err(error)) => server.give_up_retained_log(error, cx),
+                Some(Ok(file)) => member.retention.log.push(file),
+                Some(Err(error)) => member.give_up_retained_log(error, common, cx),
                 None => {}
             }
-            server.retention.is_busy = false;
-            server.retain_log(cx);
+            member.retention.is_busy = false;
+            member.retain_log(common, cx);
+            Ok(())
         });
     }
 
     /// Frees the disk space of the retained log, for data that the node cannot do without.
-    pub(crate) fn give_up_retained_log(&mut self, cause: impl Display, cx: &mut Cx) {
+    pub(super) fn give_up_retained_log(&mut self, cause: impl Display, common: &Common, cx: &Cx) {
         if self.retention.log.bytes() == 0 && !self.retention.is_busy {
             return;
         }
@@ -168,35 +184,31 @@ impl Server {
         );
         warn_throttled(cx, LOG_TARGET, "retain", text);
         self.retention.suspended_until = Some(cx.now() + SUSPENSION);
-        self.retain_log(cx);
+        self.retain_log(common, cx);
     }
 
     /// Sends the lagging followers their next entries, and starts the reads that they wait for.
-    pub(super) fn serve_lagging_followers(&mut self, cx: &mut Cx) {
-        let Some(replica) = &mut self.replica else { return };
-        let work = replica.catch_up(cx.now(), |index| self.retention.log.file_after(index));
+    pub(super) fn serve_lagging_followers(&mut self, common: &Common, cx: &mut Cx) {
+        let work = self.replica.catch_up(cx.now(), |index| self.retention.log.file_after(index));
         work.packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
-        work.reads.into_iter().for_each(|(to, file)| self.read_retained(to, file, cx));
+        work.reads.into_iter().for_each(|(to, file)| self.read_retained(to, file, common, cx));
     }
 
-    fn read_retained(&self, to: DiskId, file: RetainedFile, cx: &mut Cx) {
-        let Some(store_id) = self.replica.as_ref().map(Replica::store_id) else { return };
-        let disk = self.disk.clone();
-        cx.then(unblock_disk(cx, move || file.read(&*disk, store_id)), move |server, cx, read| {
-            let Some(replica) = server.replica.as_mut().filter(|replica| replica.store_id() == store_id)
-            else {
-                return;
-            };
+    fn read_retained(&self, to: DiskId, file: RetainedFile, common: &Common, cx: &Cx) {
+        let store_id = self.replica.store_id();
+        let disk = common.directory.disk.clone();
+        let read = unblock_disk(cx, move || file.read(&*disk, store_id));
+        self.then(cx, read, move |member, common, cx, read| {
             if let Err(error) = &read {
-                let path = server.directory.join(file.name());
-                let follower = server.members.name(to);
+                let path = common.directory.path.join(file.name());
+                let follower = member.known.members.name(to);
                 let text =
                     format!("cannot read `{}`, so {follower} gets a snapshot: {error}", path.display());
                 warn_throttled(cx, LOG_TARGET, "read retained", text);
-                server.retention.log.drop_through(file);
+                member.retention.log.drop_through(file);
             }
-            replica.on_retained_read(to, read.ok());
-            server.advance(cx);
+            member.replica.on_retained_read(to, read.ok());
+            member.advance(common, cx)
         });
     }
 }

@@ -1,18 +1,16 @@
-//! Detects that this node's disk was rolled back, as by restoring a volume snapshot, and suspends its vote.
+//! Detects that this node's disk was rolled back, and suspends its vote until it has caught up.
 //!
-//! Such a voter has forgotten entries and votes that it acknowledged, so it could help to elect a leader that
-//! is missing committed entries. Voters therefore report their [`Progress`] to their peers. After opening its
-//! disk, a node takes part in no election until it has asked each present peer what that peer remembers.
-//!
-//! If a peer remembers more than the disk holds, the node abstains until it has caught up with a leader. It
-//! keeps its data and its disk id, because all voters may have been restored from images of different ages.
-//! For that case there is one exception: once all voters are present, the node supports the most recent log.
+//! Voters report their [`Progress`] to their peers, which respond with what they remembered before.
+//! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
 
 use super::Server;
+use super::common::Common;
 use super::context::Cx;
-use super::second_store::Rival;
+use super::member::Member;
 use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
+use crate::rules::rival::Rival;
+use crate::rules::voting::{Voter, is_rolled_back};
 use crate::storage::progress::{self, PeerProgress, Progress};
 use crate::storage::record::{DiskId, Position};
 use crate::support::logging::{log_line, warn_throttled};
@@ -37,7 +35,7 @@ pub(crate) struct ProgressReport {
     disk: DiskId,
     progress: Progress,
     is_abstaining: bool,
-    /// See [`Server::is_stalled`]. Without the default, the schema of the event would change.
+    /// See [`Member::is_stalled`]. Without the default, the schema of the event would change.
     #[serde(default)]
     is_stalled: bool,
 }
@@ -88,17 +86,51 @@ struct Abstention {
     next_request: Duration,
 }
 
+/// Whether this disk is known to have been rolled back. A disk error must not make the node vote again.
 #[derive(Debug, Default)]
-pub(crate) struct Rollback {
+pub(super) struct Rollback {
+    abstention: Option<Abstention>,
+    /// Whether the rollback has been logged since the disk was opened. Each peer may point it out.
+    has_noticed: bool,
+}
+
+impl Rollback {
+    /// A node that was abstaining continues to, unless its disk now has nothing to catch up from.
+    pub(super) fn on_reopened(&mut self, has_replica: bool) {
+        self.abstention.take_if(|_| !has_replica);
+        self.has_noticed = false;
+    }
+
+    /// Returns whether this node's vote is suspended.
+    pub(super) fn is_abstaining(&self) -> bool {
+        self.abstention.is_some()
+    }
+
+    /// Suspends this node's vote. `term` is a term that the disk is known to have had.
+    fn abstain(&mut self, term: u64, cx: &Cx) {
+        if !std::mem::replace(&mut self.has_noticed, true) {
+            let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
+                        such as a volume snapshot, or does not honor fsync. The node does not vote until it has \
+                        caught up";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+            let now = cx.now();
+            self.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
+        }
+        if let Some(abstention) = &mut self.abstention {
+            abstention.term = abstention.term.max(term);
+        }
+    }
+}
+
+/// The reports that a member has exchanged with its peers since it opened its disk.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
     /// What the disk held when it was opened. `None` for a new disk, which has nothing to lose.
     opened_with: Option<Progress>,
     /// The part of `opened_with` that was committed, which the first report to each peer contains.
     first_report: Progress,
     durable: Progress,
     exchanges: BTreeMap<DiskId, Exchange>,
-    abstention: Option<Abstention>,
-    /// Whether the rollback has been logged. Each peer may point it out.
-    has_noticed: bool,
     /// The last request for a vote that had to wait.
     held_vote: Option<Packet>,
     peers: PeerProgress,
@@ -106,25 +138,23 @@ pub(crate) struct Rollback {
     next_save: Duration,
 }
 
-impl Rollback {
-    /// Starts over with a disk that has just been opened. A node that was abstaining continues to.
-    pub(super) fn reopen(&mut self, replica: Option<&Replica>, peers: PeerProgress) {
-        let durable = replica.map(Replica::progress).unwrap_or_default();
-        *self = Rollback {
-            opened_with: replica.map(|replica| Progress { index: replica.last().index, ..durable }),
-            first_report: durable,
-            durable,
-            abstention: self.abstention.take().filter(|_| replica.is_some()),
-            peers,
-            ..Rollback::default()
-        };
+impl Reports {
+    pub(super) fn of_new_disk(peers: PeerProgress) -> Reports {
+        Reports { peers, ..Reports::default() }
+    }
+
+    pub(super) fn of_reopened_disk(replica: &Replica, peers: PeerProgress) -> Reports {
+        let durable = replica.progress();
+        let opened_with = Some(Progress { index: replica.last().index, ..durable });
+        Reports { opened_with, first_report: durable, durable, peers, ..Reports::default() }
     }
 
     /// Forgets the peers that have left the store.
     ///
     /// Such a peer may return, and is then asked again. It remembers what this process has reported since it
     /// opened the disk, so from now on the answers are compared with the current progress.
-    fn retain_exchanges(&mut self, is_relevant: impl Fn(&DiskId) -> bool) {
+    fn retain_peers(&mut self, is_relevant: impl Fn(&DiskId) -> bool) {
+        self.peers.retain(|disk, _| is_relevant(disk));
         let before = self.exchanges.len();
         self.exchanges.retain(|disk, _| is_relevant(disk));
         if self.exchanges.len() < before {
@@ -133,8 +163,8 @@ impl Rollback {
         }
     }
 
-    fn has_asked(&self, peer: DiskId) -> bool {
-        self.exchanges.get(&peer).is_some_and(|exchange| exchange.was_asked)
+    pub(super) fn durable(&self) -> Progress {
+        self.durable
     }
 
     pub(super) fn persisted(&mut self, progress: Progress) {
@@ -143,16 +173,35 @@ impl Rollback {
 }
 
 impl Server {
-    /// Returns whether this node's vote is suspended, because its disk was rolled back.
-    pub(crate) fn is_abstaining(&self) -> bool {
-        self.rollback.abstention.is_some()
+    /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
+    pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
+        let ProgressReport { disk, progress, is_abstaining, is_stalled } = report;
+        let Member { reports, replica, known, .. } = self.phase.member_mut()?;
+        if let Some(exchange) = reports.exchanges.get_mut(&disk) {
+            let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
+            exchange.abstains_until = until(is_abstaining);
+            exchange.stalled_until = until(is_stalled);
+        }
+        let remembered = reports.peers.entry(disk).or_default();
+        let before = std::mem::replace(remembered, remembered.merged(progress));
+        reports.has_unsaved_peers |= *remembered != before;
+        Some(ProgressResponse { progress: before, last: replica.last(), rival: known.rival.clone() })
     }
 
+    pub(crate) fn on_rolled_back(&mut self, RolledBack { disk }: RolledBack, cx: &Cx) {
+        let known = self.phase.known_mut();
+        if disk == known.me {
+            known.rollback.abstain(0, cx);
+        }
+    }
+}
+
+impl Member {
     /// Returns whether the vote of a disk, which may be this node's, is known to be suspended.
     pub(super) fn abstains(&self, disk: DiskId, now: Duration) -> bool {
-        match disk == self.me {
-            true => self.is_abstaining(),
-            false => self.rollback.exchanges.get(&disk).is_some_and(|exchange| now < exchange.abstains_until),
+        match disk == self.known.me {
+            true => self.known.rollback.is_abstaining(),
+            false => self.reports.exchanges.get(&disk).is_some_and(|exchange| now < exchange.abstains_until),
         }
     }
 
@@ -160,170 +209,129 @@ impl Server {
     /// It is rolled back, full or hung, or is still missing committed entries.
     pub(super) fn is_stalled(&self, disk: DiskId, now: Duration) -> bool {
         self.abstains(disk, now)
-            || if disk == self.me {
-                self.journal.is_full()
-                    || self.may_disk_hang(now)
-                    || self.replica.as_ref().is_some_and(Replica::is_missing_commits)
+            || if disk == self.known.me {
+                self.is_journal_full() || self.may_disk_hang(now) || self.replica.is_missing_commits()
             } else {
-                self.rollback.exchanges.get(&disk).is_some_and(|exchange| now < exchange.stalled_until)
+                self.reports.exchanges.get(&disk).is_some_and(|exchange| now < exchange.stalled_until)
             }
     }
 
-    /// Returns whether this node may support a candidate, or be one, whose log ends at `last`.
-    pub(super) fn may_support(&self, last: Position) -> bool {
-        let Some(replica) = &self.replica else { return false };
-        let present = self.members.of_store(replica.founders());
-        if !self.is_abstaining() {
-            let was_asked = |disk: &DiskId| self.rollback.has_asked(*disk);
-            return self.rollback.opened_with.is_none() || present.iter().all(was_asked);
+    fn voter(&self) -> Voter {
+        let config = self.replica.voters();
+        let exchanges = self.reports.exchanges.iter();
+        Voter {
+            me: self.known.me,
+            is_reopened: self.reports.opened_with.is_some(),
+            is_abstaining: self.known.rollback.is_abstaining(),
+            voters: &config.voters | &config.new_voters,
+            present: self.present_peers(),
+            asked: exchanges
+                .clone()
+                .filter(|(_, exchange)| exchange.was_asked)
+                .map(|(disk, _)| *disk)
+                .collect(),
+            log_ends: exchanges.filter_map(|(disk, exchange)| Some((*disk, exchange.last?))).collect(),
         }
-        let voters = replica.voters();
-        let is_covered = |disk: &DiskId| {
-            let theirs = self.rollback.exchanges.get(disk).and_then(|exchange| exchange.last);
-            *disk == self.me || present.contains(disk) && theirs.is_some_and(|theirs| theirs <= last)
-        };
-        // The configuration is as old as the disk, so any node that is present may have become a voter since.
-        let is_ahead = |disk: &DiskId| {
-            self.rollback.exchanges.get(disk).is_some_and(|exchange| exchange.last > Some(last))
-        };
-        voters.voters.union(&voters.new_voters).all(is_covered) && !present.iter().any(is_ahead)
+    }
+
+    /// Returns whether this node may vote for itself.
+    pub(super) fn may_campaign(&self) -> bool {
+        self.voter().may_support(self.replica.last())
     }
 
     /// Returns a Raft message if the replica may handle it now.
     pub(super) fn admit(&mut self, packet: Packet) -> Option<Packet> {
-        if let Body::RequestVote { last } = packet.body {
-            // A candidate that has not introduced itself yet has not been asked either.
-            let is_unknown = self.rollback.opened_with.is_some() && !self.rollback.has_asked(packet.from);
-            if is_unknown || !self.may_support(last) {
-                self.rollback.held_vote = Some(packet);
-                return None;
-            }
+        if let Body::RequestVote { last } = packet.body
+            && !self.voter().may_vote_for(packet.from, last)
+        {
+            self.reports.held_vote = Some(packet);
+            return None;
         }
         // The disk has forgotten that this term is over, and must not help its deposed leader to commit.
         let is_deposed = matches!(packet.body, Body::AppendEntries { .. })
-            && self.rollback.abstention.as_ref().is_some_and(|abstention| packet.term < abstention.term);
+            && self
+                .known
+                .rollback
+                .abstention
+                .as_ref()
+                .is_some_and(|abstention| packet.term < abstention.term);
         (!is_deposed).then_some(packet)
     }
 
     /// Sends the reports that are due, saves those of the peers, and ends an abstention.
-    pub(super) fn review_progress(&mut self, cx: &mut Cx) {
-        let Some(replica) = &self.replica else { return };
-        let config = replica.voters();
-        let present = self.members.of_store(replica.founders());
+    pub(super) fn review_progress(&mut self, common: &Common, cx: &Cx) {
+        let config = self.replica.voters();
+        let present = self.present_peers();
         let is_voter = |disk: &DiskId| config.voters.contains(disk) || config.new_voters.contains(disk);
-        let is_relevant =
-            |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.learners.contains(disk);
-        self.rollback.peers.retain(|disk, _| is_relevant(disk));
-        self.rollback.retain_exchanges(is_relevant);
-        for (disk, exchange) in &mut self.rollback.exchanges {
+        self.reports
+            .retain_peers(|disk| present.contains(disk) || is_voter(disk) || config.learners.contains(disk));
+        for (disk, exchange) in &mut self.reports.exchanges {
             exchange.last.take_if(|_| !present.contains(disk)); // its log may grow while it is out of sight
         }
         for disk in &present {
-            self.report_to(*disk, is_voter(&self.me), cx);
+            self.report_to(*disk, is_voter(&self.known.me), cx);
         }
-        let rollback = &mut self.rollback;
-        if cx.now() >= rollback.next_save && std::mem::take(&mut rollback.has_unsaved_peers) {
-            rollback.next_save = Duration::MAX;
-            let disk = self.disk.clone();
-            let peers = rollback.peers.clone();
-            cx.then(unblock_disk(cx, move || progress::save(&*disk, &peers)), |server, cx, ()| {
-                server.rollback.next_save = cx.now() + INTERVAL;
+        let reports = &mut self.reports;
+        if cx.now() >= reports.next_save && std::mem::take(&mut reports.has_unsaved_peers) {
+            reports.next_save = Duration::MAX;
+            let disk = common.directory.disk.clone();
+            let peers = reports.peers.clone();
+            self.then(cx, unblock_disk(cx, move || progress::save(&*disk, &peers)), |member, _, cx, ()| {
+                member.reports.next_save = cx.now() + INTERVAL;
+                Ok(())
             });
         }
         self.review_abstention(cx);
     }
 
-    fn report_to(&mut self, peer: DiskId, is_voter: bool, cx: &mut Cx) {
-        let Some(node) = self.members.node(peer) else { return };
-        let is_stalled = is_voter && self.is_stalled(self.me, cx.now());
-        let rollback = &mut self.rollback;
-        let exchange = rollback.exchanges.entry(peer).or_default();
+    fn report_to(&mut self, peer: DiskId, is_voter: bool, cx: &Cx) {
+        let Some(node) = self.known.members.node(peer) else { return };
+        let is_stalled = is_voter && self.is_stalled(self.known.me, cx.now());
+        let is_abstaining = self.known.rollback.is_abstaining();
+        let reports = &mut self.reports;
+        let exchange = reports.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
-        let is_check = exchange.confirmed.is_none() && rollback.opened_with.is_some();
-        let progress = if is_check { rollback.first_report } else { rollback.durable };
+        let unchecked = reports.opened_with.filter(|_| exchange.confirmed.is_none());
+        let progress = if unchecked.is_some() { reports.first_report } else { reports.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
         let is_needed =
-            is_check || has_news || is_stalled || rollback.abstention.is_some() || self.rival.is_some();
+            unchecked.is_some() || has_news || is_stalled || is_abstaining || self.known.is_superseded();
         if !is_needed || cx.now() < exchange.next_report {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let disk = self.me;
-        let report =
-            ProgressReport { disk, progress, is_abstaining: rollback.abstention.is_some(), is_stalled };
+        let report = ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
-        let opened_with = rollback.opened_with.filter(|_| is_check);
-        cx.then(response, move |server, cx, response| {
-            let is_same_disk = server.me == disk;
-            let Some(exchange) = server.rollback.exchanges.get_mut(&peer).filter(|_| is_same_disk) else {
-                return;
-            };
+        self.then(cx, response, move |member, common, cx, response| {
+            let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
             if let Ok(Some(ProgressResponse { progress: remembered, last, rival })) = response {
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
-                server.consider_rival(rival, cx);
-                if opened_with.is_some_and(|held| held.merged(remembered) != held) {
-                    server.abstain(remembered.term, cx);
+                member.consider_rival(rival, cx);
+                if unchecked.is_some_and(|held| is_rolled_back(held, remembered)) {
+                    member.known.rollback.abstain(remembered.term, cx);
                 }
             }
-            if let Some(vote) = server.rollback.held_vote.take() {
-                server.receive(vote, &mut None, cx);
-            }
+            let held_vote = member.reports.held_vote.take();
+            held_vote.map_or(Ok(()), |vote| member.receive(vote, &mut None, common, cx))
         });
-    }
-
-    /// Records a peer's report. Returns `None` while the disk is closed, so that the peer retries.
-    pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled } = report;
-        let replica = self.replica.as_ref()?;
-        if let Some(exchange) = self.rollback.exchanges.get_mut(&disk) {
-            let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
-            exchange.abstains_until = until(is_abstaining);
-            exchange.stalled_until = until(is_stalled);
-        }
-        let known = self.rollback.peers.entry(disk).or_default();
-        let before = std::mem::replace(known, known.merged(progress));
-        self.rollback.has_unsaved_peers |= *known != before;
-        Some(ProgressResponse { progress: before, last: replica.last(), rival: self.rival.clone() })
     }
 
     /// Notifies a follower that it has lost entries which it had acknowledged to this leader.
     pub(super) fn report_rollback(&self, disk: DiskId, cx: &Cx) {
-        let Some(node) = self.members.node(disk) else { return };
+        let Some(node) = self.known.members.node(disk) else { return };
         let handle = cx.handle();
         cx.spawn(async move { _ = handle.request(node, RolledBack { disk }).await });
     }
 
-    pub(crate) fn on_rolled_back(&mut self, RolledBack { disk }: RolledBack, cx: &Cx) {
-        if disk == self.me {
-            self.abstain(0, cx);
-        }
-    }
-
-    /// Suspends this node's vote. `term` is a term that the disk is known to have had.
-    fn abstain(&mut self, term: u64, cx: &Cx) {
-        let rollback = &mut self.rollback;
-        if !std::mem::replace(&mut rollback.has_noticed, true) {
-            let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
-                        such as a volume snapshot, or does not honor fsync. The node does not vote until it has \
-                        caught up";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
-            let now = cx.now();
-            rollback.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
-        }
-        if let Some(abstention) = &mut rollback.abstention {
-            abstention.term = abstention.term.max(term);
-        }
-    }
-
-    fn review_abstention(&mut self, cx: &mut Cx) {
+    fn review_abstention(&mut self, cx: &Cx) {
         let leader = self.leader(cx.id());
-        let Some(abstention) = &mut self.rollback.abstention else { return };
+        let Some(abstention) = &mut self.known.rollback.abstention else { return };
         if let Some(target) = abstention.target {
-            if self.rollback.durable.index >= target {
-                self.rollback.abstention = None;
+            if self.reports.durable.index >= target {
+                self.known.rollback.abstention = None;
                 log_line(cx, Level::Info, LOG_TARGET, "this node has caught up, and votes again");
             }
             return;
@@ -338,12 +346,13 @@ impl Server {
         let handle = cx.handle();
         let read_index =
             async move { handle.request(leader, ClientRequest::Read).timeout(4 * INTERVAL).await };
-        cx.then(read_index, |server, _, response| {
+        self.then(cx, read_index, |member, _, _, response| {
             if let (Ok(ClientResponse::Read(index)), Some(abstention)) =
-                (response, &mut server.rollback.abstention)
+                (response, &mut member.known.rollback.abstention)
             {
                 abstention.target.get_or_insert(index);
             }
+            Ok(())
         });
     }
 }

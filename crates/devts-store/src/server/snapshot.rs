@@ -4,19 +4,23 @@
 //! follower keeps running until it has decoded all of it.
 
 use super::Server;
+use super::common::Common;
 use super::context::Cx;
+use super::host::state::IncomingState;
+use super::member::Member;
+use super::phase::Fault;
 use super::pieces::{BLOCK, Inbound, Interruption, Outbound, receive_piece, send_all, send_piece};
 use crate::compat::machine_entries::{self, Part, is_large_state};
 use crate::disk_machine::image::Image;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
 use crate::raft::message::{Body, Packet};
-use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::map::Map;
 use crate::storage::record::DiskId;
 use crate::storage::scratch::Scratch;
+use crate::support::busy::BusyToken;
 use crate::support::logging::{log_line, warn_throttled};
 use bytes::Bytes;
 use devts::toolkit::{format_size, unblock_disk};
@@ -49,6 +53,7 @@ struct ReceivedSnapshot {
     encoded: EncodedMachine,
     /// The leader sends no further snapshot while this is open.
     channel: Arc<Inbound>,
+    receiving: BusyToken,
 }
 
 /// Returns the encoded state machine in a snapshot packet.
@@ -59,144 +64,167 @@ fn machine(packet: &mut Packet) -> Option<&mut EncodedMachine> {
     }
 }
 
-/// Formats the size of a state and its commands for a log line.
-fn length(state: &EncodedMachine) -> String {
-    format_size(state.state_len() + state.commands_len())
+impl Server {
+    pub(crate) fn on_snapshot_offer(&mut self, offer: SnapshotOffer, channel: Inbound, cx: &Cx) {
+        if let Some(member) = self.phase.member() {
+            member.receive_snapshot(offer, channel, &mut self.common, cx);
+        }
+    }
 }
 
-impl Server {
+impl Member {
     /// Sends a snapshot to a follower, unless one is in progress or was sent very recently.
-    pub(super) fn send_snapshot(&mut self, to: DiskId, cx: &mut Cx) {
+    pub(super) fn send_snapshot(&mut self, to: DiskId, common: &mut Common, cx: &mut Cx) {
         let is_due = self.transfers.may_send(to, cx.now());
-        let Some((replica, node)) = self.replica.as_ref().zip(self.members.node(to)).filter(|_| is_due)
-        else {
-            return;
-        };
-        if self.machine_type.is_none() {
-            let Some(packet) = replica.snapshot() else { return };
+        let Some(node) = self.known.members.node(to).filter(|_| is_due) else { return };
+        if common.machine_type.is_none() {
+            let Some(packet) = self.replica.snapshot() else { return };
             self.transfers.finish_sending(to, cx.now());
             return self.send(to, packet, cx);
         }
         self.transfers.start_sending(to);
-        self.with_image(cx, move |server, cx, image| match image {
-            Ok(image) => server.stream_snapshot(to, node, image, cx),
-            Err(_) => server.transfers.finish_sending(to, cx.now()),
+        common.host.pin_image(self, cx, move |member, common, cx, image| {
+            match image {
+                Ok(image) => member.stream_snapshot(to, node, image, common, cx),
+                Err(_) => member.transfers.finish_sending(to, cx.now()),
+            }
+            Ok(())
         });
     }
 
-    fn stream_snapshot(&mut self, to: DiskId, node: NodeId, image: Option<Image>, cx: &mut Cx) {
-        let Some(mut packet) = self.replica.as_ref().and_then(Replica::snapshot) else {
+    fn stream_snapshot(&mut self, to: DiskId, node: NodeId, image: Option<Image>, common: &Common, cx: &Cx) {
+        let Some(mut packet) = self.replica.snapshot() else {
             return self.transfers.finish_sending(to, cx.now());
         };
         let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
         let len = match image.as_ref().map(Image::estimated_len) {
-            None => length(&state),
+            None => format_size(state.state_len() + state.commands_len()),
             Some(Some(len)) => format!("about {}", format_size(len as usize)),
             Some(None) => "of unknown size".into(),
         };
         let text =
-            format!("sending the state of `{}` ({len}) to node {}", self.machine_type.name, short(node));
+            format!("sending the state of `{}` ({len}) to node {}", common.machine_type.name, short(node));
         log_line(cx, Level::Info, LOG_TARGET, text);
-        cx.then(send(Cluster::clone(cx), node, packet, state, image), move |server, cx, sent| {
-            server.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
+        let sent = send(Cluster::clone(cx), node, packet, state, image);
+        self.then(cx, sent, move |member, common, cx, sent| {
+            member.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
             if let Err(Interruption::Unreadable(_)) = sent {
-                server.worker.snapshot_failures.record(cx.now());
+                common.host.on_unreadable_snapshot(cx.now());
             }
             if let Err(Interruption::Stalled(why) | Interruption::Unreadable(why)) = sent {
                 let text = format!("cannot send a snapshot to node {}, retrying: {why}", short(node));
                 warn_throttled(cx, LOG_TARGET, "send", text);
             }
+            Ok(())
         });
     }
 
     /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
-    pub(crate) fn receive_snapshot(&mut self, offer: SnapshotOffer, channel: Inbound, cx: &mut Cx) {
-        let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
-        if !is_own || self.journal.is_full() || !self.transfers.start_receiving(cx.now()) {
+    fn receive_snapshot(&self, offer: SnapshotOffer, channel: Inbound, common: &mut Common, cx: &Cx) {
+        let SnapshotOffer { packet, parts } = offer;
+        let is_ready = !common.machine.receiving.is_set() && self.transfers.may_receive(cx.now());
+        if self.replica.store_id() != packet.store_id || self.is_journal_full() || !is_ready {
             return;
         }
+        let receiving = common.machine.receiving.set();
         let node = Cluster::clone(cx);
-        let scratch = self.machine.scratch.clone();
+        let scratch = common.machine.scratch.clone();
         let received = async move {
-            let encoded = match offer.parts.iter().any(|(key, _, len)| is_large_state(key, *len)) {
-                true => receive_into_file(&node, &scratch, &channel, offer.parts).await?,
-                false => receive(&node, &channel, offer.parts).await?,
+            let encoded = match parts.iter().any(|(key, _, len)| is_large_state(key, *len)) {
+                true => receive_into_file(&node, &scratch, &channel, parts).await?,
+                false => receive(&node, &channel, parts).await?,
             };
-            Ok(ReceivedSnapshot { packet: offer.packet, encoded, channel: channel.into() })
+            Ok((encoded, Arc::new(channel)))
         };
-        cx.then(received, |server, cx, received| match received {
-            Ok(received) => server.decode_snapshot(received, cx),
-            Err(why) => server.abandon_snapshot(why, cx),
+        self.then(cx, received, |member, common, cx, received| {
+            match received {
+                Ok((encoded, channel)) => {
+                    member.decode_snapshot(
+                        ReceivedSnapshot { packet, encoded, channel, receiving },
+                        common,
+                        cx,
+                    );
+                }
+                Err(why) => member.abandon_snapshot(why, cx),
+            }
+            Ok(())
         });
     }
 
     fn abandon_snapshot(&mut self, why: String, cx: &Cx) {
         self.transfers.fail_receiving(cx.now());
-        warn_throttled(
-            cx,
-            LOG_TARGET,
-            "receive",
-            format!("cannot receive a snapshot, waiting for another: {why}"),
-        );
+        let text = format!("cannot receive a snapshot, waiting for another: {why}");
+        warn_throttled(cx, LOG_TARGET, "receive", text);
     }
 
-    /// Decodes a snapshot on another thread, and passes it to the replica.
+    /// Decodes a snapshot on another thread.
     ///
     /// A running compaction has to finish first, and none starts until the snapshot is handled. Otherwise the
     /// node would hold three decoded states: the running one, the compaction's and the snapshot's.
-    fn decode_snapshot(&mut self, mut received: ReceivedSnapshot, cx: &mut Cx) {
-        if self.machine.is_compacting() {
-            return cx.then(cx.sleep(COMPACTION_POLL), |server, cx, ()| server.decode_snapshot(received, cx));
+    fn decode_snapshot(&self, mut received: ReceivedSnapshot, common: &Common, cx: &Cx) {
+        if common.machine.is_compacting() {
+            return self.then(cx, cx.sleep(COMPACTION_POLL), |member, common, cx, ()| {
+                member.decode_snapshot(received, common, cx);
+                Ok(())
+            });
         }
-        let machine_type = self.machine_type;
-        let scratch = self.machine.scratch.clone();
+        let machine_type = common.machine_type;
+        let scratch = common.machine.scratch.clone();
         let read_errors = scratch.read_errors();
-        let thread = self.machine.thread.clone();
+        let thread = common.machine.thread.clone();
         let encoded = std::mem::take(&mut received.encoded);
         let decode = move |mut encoded| {
             let loaded = DecodedMachine::load(machine_type, &scratch, &mut encoded);
             (loaded, ReceivedSnapshot { encoded, ..received })
         };
         let decoded = unblock_disk(cx, move || thread.run(encoded, decode));
-        cx.then(decoded, move |server, cx, (loaded, received)| match loaded {
-            _ if server.machine.scratch.read_errors() > read_errors => {
+        self.then(cx, decoded, move |member, common, cx, (loaded, received)| {
+            if common.machine.scratch.read_errors() > read_errors {
                 discard(cx, (loaded, received));
-                server.abandon_snapshot("its scratch file cannot be read".into(), cx);
+                member.abandon_snapshot("its scratch file cannot be read".into(), cx);
+                return Ok(());
             }
-            Ok(loaded) if machine_type.is_on_disk() => server.await_image(received, loaded, cx),
-            Ok(loaded) => {
-                let sender = short(received.channel.peer());
-                let text = format!("received a snapshot ({}) from node {sender}", length(&received.encoded));
-                log_line(cx, Level::Info, LOG_TARGET, text);
-                server.deliver_snapshot(received, loaded, cx);
-            }
-            Err(why) => server.halt(why, cx),
+            member.await_image(received, loaded.map_err(Fault::Halt)?, common, cx)
         });
     }
 
-    fn await_image(&mut self, received: ReceivedSnapshot, loaded: DecodedMachine, cx: &mut Cx) {
-        if self.replica.as_ref().is_none_or(|replica| replica.store_id() != received.packet.store_id) {
-            return self.transfers.finish_receiving(); // a restore has replaced the replica since the offer
-        }
-        let base = received.encoded.base().index;
-        let channel = received.channel.clone();
-        let deliver = |server: &mut Server, cx: &mut Cx, installed| match installed {
-            Ok(()) => server.deliver_snapshot(received, loaded, cx),
-            Err(why) => server.abandon_snapshot(why, cx),
-        };
-        self.receive_image(base, channel, cx, Box::new(deliver));
+    /// Lets the host receive its part of the snapshot, and only then passes the map to the replica.
+    fn await_image(
+        &self,
+        received: ReceivedSnapshot,
+        loaded: DecodedMachine,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        let incoming = IncomingState::new(&received.encoded, received.channel.clone());
+        let Common { host, directory, replacement, .. } = common;
+        host.receive_image(self, incoming, directory, replacement, cx, |member, common, cx, installed| {
+            match installed {
+                Ok(()) => member.deliver_snapshot(received, loaded, common, cx)?,
+                Err(why) => member.abandon_snapshot(why, cx),
+            }
+            Ok(())
+        })
     }
 
-    fn deliver_snapshot(&mut self, received: ReceivedSnapshot, loaded: DecodedMachine, cx: &mut Cx) {
-        let ReceivedSnapshot { mut packet, encoded, channel } = received;
+    fn deliver_snapshot(
+        &mut self,
+        received: ReceivedSnapshot,
+        loaded: DecodedMachine,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        let ReceivedSnapshot { mut packet, encoded, channel, receiving } = received;
+        drop(receiving);
         self.transfers.finish_receiving();
-        let Some(state) = machine(&mut packet) else { return };
+        let Some(state) = machine(&mut packet) else { return Ok(()) };
         *state = encoded.clone();
         let mut loaded = Some(loaded);
-        self.receive(packet, &mut loaded, cx);
+        let outcome = self.receive(packet, &mut loaded, common, cx);
         // If the snapshot was not installed, these are the last references.
         discard(cx, (encoded, loaded));
         drop(channel);
+        outcome
     }
 
     /// Completes the installation of a snapshot, after the replica has replaced `old` with the snapshot's
@@ -208,17 +236,15 @@ impl Server {
         &mut self,
         old: Map,
         loaded: &mut Option<DecodedMachine>,
+        common: &mut Common,
         cx: &Cx,
-    ) -> Result<(), String> {
-        let replica = self.replica.as_ref().expect("the replica has just received the snapshot");
-        self.watchers.replaced(&old, replica.map(), replica.applied());
+    ) -> Result<(), Fault> {
+        let replica = &self.replica;
+        common.watchers.replaced(&old, replica.map(), replica.applied());
         self.writers.forget(replica.applied_at());
-        let loaded = match loaded.take() {
-            Some(loaded) => loaded,
-            None => DecodedMachine::of(self.machine_type, &mut replica.map().machine.clone())?,
-        };
-        self.machine.restore(loaded, cx);
-        self.rebuild_backlog(cx.now());
+        let decode = || DecodedMachine::of(common.machine_type, &mut replica.map().machine.clone());
+        let loaded = loaded.take().map_or_else(decode, Ok).map_err(Fault::Halt)?;
+        self.replace_state(loaded, common, cx);
         discard(cx, old);
         Ok(())
     }

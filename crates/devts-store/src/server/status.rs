@@ -2,6 +2,8 @@
 
 use super::Server;
 use super::context::Cx;
+use super::member::Member;
+use super::usage::report_map_usage;
 use crate::lease_state::grant::Grant;
 use crate::lease_state::ledger;
 use crate::lease_state::runs::Runs;
@@ -59,22 +61,23 @@ impl Server {
                 runs: None,
             })
         });
-        let availability = self.availability(cx);
+        let availability = self.phase.member().map(|member| member.availability(&self.common, cx));
         Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
     }
 
     fn status_without_leases(&self, now: Duration) -> Status {
-        let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default();
-        let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.is_serving();
+        let member = self.phase.member();
+        let known = self.phase.known();
+        let voters = self.phase.replica().map(Replica::voters).unwrap_or_default();
         Status {
             // No follower starts an election within the minimum election timeout.
-            leads: is_ready && self.leads_quorum(now, ELECTION),
-            votes: voters.voters.contains(&self.me) && !self.is_abstaining(),
+            leads: member.is_some_and(Member::serves_as_leader) && self.leads_quorum(now, ELECTION),
+            votes: voters.voters.contains(&known.me) && !known.rollback.is_abstaining(),
             voters: voters.voters.len() as u64,
             term: self.term(),
             applied: self.applied(),
-            waiting: self.writers.len() as u64,
-            holds: self.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
+            waiting: member.map_or(0, |member| member.writers.len() as u64),
+            holds: self.common.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
             leases: Vec::new(),
             availability: None,
         }
@@ -90,21 +93,26 @@ impl Server {
         let status = self.status_without_leases(cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
         let text = "size of the Raft log that this node keeps on disk for followers that are behind";
-        cx.set_gauge("devts_store_retained_log_bytes", text, self.retention.log.bytes());
+        cx.set_gauge(
+            "devts_store_retained_log_bytes",
+            text,
+            self.phase.member().map_or(0, |member| member.retention.bytes()),
+        );
         self.publish_availability(cx);
-        self.report_usage(cx);
-        if self.machine_type.is_on_disk() {
-            self.publish_disk_machine_gauges(cx);
+        if let Some(map) = self.map_at(0) {
+            report_map_usage(map, cx);
         }
+        let common = &self.common;
+        common.host.publish_gauges(self.phase.replica(), common.machine_type, &common.machine, cx);
         let runs = self.runs();
         for (name, text, value) in RUN_GAUGES {
             cx.set_gauge(name, text, runs.values().map(value).sum());
         }
         // Without a replica the machine has its default state, whose gauges would mislead.
         if self.map_at(1).is_some()
-            && let Err(error) = self.machine.read(|state| state.publish_gauges(cx, self.time(cx)))
+            && let Err(error) = common.machine.read(|state| state.publish_gauges(cx, self.time(cx)))
         {
-            let text = format!("cannot publish the gauges of `{}`: {error}", self.machine_type.name);
+            let text = format!("cannot publish the gauges of `{}`: {error}", common.machine_type.name);
             warn_throttled(cx, LOG_TARGET, "gauges", text);
         }
     }

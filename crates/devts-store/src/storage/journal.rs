@@ -11,38 +11,16 @@ use std::sync::{Arc, Mutex};
 /// it would be held in memory twice more: encoded, and in the journal's buffer.
 const STREAMED_LEN: usize = 4 << 20;
 
-/// The state of a store's journal.
-#[derive(Debug)]
-pub(crate) enum JournalState {
-    /// The node has not started yet, or its disk has failed.
-    Closed,
-    Idle(SharedJournal),
-    /// A write is in progress. Further records wait for it.
-    Writing(SharedJournal),
-    /// A write is waiting for free disk space.
-    Full(SharedJournal),
-}
-
 pub(crate) type SharedJournal = Arc<Mutex<Journal>>;
 
-impl JournalState {
-    /// Returns the journal, if it is open.
-    pub(crate) fn get(&self) -> Option<&SharedJournal> {
-        match self {
-            JournalState::Closed => None,
-            JournalState::Idle(journal) | JournalState::Writing(journal) | JournalState::Full(journal) => {
-                Some(journal)
-            }
-        }
-    }
-
-    pub(crate) fn is_writing(&self) -> bool {
-        matches!(self, JournalState::Writing(_))
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        matches!(self, JournalState::Full(_))
-    }
+/// What an open journal is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JournalState {
+    Idle,
+    /// A write is in progress. Further records wait for it.
+    Writing,
+    /// A write is waiting for free disk space.
+    Full,
 }
 
 /// The contents of one write to the journal.

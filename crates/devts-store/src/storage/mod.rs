@@ -19,3 +19,4 @@ pub(crate) mod proposal;
 pub(crate) mod record;
 pub(crate) mod retained;
 pub(crate) mod scratch;
+pub(crate) mod temporary;

@@ -7,6 +7,7 @@
 
 use super::activity::Activity;
 use super::blob::{Blob, LARGE};
+use super::temporary::Purpose;
 use crate::support::sync::lock;
 use bytes::Bytes;
 use crc32c::crc32c;
@@ -16,7 +17,6 @@ use std::sync::{Arc, Mutex, Weak};
 
 /// The unit of writes, reads and checksums.
 pub(crate) const BLOCK: usize = 64 << 10;
-const PREFIX: &str = "machine-scratch-";
 
 /// The scratch files of one store. Clones share them. The default has no disk, and uses only memory.
 #[derive(Clone, Debug, Default)]
@@ -119,7 +119,7 @@ impl Scratch {
         shared.files.retain(|file| file.strong_count() > 0);
         shared.files.push(Arc::downgrade(&file));
         shared.created += 1;
-        let name = format!("{PREFIX}{}", shared.created);
+        let name = Purpose::Scratch.file_name(shared.created);
         drop(shared);
         match disk.open(&name).and_then(|handle| disk.remove(&name).map(|()| handle)) {
             Ok(handle) if handle.has_random_access() => lock(&file.contents).handle = Some(handle),
@@ -127,14 +127,6 @@ impl Scratch {
             Err(error) => self.on_write_error(error),
         }
         file
-    }
-}
-
-/// Removes the files whose unlinking a crash has prevented or undone. The caller must hold the directory
-/// lock.
-pub(crate) fn remove_leftovers(disk: &dyn Disk) {
-    for name in disk.list().unwrap_or_default().iter().filter(|name| name.starts_with(PREFIX)) {
-        _ = disk.remove(name); // retried at the next start
     }
 }
 

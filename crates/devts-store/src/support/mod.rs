@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "most items are public only for `devts-nodes`")]
 
 pub mod attempt;
+pub(crate) mod busy;
 pub mod feed;
 pub mod hash;
 pub mod limits;
@@ -10,5 +11,6 @@ pub(crate) mod logging;
 pub mod network;
 pub(crate) mod panic;
 pub mod remote;
+pub mod stall;
 pub mod stamp;
 pub mod sync;

@@ -43,8 +43,7 @@ impl Readers {
 
     /// Responds to the reads whose round is confirmed, and refuses those from a term in which this node no
     /// longer leads.
-    pub(crate) fn respond(&mut self, replica: Option<&Replica>, now: Duration) {
-        let Some(replica) = replica else { return self.unconfirmed.clear() };
+    pub(crate) fn respond(&mut self, replica: &Replica, now: Duration) {
         let confirmed = replica.confirmed_round();
         if self.confirmed_round != confirmed {
             self.confirmed_round = confirmed;
@@ -62,6 +61,11 @@ impl Readers {
                 ClientResponse::Read(index)
             });
         }
+    }
+
+    /// Drops the replies to the reads that a replica which was closed can no longer confirm.
+    pub(crate) fn abandon_unconfirmed(&mut self) {
+        self.unconfirmed.clear();
     }
 
     pub(crate) fn wait_for(&mut self, index: u64, reply: Reply<()>) {

@@ -6,6 +6,8 @@ use crate::sources::{assert_layered, sources};
 ///
 /// A file of `compat` is directly above the types that it converts, and below the code that works on them.
 const LAYERS: &[&str] = &[
+    "support::busy",
+    "support::stall",
     "support::hash",
     "support::logging",
     "support::panic",
@@ -29,6 +31,7 @@ const LAYERS: &[&str] = &[
     "compat::error_code",
     "machine",
     "disk_machine",
+    "rules",
     "cron",
     "lease_state",
     "compat::unrecorded_run",

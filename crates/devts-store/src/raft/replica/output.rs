@@ -86,6 +86,13 @@ impl Replica {
         Output { records, during_write, after_write }
     }
 
+    /// Returns the index up to which this replica may have applied its log, given whether the records of the
+    /// last output are durable yet. That is the end of the durable log, unless a snapshot is beyond it.
+    pub(crate) fn applicable(&self, is_output_durable: bool) -> u64 {
+        let durable = if is_output_durable { self.being_written } else { self.on_disk };
+        durable.index.max(self.installed)
+    }
+
     /// Returns whether the pending records only extend the durable log, beyond all committed entries. The
     /// last condition fails on a follower that is behind, and on a leader that is the only voter.
     fn may_overlap_write(&self) -> bool {

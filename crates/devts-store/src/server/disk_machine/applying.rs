@@ -2,11 +2,14 @@
 
 use super::Worker;
 use crate::disk_machine::backlog::Backlog;
-use crate::disk_machine::engine::{Engine, Postponed};
+use crate::disk_machine::engine::{Engine, Postponed, Replies};
 use crate::error::StoreError;
+use crate::machine::running::RunningMachine;
 use crate::raft::replica::{Applied, Effect, Replica};
+use crate::rules::files::next_base;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::phase::Fault;
 use crate::storage::encoded::BaseState;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
@@ -39,101 +42,102 @@ impl Worker {
                 .send(Err(StoreError::Invalid { text: "the store is being restored, and gets another id" }));
         }
     }
-}
 
-impl Server {
-    /// Starts over with the commands in a map that was read from the disk or from a snapshot.
-    pub(in crate::server) fn rebuild_backlog(&mut self, now: Duration) {
-        let Some(replica) = self.replica.as_ref().filter(|_| self.machine_type.is_on_disk()) else { return };
-        self.worker.backlog = Backlog::default();
+    /// Starts over with the commands in the replica's map.
+    pub(in crate::server) fn rebuild_backlog(&mut self, replica: &Replica, now: Duration) {
+        self.backlog = Backlog::default();
         for command in replica.map().machine.commands() {
             let (index, payload) = command.expect("the commands of a disk machine are in memory");
             // The map has no terms. One that is too low only delays the resending of lost commands.
-            self.worker.backlog.push(Position { term: 0, index }, payload, now);
+            self.backlog.push(Position { term: 0, index }, payload, now);
         }
     }
 
-    /// Returns a position up to which the state machine has applied all commands.
-    pub(in crate::server) fn machine_applied_at(&self) -> Position {
-        match self.worker.backlog.first() {
-            Some(next) => Position { index: next.index - 1, ..next },
-            None => self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(),
-        }
+    /// Returns the position of the first command that the machine has yet to apply.
+    pub(in crate::server) fn next_command(&self) -> Option<Position> {
+        self.backlog.first()
     }
 
+    /// Acts on the progress of the machine, and gives it more work if it is idle.
+    pub(in crate::server) fn advance(
+        &mut self,
+        replica: &mut Replica,
+        machine: &mut RunningMachine,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        self.verify_files(replica)?;
+        if !self.has_usable_files(replica) {
+            return Ok(());
+        }
+        let stored = &replica.map().machine;
+        if let Some(index) = next_base(self.files.synced, replica.founder(), stored) {
+            replica.replace_base(BaseState { index, ..stored.base().clone() });
+        }
+        let applied = self.files.applied;
+        self.backlog.remove_until(applied.index);
+        while self.is_verified
+            && let Some(due) = self.waiters.first_entry().filter(|first| *first.key() <= applied.index)
+        {
+            due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
+        }
+        machine.set_time(applied.time);
+        if self.jobs.is_idle() && self.full_disk_retry.is_none_or(|retry| cx.now() >= retry) {
+            self.sync_or_apply(cx);
+        }
+        Ok(())
+    }
+
+    fn sync_or_apply(&mut self, cx: &Cx) {
+        // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
+        let may_sync = self.files.synced != self.files.applied && self.full_disk_retry.is_none();
+        if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= SYNC_BYTES) {
+            self.jobs.run(cx, Engine::sync, |server, cx, ()| {
+                let worker = server.common.host.worker();
+                worker.unsynced_bytes = 0;
+                worker.next_sync = cx.now() + SYNC_INTERVAL;
+            });
+        } else if self.backlog.first().is_some() {
+            let batch = self.backlog.batch();
+            let bytes = batch.iter().map(|(_, payload)| payload.len()).sum();
+            let apply = |engine: &mut Engine| engine.apply(batch);
+            self.jobs.run(cx, apply, move |server, cx, applied| server.on_batch_applied(applied, bytes, cx));
+        } else {
+            self.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
+        }
+    }
+}
+
+impl Server {
     /// Yields the index of the disk machine's last command, once that is at least `index`.
     pub(crate) fn wait_for_command(&mut self, index: u64) -> Receiver<Result<u64, StoreError>> {
         let (sender, receiver) = channel();
-        if self.has_verified_files() && self.files_cover(index) {
-            _ = sender.send(Ok(self.worker.files.applied.index));
+        let worker = self.common.host.worker();
+        let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
+        if self.phase.replica().is_some_and(has_command) {
+            _ = sender.send(Ok(worker.files.applied.index));
         } else {
-            self.worker.waiters.entry(index).or_default().push(sender);
+            worker.waiters.entry(index).or_default().push(sender);
         }
         receiver
     }
 
-    /// Acts on the progress of the disk machine, and gives it more work if it is idle.
-    pub(in crate::server) fn advance_disk_machine(&mut self, cx: &mut Cx) {
-        self.verify_files(cx);
-        if !self.has_machine_files() {
-            return;
-        }
-        self.forget_synced_commands();
-        let worker = &mut self.worker;
-        let applied = worker.files.applied;
-        worker.backlog.remove_until(applied.index);
-        while worker.is_verified
-            && let Some(due) = worker.waiters.first_entry().filter(|first| *first.key() <= applied.index)
-        {
-            due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
-        }
-        self.machine.set_time(applied.time);
-        if !worker.jobs.is_idle()
-            || worker.full_disk_retry.is_some_and(|full_disk_retry| cx.now() < full_disk_retry)
-        {
-            return;
-        }
-        // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
-        let may_sync = worker.files.synced != applied && worker.full_disk_retry.is_none();
-        if may_sync && (cx.now() >= worker.next_sync || worker.unsynced_bytes >= SYNC_BYTES) {
-            self.run_job(cx, Engine::sync, |server, cx, ()| {
-                server.worker.unsynced_bytes = 0;
-                server.worker.next_sync = cx.now() + SYNC_INTERVAL;
-            });
-        } else if worker.backlog.first().is_some() {
-            self.apply_batch(cx);
-        } else {
-            worker.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
-        }
-    }
-
-    fn forget_synced_commands(&mut self) {
-        let Some((founder, replica)) = self.founder().zip(self.replica.as_mut()) else { return };
-        let synced = self.worker.files.synced;
-        let encoded = &replica.map().machine;
-        let index = synced.index.min(encoded.last());
-        if synced.founder == Some(founder) && index > encoded.base().index {
-            replica.replace_base(BaseState { index, ..encoded.base().clone() });
-        }
-    }
-
-    fn apply_batch(&mut self, cx: &mut Cx) {
-        let batch = self.worker.backlog.batch();
-        let bytes: usize = batch.iter().map(|(_, payload)| payload.len()).sum();
-        let apply = |engine: &mut Engine| engine.apply(batch);
-        self.run_job(cx, apply, move |server, cx, applied| match applied {
+    fn on_batch_applied(&mut self, applied: Result<Replies, Postponed>, bytes: usize, cx: &Cx) {
+        let worker = self.common.host.worker();
+        match applied {
             Ok(replies) => {
-                server.worker.full_disk_retry = None;
-                server.worker.unsynced_bytes += bytes;
-                replies.into_iter().for_each(|(id, reply)| server.machine.callers().end(id, Ok(reply)));
+                worker.full_disk_retry = None;
+                worker.unsynced_bytes += bytes;
+                replies.into_iter().for_each(|(id, reply)| self.common.machine.callers().end(id, Ok(reply)));
             }
             Err(Postponed(why)) => {
-                if server.worker.full_disk_retry.replace(cx.now() + FULL_RETRY).is_none() {
+                if worker.full_disk_retry.replace(cx.now() + FULL_RETRY).is_none() {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
                     log_line(cx, Level::Error, LOG_TARGET, text);
                 }
-                server.give_up_retained_log(why, cx);
+                if let Some(member) = self.phase.member_mut() {
+                    member.give_up_retained_log(why, &self.common, cx);
+                }
             }
-        });
+        }
     }
 }

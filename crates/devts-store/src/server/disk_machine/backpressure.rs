@@ -4,11 +4,14 @@
 //! than its leader stops taking entries, and later catches up like one that was absent. Its bound is the
 //! higher one, so when all machines are slow, the log keeps moving for leases and the map.
 
+use super::Worker;
 use crate::error::StoreError;
 use crate::raft::message::{Body, Packet, Refusal};
+use crate::raft::replica::Replica;
 use crate::raft::timer::HEARTBEAT;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::member::Member;
 use std::time::Duration;
 
 /// The backlog beyond which a node accepts no further commands.
@@ -21,37 +24,44 @@ const MAX_FOR_ENTRIES: usize = 20 << 20;
 const MAX_LAG: Duration = Duration::from_secs(3);
 
 impl Server {
-    pub(in crate::server) fn is_machine_disk_full(&self) -> bool {
-        self.worker.full_disk_retry.is_some()
+    /// Returns the error for a caller that has waited for the disk machine until its deadline.
+    pub(crate) fn machine_timeout(&mut self) -> StoreError {
+        self.common.host.worker().timeout_error(self.phase.member())
+    }
+}
+
+impl Worker {
+    pub(in crate::server) fn is_disk_full(&self) -> bool {
+        self.full_disk_retry.is_some()
     }
 
     /// Returns why this node cannot add a command to its backlog.
     pub(in crate::server) fn backlog_refusal(&self) -> Option<Refusal> {
-        let refusal = if self.is_machine_disk_full() { Refusal::StorageFull } else { Refusal::Busy };
-        (self.worker.backlog.bytes() > MAX_FOR_COMMANDS).then_some(refusal)
+        let refusal = if self.is_disk_full() { Refusal::StorageFull } else { Refusal::Busy };
+        (self.backlog.bytes() > MAX_FOR_COMMANDS).then_some(refusal)
     }
 
-    /// Returns why a local caller has to wait for the disk machine, as the error for its deadline.
-    pub(in crate::server) fn machine_delay(&self, now: Duration) -> Option<StoreError> {
-        if self.machine_type.is_on_disk() && !self.has_verified_files() {
-            return Some(self.machine_timeout());
+    /// Returns why a local caller has to wait for the machine, as the error for its deadline.
+    pub(in crate::server) fn delay(&self, member: Option<&Member>, now: Duration) -> Option<StoreError> {
+        if !member.is_some_and(|member| self.has_verified_files(&member.replica)) {
+            return Some(self.timeout_error(member));
         }
-        (self.backlog_refusal().is_some() || self.worker.backlog.lag(now) > MAX_LAG)
-            .then_some(StoreError::Busy)
+        (self.backlog_refusal().is_some() || self.backlog.lag(now) > MAX_LAG).then_some(StoreError::Busy)
     }
 
-    /// Returns the error for a caller that has waited for the disk machine until its deadline.
-    pub(crate) fn machine_timeout(&self) -> StoreError {
-        if self.is_disk_full() {
+    pub(super) fn timeout_error(&self, member: Option<&Member>) -> StoreError {
+        let replica = member.map(|member| &member.replica);
+        let is_verified = replica.is_some_and(|replica| self.has_verified_files(replica));
+        if self.is_disk_full() || member.is_some_and(Member::is_journal_full) {
             StoreError::StorageFull
-        } else if self.has_verified_files() || self.transfer_progress().is_some() {
+        } else if is_verified || self.transfer_progress().is_some() {
             StoreError::Busy
-        } else if !self.needs_repair() {
-            StoreError::NoMajority
-        } else {
+        } else if replica.is_some_and(|replica| self.needs_repair(replica)) {
             StoreError::Invalid {
                 text: "the files of the state machine are missing or outdated: see the node's log",
             }
+        } else {
+            StoreError::NoMajority
         }
     }
 
@@ -59,15 +69,20 @@ impl Server {
     ///
     /// The follower must still respond, so that the leader can confirm reads. But each response triggers a
     /// retransmission, so it responds only as often as to heartbeats.
-    pub(in crate::server) fn throttle(&mut self, mut packet: Packet, cx: &Cx) -> Option<Packet> {
-        if self.worker.backlog.bytes() > MAX_FOR_ENTRIES
-            && self.replica.as_ref().is_some_and(|replica| replica.is_droppable(&packet))
+    pub(in crate::server) fn throttle(
+        &mut self,
+        mut packet: Packet,
+        replica: &Replica,
+        cx: &Cx,
+    ) -> Option<Packet> {
+        if self.backlog.bytes() > MAX_FOR_ENTRIES
+            && replica.is_droppable(&packet)
             && let Body::AppendEntries { entries, .. } = &mut packet.body
         {
-            if cx.now() < self.worker.next_response {
+            if cx.now() < self.next_response {
                 return None;
             }
-            self.worker.next_response = cx.now() + HEARTBEAT / 2;
+            self.next_response = cx.now() + HEARTBEAT / 2;
             entries.clear();
             let text = "times that a follower has refused entries because its disk machine was behind";
             cx.increment_counter("devts_disk_machine_throttled_total", text, 1);

@@ -2,9 +2,15 @@
 
 use super::Worker;
 use crate::disk_machine::engine::{Engine, Postponed};
+use crate::rules::files::are_foreign;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::epoch::Turn;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
+use crate::server::restore::replace::Replacement;
 use crate::storage::blob::Blob;
+use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use log::Level;
 
@@ -13,29 +19,6 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::founding";
 const FOREIGN_FILES: &str = "the files of the state machine hold the data of another store, so this node stops \
     instead of overwriting them. Check the paths of these files and of the store's directory. To give up their \
     data, move the files away and restart the node";
-
-#[derive(Debug, Default)]
-pub(super) enum Founding {
-    /// The present files would become the initial state.
-    #[default]
-    FromFiles,
-    /// This image of a backup would become the initial state.
-    FromBackup(Blob),
-    Preparing,
-    Prepared,
-}
-
-impl Worker {
-    /// Sets the image from which this node would found a store.
-    pub(in crate::server) fn set_backup_image(&mut self, image: Option<Blob>) {
-        self.founding = image.map_or(Founding::FromFiles, Founding::FromBackup);
-    }
-
-    /// Returns the size of the machine's snapshot, if its files could become the initial state of a store.
-    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
-        self.initial_size.filter(|_| self.files.applied.index == 0)
-    }
-}
 
 /// Returns the measured size of a snapshot, or warns that the files count as empty.
 pub(super) fn size_or_empty(measured: Result<u64, Postponed>, cx: &Cx) -> u64 {
@@ -49,59 +32,60 @@ pub(super) fn size_or_empty(measured: Result<u64, Postponed>, cx: &Cx) -> u64 {
     })
 }
 
-impl Server {
+impl Worker {
+    /// Returns the size of the machine's snapshot, if its files could become the initial state of a store.
+    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
+        self.initial_size.filter(|_| self.files.applied.index == 0)
+    }
+
     /// Warns if an image of `len` bytes is about to replace what looks like a database for an import. The
     /// node does not stop, because new files can also be larger than a state from which rows were deleted.
     pub(super) fn warn_of_missed_import(&self, len: u64, cx: &Cx) {
-        if self.worker.files.applied.founder.is_none()
-            && self.worker.initial_size.is_some_and(|size| size > len)
-        {
+        if self.files.applied.founder.is_none() && self.initial_size.is_some_and(|size| size > len) {
             let text = "replacing the files of the state machine with the smaller state of the existing store. \
                         A database is imported only if its instance takes part in the first start of a store";
             log_line(cx, Level::Warn, LOG_TARGET, text);
         }
     }
 
-    /// Returns whether this node's state machine is ready for it to found a store. If not, starts to prepare
-    /// it.
-    pub(in crate::server) fn prepare_founding(&mut self, cx: &mut Cx) -> bool {
-        if !self.machine_type.is_on_disk() || matches!(self.worker.founding, Founding::Prepared) {
-            return true;
-        }
-        let founder = self.me;
-        let finish = move |server: &mut Server, cx: &mut Cx, prepared| match prepared {
-            _ if server.me != founder => {} // a restore has replaced the disk in the meantime
-            Ok(()) => server.worker.founding = Founding::Prepared,
-            Err(Postponed(why)) => server.halt(format!("cannot restore the backup: {why}"), cx),
+    /// Makes the image of a backup, or else the present files, the initial state of this disk's store.
+    pub(in crate::server) fn prepare_founding(
+        &mut self,
+        me: DiskId,
+        image: Option<Blob>,
+        cx: &Cx,
+        then: impl Turn<Result<(), Fault>>,
+    ) -> Result<(), Fault> {
+        let finish = |server: &mut Server, cx: &mut Cx, prepared: Result<(), Postponed>| {
+            let fault = |Postponed(why)| Fault::Halt(format!("cannot restore the backup: {why}"));
+            then(server, cx, prepared.map_err(fault));
         };
-        match std::mem::replace(&mut self.worker.founding, Founding::Preparing) {
-            Founding::Preparing | Founding::Prepared => {}
-            Founding::FromFiles if self.has_foreign_files() => self.halt(FOREIGN_FILES.into(), cx),
-            Founding::FromFiles => {
-                self.run_job(cx, move |engine| engine.assign_to(Some(founder)).map(Ok), finish)
+        match image {
+            None if are_foreign(self.files.applied, None, me) => {
+                return Err(Fault::Halt(FOREIGN_FILES.into()));
             }
-            Founding::FromBackup(image) => {
+            None => self.jobs.run(cx, move |engine| engine.assign_to(Some(me)).map(Ok), finish),
+            Some(image) => {
                 let transfer = self.begin_transfer(cx);
                 transfer.add_received(image.len());
-                let install =
-                    move |engine: &mut Engine| engine.install(transfer.track(image), founder, false);
-                self.run_job(cx, install, finish);
+                let install = move |engine: &mut Engine| engine.install(transfer.track(image), me, false);
+                self.jobs.run(cx, install, finish);
             }
         }
-        false
+        Ok(())
     }
 
-    /// Stops the node if a snapshot would overwrite the data of another store, and no restore has asked for
-    /// that.
-    pub(in crate::server) fn protect_foreign_files(&mut self, cx: &Cx) {
-        if self.replica.is_some() && self.has_foreign_files() && !self.replacement.has_received {
-            self.halt(FOREIGN_FILES.into(), cx);
+    /// Fails if a snapshot would overwrite the data of another store, and no restore has asked for that.
+    pub(in crate::server) fn protect_foreign_files(
+        &self,
+        member: &Member,
+        replacement: &Replacement,
+    ) -> Result<(), Fault> {
+        let is_foreign = are_foreign(self.files.applied, Some(member.replica.founder()), member.known.me);
+        if is_foreign && !replacement.has_received() {
+            Err(Fault::Halt(FOREIGN_FILES.into()))
+        } else {
+            Ok(())
         }
-    }
-
-    /// Files that name this disk as their founder are left over from its own interrupted bootstrap.
-    fn has_foreign_files(&self) -> bool {
-        let position = self.worker.files.applied;
-        position.index > 0 && position.founder != self.founder() && position.founder != Some(self.me)
     }
 }

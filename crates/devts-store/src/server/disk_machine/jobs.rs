@@ -1,17 +1,21 @@
 //! Runs the operations of a disk machine on a blocking thread, one at a time.
 
+use super::Worker;
 use super::founding::size_or_empty;
 use crate::disk_machine::engine::{Engine, Files, Outcome};
-use crate::disk_machine::spool;
 use crate::machine::format::guard;
 use crate::server::Server;
+use crate::server::common::Directory;
 use crate::server::context::{Callback, Cx};
+use crate::server::epoch::Turn;
+use crate::server::loading::watch_loading;
+use crate::server::phase::Fault;
+use crate::storage::activity::Activity;
 use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
 use devts::data::DataError;
 use devts::errors::JoinError;
 use devts::toolkit::unblock_disk;
-use futures_util::future::BoxFuture;
 use log::Level;
 use std::collections::VecDeque;
 use std::fmt;
@@ -51,6 +55,31 @@ impl Jobs {
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
+
+    /// Runs `work` after the earlier jobs. `then` gets its result before the next job starts, in whichever
+    /// phase the server is by then.
+    pub(super) fn run<T: Send + 'static>(
+        &mut self,
+        cx: &Cx,
+        work: impl FnOnce(&mut Engine) -> Outcome<T> + Send + 'static,
+        then: impl Turn<T>,
+    ) {
+        self.waiting.push_back(Box::new(|engine| {
+            let output = work(engine)?;
+            Ok(Box::new(|server, cx| then(server, cx, output)))
+        }));
+        self.start_next(cx);
+    }
+
+    fn start_next(&mut self, cx: &Cx) {
+        if !self.is_busy
+            && let Some(job) = self.waiting.pop_front()
+        {
+            self.is_busy = true;
+            let engine = self.engine.clone();
+            cx.then(unblock_disk(cx, move || operate(&engine, job)), Server::finish_job);
+        }
+    }
 }
 
 impl fmt::Debug for Jobs {
@@ -60,7 +89,10 @@ impl fmt::Debug for Jobs {
 }
 
 /// Runs an operation, and drops the machine if that fails or panics.
-fn run<T>(slot: &Mutex<Option<Engine>>, work: impl FnOnce(&mut Engine) -> Outcome<T>) -> Outcome<(T, Files)> {
+fn operate<T>(
+    slot: &Mutex<Option<Engine>>,
+    work: impl FnOnce(&mut Engine) -> Outcome<T>,
+) -> Outcome<(T, Files)> {
     let mut slot = lock(slot);
     guard(|| {
         let mut engine = slot.take().ok_or("it is closed")?;
@@ -69,100 +101,70 @@ fn run<T>(slot: &Mutex<Option<Engine>>, work: impl FnOnce(&mut Engine) -> Outcom
     })
 }
 
-impl Server {
+impl Worker {
     /// Locks the machine, and reads the position of its files. Measures them if they contain no command.
-    pub(in crate::server) async fn open_disk_machine(&mut self, cx: &mut Cx) -> devts::Result {
-        if !self.machine_type.is_on_disk() {
-            return Ok(());
-        }
-        let engine = self.worker.jobs.engine.clone();
-        let disk = self.disk.clone();
+    pub(in crate::server) async fn open(
+        &mut self,
+        directory: &Directory,
+        activity: &Activity,
+        cx: &mut Cx,
+    ) -> devts::Result {
+        let engine = self.jobs.engine.clone();
+        let disk = directory.disk.clone();
         let take_lock = move || {
-            let lock = disk.lock(LOCK).map_err(|source| match source.kind() {
+            disk.lock(LOCK).map_err(|source| match source.kind() {
                 ErrorKind::WouldBlock => DataError::InUse,
                 _ => DataError::Io { file: LOCK.into(), source },
-            })?;
-            spool::remove_leftovers(&*disk);
-            Ok(lock)
+            })
         };
-        let locked = cx.open_when_unlocked(self.directory.clone(), take_lock).await;
-        let lock = locked.map_err(|source| JoinError::Data { directory: self.directory.clone(), source })?;
+        let locked = cx.open_when_unlocked(directory.path.clone(), take_lock).await;
+        let lock = locked.map_err(|source| JoinError::Data { directory: directory.path.clone(), source })?;
         let resume = |engine: &mut Engine| {
             engine.resume(lock)?;
             (engine.files().applied.index == 0).then(|| engine.measure()).transpose()
         };
-        let opened = unblock_disk(cx, move || run(&engine, resume));
-        let (measured, files) = self.watch_loading(cx, opened).await?.map_err(|why| {
+        let opened = unblock_disk(cx, move || operate(&engine, resume));
+        let (measured, files) = watch_loading(cx, directory, activity, opened).await?.map_err(|why| {
             devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
         })?;
-        self.worker.files = files;
-        self.worker.initial_size = measured.map(|measured| size_or_empty(measured, cx));
+        self.files = files;
+        self.initial_size = measured.map(|measured| size_or_empty(measured, cx));
         Ok(())
     }
 
     /// Syncs the machine and drops it, so that its files can be opened again once the node has stopped.
-    pub(crate) fn close_disk_machine<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            if !self.machine_type.is_on_disk() {
-                return;
-            }
-            self.worker.jobs.is_busy = true;
-            self.worker.waiters.clear();
-            self.worker.transfer.upgrade().inspect(|transfer| transfer.cancel());
-            let engine = self.worker.jobs.engine.clone();
-            let close = move || guard(|| lock(&engine).take().map_or(Ok(()), |mut engine| engine.sync()));
-            match cx.with_timeout(CLOSE_TIMEOUT, unblock_disk(cx, close)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(why)) => self.halt(format!("cannot close the state machine: {why}"), cx),
-                Err(_) => {
-                    let text = "stopping while the state machine is busy. It resumes from the Raft log";
-                    log_line(cx, Level::Warn, LOG_TARGET, text);
-                }
-            }
-        })
+    pub(in crate::server) async fn close(&mut self, cx: &mut Cx) -> Result<(), Fault> {
+        self.jobs.is_busy = true;
+        self.waiters.clear();
+        self.transfer.upgrade().inspect(|transfer| transfer.cancel());
+        let engine = self.jobs.engine.clone();
+        let close = move || guard(|| lock(&engine).take().map_or(Ok(()), |mut engine| engine.sync()));
+        let Ok(closed) = cx.with_timeout(CLOSE_TIMEOUT, unblock_disk(cx, close)).await else {
+            let text = "stopping while the state machine is busy. It resumes from the Raft log";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+            return Ok(());
+        };
+        closed.map_err(|why| Fault::Halt(format!("cannot close the state machine: {why}")))
     }
+}
 
-    /// Runs `work` after the earlier jobs. `then` gets its result before the next job starts.
-    pub(super) fn run_job<T: Send + 'static>(
-        &mut self,
-        cx: &mut Cx,
-        work: impl FnOnce(&mut Engine) -> Outcome<T> + Send + 'static,
-        then: impl FnOnce(&mut Server, &mut Cx, T) + Send + 'static,
-    ) {
-        self.worker.jobs.waiting.push_back(Box::new(|engine| {
-            let output = work(engine)?;
-            Ok(Box::new(|server, cx| then(server, cx, output)))
-        }));
-        self.start_next_job(cx);
-    }
-
-    fn start_next_job(&mut self, cx: &mut Cx) {
-        let jobs = &mut self.worker.jobs;
-        if !jobs.is_busy
-            && let Some(job) = jobs.waiting.pop_front()
-        {
-            jobs.is_busy = true;
-            let engine = jobs.engine.clone();
-            cx.then(unblock_disk(cx, move || run(&engine, job)), Server::finish_job);
-        }
-    }
-
+impl Server {
     fn finish_job(&mut self, cx: &mut Cx, outcome: Outcome<(Callback<()>, Files)>) {
+        let worker = self.common.host.worker();
         let (then, files) = match outcome {
             Ok(finished) => finished,
             Err(why) => {
-                let index = self.worker.files.applied.index;
+                let index = worker.files.applied.index;
                 let advice = "Fix the cause and restart this node, which resumes from its files";
-                return self.halt(
-                    format!("the state machine has stopped after command {index}: {why}. {advice}"),
-                    cx,
-                );
+                let text = format!("the state machine has stopped after command {index}: {why}. {advice}");
+                return self.on_fault(Fault::Halt(text), cx);
             }
         };
-        self.worker.files = files;
+        worker.files = files;
         then(self, cx);
-        self.worker.jobs.is_busy = false;
-        self.start_next_job(cx);
+        let jobs = &mut self.common.host.worker().jobs;
+        jobs.is_busy = false;
+        jobs.start_next(cx);
         self.advance(cx);
     }
 }

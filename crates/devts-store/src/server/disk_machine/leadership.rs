@@ -4,8 +4,11 @@
 //! snapshot. It does not simply step down, because its peers may have the same problem, or may need entries
 //! that only it has. Instead it asks them to campaign, which only a healthy one does.
 
+use super::Worker;
+use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::member::Member;
 use crate::support::logging::log_line;
 use devts::{Event, NodeId};
 use log::Level;
@@ -21,10 +24,10 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(300);
 
 /// The times at which the last three snapshots have failed, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::server) struct SnapshotFailures([Option<Duration>; 3]);
+pub(super) struct SnapshotFailures([Option<Duration>; 3]);
 
 impl SnapshotFailures {
-    pub(in crate::server) fn record(&mut self, now: Duration) {
+    fn record(&mut self, now: Duration) {
         self.0[0] = Some(now);
         self.0.rotate_left(1);
     }
@@ -41,36 +44,38 @@ pub(crate) struct CampaignRequest {
     term: u64,
 }
 
-impl Server {
-    fn is_machine_broken(&self, now: Duration) -> bool {
-        self.machine_problem().is_some() || self.worker.snapshot_failures.are_repeated(now)
+impl Worker {
+    pub(in crate::server) fn on_failed_snapshot(&mut self, now: Duration) {
+        self.snapshot_failures.record(now);
     }
 
-    pub(super) fn request_successor(&self, peer: Option<NodeId>, cx: &Cx) {
-        let hangs = self.backlog_refusal().is_some() && self.worker.backlog.lag(cx.now()) >= STUCK_LAG;
-        if let Some((replica, peer)) = self.replica.as_ref().zip(peer)
-            && replica.is_ready()
-            && (hangs || self.is_machine_broken(cx.now()))
-        {
+    fn is_broken(&self, replica: &Replica, now: Duration) -> bool {
+        self.problem(Some(replica)).is_some() || self.snapshot_failures.are_repeated(now)
+    }
+
+    pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
+        !self.is_broken(&member.replica, now) && self.delay(Some(member), now).is_none()
+    }
+
+    pub(super) fn request_successor(&self, replica: &Replica, peer: NodeId, cx: &Cx) {
+        let hangs = self.backlog_refusal().is_some() && self.backlog.lag(cx.now()) >= STUCK_LAG;
+        if replica.is_ready() && (hangs || self.is_broken(replica, cx.now())) {
             let request = CampaignRequest { term: replica.term() };
             let node = cx.handle();
             cx.spawn(async move { _ = node.request(peer, request).await });
         }
     }
+}
 
+impl Server {
     pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
-        let is_healthy = !self.is_machine_broken(cx.now())
-            && self.machine_delay(cx.now()).is_none()
-            && !self.is_disk_full();
-        let may_campaign = self.replica.as_ref().is_some_and(|replica| {
-            replica.term() == term
-                && replica.is_current()
-                && replica.is_voter(self.me)
-                && self.may_support(replica.last())
-        });
-        if let Some(replica) = self.replica.as_mut().filter(|_| is_healthy && may_campaign) {
+        let Some(member) = self.phase.member_mut() else { return };
+        let is_healthy = self.common.host.is_fit_to_lead(member, cx.now()) && !member.is_journal_full();
+        let replica = &member.replica;
+        let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(member.known.me);
+        if is_healthy && is_eligible && member.may_campaign() {
             log_line(cx, Level::Info, LOG_TARGET, "campaigning, because the leader's state machine is stuck");
-            replica.on_timeout();
+            member.replica.on_timeout();
             self.advance(cx);
         }
     }

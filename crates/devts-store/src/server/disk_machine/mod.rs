@@ -13,26 +13,29 @@
 //! Files that are ahead of the replica are ordinary, for example after a crash during an installation. The
 //! commands that they already contain are skipped. Files that are not usable were deleted or replaced, or
 //! have lost synced data, and `repair` fetches a snapshot for them.
+//!
+//! [`rules::files`](crate::rules::files) has the decisions, and [`invariants`] checks their result. The rest of
+//! the server reaches this module through its [`Host`](super::host::Host).
 
 mod applying;
 mod backpressure;
 mod founding;
 mod history;
+mod invariants;
 mod jobs;
 pub(crate) mod leadership;
 pub(crate) mod repair;
 mod reports;
 mod review;
-pub(super) mod transfers;
+mod transfers;
 
-use super::Server;
 use crate::disk_machine::backlog::Backlog;
 use crate::disk_machine::engine::{Engine, Files};
 use crate::disk_machine::erased::AnyDiskMachine;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
-use crate::storage::record::DiskId;
-use founding::Founding;
+use crate::raft::replica::Replica;
+use crate::rules::files::are_usable;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
@@ -40,10 +43,12 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// The state of the turns that drive a disk machine. In any other store it stays at its default.
+/// The state of the turns that drive a disk machine. Like the machine's files, it outlasts the phases.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
     jobs: Jobs,
+    /// The `LOG_BYTES` of the machine.
+    log_bytes: u64,
     /// The positions after the last job.
     files: Files,
     backlog: Backlog,
@@ -56,10 +61,9 @@ pub(super) struct Worker {
     waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
-    founding: Founding,
     /// The size of the machine's snapshot when the node started, if the files contained no command.
     initial_size: Option<u64>,
-    pub(super) snapshot_failures: SnapshotFailures,
+    snapshot_failures: SnapshotFailures,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].
     is_verified: bool,
     /// When the periodic requests of [`review`] are due, and a counter that selects their peer.
@@ -70,24 +74,21 @@ pub(super) struct Worker {
     next_progress_line: Duration,
 }
 
-impl Server {
-    pub(crate) fn set_disk_machine(&mut self, machine: Box<dyn AnyDiskMachine>) {
-        self.worker.jobs = Jobs::new(Engine::new(machine));
+impl Worker {
+    pub(super) fn new(machine: Box<dyn AnyDiskMachine>, log_bytes: u64) -> Worker {
+        Worker { jobs: Jobs::new(Engine::new(machine)), log_bytes, ..Worker::default() }
     }
 
-    /// Returns whether the machine's files are usable, which they cannot be without a replica. A store
-    /// without a disk machine needs none.
-    pub(crate) fn has_machine_files(&self) -> bool {
-        !self.machine_type.is_on_disk()
-            || self.map_at(0).is_some_and(|map| self.files_cover(map.machine.base().index))
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.log_bytes
+    }
+
+    pub(super) fn has_usable_files(&self, replica: &Replica) -> bool {
+        are_usable(self.files.applied, replica.founder(), &replica.map().machine)
     }
 
     /// Returns whether the machine has applied the commands of this store up to `index`.
-    fn files_cover(&self, index: u64) -> bool {
-        self.founder().is_some_and(|founder| self.worker.files.applied.covers(founder, index))
-    }
-
-    fn founder(&self) -> Option<DiskId> {
-        self.replica.as_ref()?.founders().first().copied()
+    pub(super) fn files_cover(&self, replica: &Replica, index: u64) -> bool {
+        self.files.applied.covers(replica.founder(), index)
     }
 }

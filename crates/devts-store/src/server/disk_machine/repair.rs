@@ -3,6 +3,8 @@
 //! The leader sees nothing wrong with such a node, so the node asks its peers in turn. Any of them can help,
 //! and no quorum is needed.
 
+use super::Worker;
+use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::support::logging::warn_throttled;
@@ -18,13 +20,13 @@ pub(crate) struct SnapshotRequest {
     index: u64,
 }
 
-impl Server {
-    pub(super) fn needs_repair(&self) -> bool {
-        self.applied() > 0 && !self.has_machine_files()
+impl Worker {
+    pub(super) fn needs_repair(&self, replica: &Replica) -> bool {
+        replica.applied() > 0 && !self.has_usable_files(replica)
     }
 
-    pub(super) fn request_repair(&self, peer: Option<NodeId>, cx: &Cx) {
-        if !self.needs_repair() || self.transfers.is_receiving() {
+    pub(super) fn request_repair(&self, replica: &Replica, peer: Option<NodeId>, cx: &Cx) {
+        if !self.needs_repair(replica) {
             return;
         }
         let text = "the files of the state machine are missing or outdated: they were deleted or put back from a \
@@ -32,17 +34,21 @@ impl Server {
                     none has the data, check the path of the files, or restore a backup";
         warn_throttled(cx, LOG_TARGET, "repair", text);
         if let Some(peer) = peer {
-            let index = self.map_at(0).map_or(0, |map| map.machine.base().index);
+            let index = replica.map().machine.base().index;
             let node = cx.handle();
             cx.spawn(async move { _ = node.request(peer, SnapshotRequest { index }).await });
         }
     }
+}
 
+impl Server {
     pub(crate) fn on_snapshot_request(&mut self, SnapshotRequest { index }: SnapshotRequest, cx: &mut Cx) {
-        if let Some(disk) =
-            self.members.disk(cx.from()).filter(|_| self.applied() > 0 && self.files_cover(index))
+        if let Some(member) = self.phase.member_mut()
+            && let Some(disk) = member.known.members.disk(cx.from())
+            && member.replica.applied() > 0
+            && self.common.host.has_image_up_to(&member.replica, index)
         {
-            self.send_snapshot(disk, cx);
+            member.send_snapshot(disk, &mut self.common, cx);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Reports on a disk machine: its gauges, its readiness, and the progress of long work.
 
+use super::Worker;
 use crate::disk_machine::transfer::Transfer;
-use crate::server::Server;
+use crate::raft::replica::Replica;
 use crate::server::context::Cx;
 use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
@@ -15,24 +16,24 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The lag at which a node warns about its machine.
 const WARN_LAG: Duration = Duration::from_secs(10);
 
-impl Server {
-    pub(in crate::server) fn is_machine_far_behind(&self, now: Duration) -> bool {
-        self.worker.backlog.lag(now) >= WARN_LAG
+impl Worker {
+    pub(in crate::server) fn is_far_behind(&self, now: Duration) -> bool {
+        self.backlog.lag(now) >= WARN_LAG
     }
 
-    pub(super) fn log_progress(&mut self, cx: &Cx) {
-        if cx.now() < self.worker.next_progress_line {
+    pub(super) fn log_progress(&mut self, replica: Option<&Replica>, cx: &Cx) {
+        if cx.now() < self.next_progress_line {
             return;
         }
-        self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
-        let lag = self.worker.backlog.lag(cx.now());
-        if let Some(transfer) = self.worker.transfer.upgrade() {
+        self.next_progress_line = cx.now() + PROGRESS_INTERVAL;
+        let lag = self.backlog.lag(cx.now());
+        if let Some(transfer) = self.transfer.upgrade() {
             log_line(cx, Level::Info, LOG_TARGET, transfer);
-        } else if lag >= WARN_LAG && self.machine_problem().is_none() {
+        } else if lag >= WARN_LAG && self.problem(replica).is_none() {
             let text = format!(
                 "the state machine is {lag:.0?} behind the Raft log, so calls on this node fail. Look for a slow \
                  disk, or a slow command after index {}",
-                self.worker.files.applied.index
+                self.files.applied.index
             );
             warn_throttled(cx, LOG_TARGET, "slow machine", text);
         }
@@ -41,36 +42,36 @@ impl Server {
     /// Reports on a transfer for as long as the result exists.
     pub(super) fn begin_transfer(&mut self, cx: &Cx) -> Arc<Transfer> {
         let transfer = Arc::default();
-        self.worker.transfer = Arc::downgrade(&transfer);
-        self.worker.next_progress_line = cx.now() + PROGRESS_INTERVAL;
+        self.transfer = Arc::downgrade(&transfer);
+        self.next_progress_line = cx.now() + PROGRESS_INTERVAL;
         transfer
     }
 
     /// Returns a number of bytes that grows while this node receives or installs an image.
-    pub(crate) fn transfer_progress(&self) -> Option<u64> {
-        self.worker.transfer.upgrade().map(|transfer| transfer.progress())
+    pub(in crate::server) fn transfer_progress(&self) -> Option<u64> {
+        self.transfer.upgrade().map(|transfer| transfer.progress())
     }
 
     /// Returns why this node's disk machine cannot serve, although those of other nodes may.
-    pub(in crate::server) fn machine_problem(&self) -> Option<String> {
-        if let Some(transfer) = self.worker.transfer.upgrade() {
+    pub(in crate::server) fn problem(&self, replica: Option<&Replica>) -> Option<String> {
+        if let Some(transfer) = self.transfer.upgrade() {
             Some(format!("the store is {transfer}"))
-        } else if self.is_machine_disk_full() {
+        } else if self.is_disk_full() {
             Some("the disk of the store's state machine is full".into())
         } else {
-            self.needs_repair()
+            replica
+                .is_some_and(|replica| self.needs_repair(replica))
                 .then(|| "the files of the store's state machine are missing or outdated".into())
         }
     }
 
-    pub(in crate::server) fn publish_disk_machine_gauges(&self, cx: &Cx) {
-        let worker = &self.worker;
+    pub(in crate::server) fn publish_gauges(&self, cx: &Cx) {
         let text = "index of the last command that the disk machine has applied";
-        cx.set_gauge("devts_disk_machine_applied", text, worker.files.applied.index);
+        cx.set_gauge("devts_disk_machine_applied", text, self.files.applied.index);
         let text = "size of the committed commands that wait for the disk machine";
-        cx.set_gauge("devts_disk_machine_backlog_bytes", text, worker.backlog.bytes() as u64);
+        cx.set_gauge("devts_disk_machine_backlog_bytes", text, self.backlog.bytes() as u64);
         let text = "how long the oldest committed command has been waiting for the disk machine";
-        cx.set_gauge("devts_disk_machine_lag_seconds", text, worker.backlog.lag(cx.now()).as_secs());
+        cx.set_gauge("devts_disk_machine_lag_seconds", text, self.backlog.lag(cx.now()).as_secs());
         let text = "bytes received plus bytes installed of the snapshot in progress";
         cx.set_gauge("devts_disk_machine_transfer_bytes", text, self.transfer_progress().unwrap_or(0));
     }

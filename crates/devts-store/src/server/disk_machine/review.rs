@@ -1,36 +1,49 @@
 //! The part of a tick that concerns a disk machine.
 
-use crate::server::Server;
+use super::Worker;
+use crate::machine::running::RunningMachine;
 use crate::server::context::Cx;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
+use crate::server::restore::replace::Replacement;
 use std::time::Duration;
 
 /// The interval at which a node repeats a request that its machine depends on.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Server {
-    pub(in crate::server) fn review_disk_machine(&mut self, cx: &mut Cx) {
-        if !self.machine_type.is_on_disk() {
-            return;
-        }
-        self.worker.waiters.retain(|_, waiters| {
+impl Worker {
+    pub(in crate::server) fn review(
+        &mut self,
+        member: Option<&Member>,
+        machine: &RunningMachine,
+        replacement: &Replacement,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        self.waiters.retain(|_, waiters| {
             waiters.retain(|waiter| !waiter.is_canceled());
             !waiters.is_empty()
         });
-        self.protect_foreign_files(cx);
-        self.log_progress(cx);
-        if cx.now() >= self.worker.next_requests {
-            self.worker.next_requests = cx.now() + REQUEST_INTERVAL;
-            self.worker.request_rounds += 1;
-            self.send_requests(cx);
+        self.log_progress(member.map(|member| &member.replica), cx);
+        let Some(member) = member else { return Ok(()) };
+        self.protect_foreign_files(member, replacement)?;
+        if cx.now() >= self.next_requests {
+            self.next_requests = cx.now() + REQUEST_INTERVAL;
+            self.request_rounds += 1;
+            self.send_requests(member, machine, cx);
         }
+        Ok(())
     }
 
     /// Only one peer should act on a request, and not every peer can, so they are asked in turn.
-    fn send_requests(&self, cx: &Cx) {
-        let peers: Vec<_> = self.peers(cx).into_iter().map(|(_, life)| life.node).collect();
-        let peer = self.worker.request_rounds.checked_rem(peers.len()).map(|choice| peers[choice]);
-        self.request_repair(peer, cx);
-        self.request_successor(peer, cx);
-        self.request_commit_index(cx);
+    fn send_requests(&self, member: &Member, machine: &RunningMachine, cx: &Cx) {
+        let peers: Vec<_> = member.peer_processes(cx).into_iter().map(|(_, life)| life.node).collect();
+        let peer = self.request_rounds.checked_rem(peers.len()).map(|choice| peers[choice]);
+        if !machine.receiving.is_set() {
+            self.request_repair(&member.replica, peer, cx);
+        }
+        if let Some(peer) = peer {
+            self.request_successor(&member.replica, peer, cx);
+        }
+        self.request_commit_index(member, cx);
     }
 }

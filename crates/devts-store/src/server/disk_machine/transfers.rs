@@ -2,21 +2,26 @@
 //!
 //! On the channel of a snapshot, the image follows the parts of the map, and an empty piece ends it.
 
+use super::Worker;
 use crate::disk_machine::engine::{Engine, Postponed};
 use crate::disk_machine::image::{Image, ImageReader};
-use crate::disk_machine::spool::{self, Spool};
+use crate::disk_machine::spool::Spool;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
 use crate::server::Server;
+use crate::server::common::Directory;
 use crate::server::context::Cx;
+use crate::server::epoch::MemberTurn;
+use crate::server::host::state::IncomingState;
+use crate::server::member::Member;
 use crate::server::pieces::{BLOCK, Inbound, receive_piece};
 use crate::storage::discard::discard;
-use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Cluster;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
 use log::Level;
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
@@ -25,60 +30,50 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::transfers";
 /// The number of jobs that may wait for the machine before it refuses to pin further images.
 const MAX_WAITING_JOBS: usize = 32;
 
-/// Continues with a received snapshot, unless its image could not be installed.
-type Continuation = Box<dyn FnOnce(&mut Server, &mut Cx, Result<(), String>) + Send>;
-
-impl Server {
-    /// Pins the state of a disk machine, and runs `then` in a turn whose map has all commands that follow the
-    /// image. Any other store has no image, and runs `then` at once.
-    pub(crate) fn with_image(
+impl Worker {
+    /// Pins the state of the machine, and runs `then` in a turn whose map has all commands that follow it.
+    pub(in crate::server) fn pin_image(
         &mut self,
-        cx: &mut Cx,
-        then: impl FnOnce(&mut Server, &mut Cx, Result<Option<Image>, StoreError>) + Send + 'static,
+        member: &Member,
+        cx: &Cx,
+        then: impl MemberTurn<Result<Option<Image>, StoreError>>,
     ) {
-        if !self.machine_type.is_on_disk() {
-            return then(self, cx, Ok(None));
+        let is_overloaded = self.jobs.waiting() >= MAX_WAITING_JOBS;
+        let refusal = self.check_export(member, cx).err();
+        if let Some(error) = refusal.or_else(|| is_overloaded.then(|| self.timeout_error(Some(member)))) {
+            return member.then(cx, ready(Err(error)), then);
         }
-        if let Err(error) = self.check_export(cx) {
-            return then(self, cx, Err(error));
-        }
-        if self.worker.jobs.waiting() >= MAX_WAITING_JOBS {
-            let error = self.machine_timeout();
-            return then(self, cx, Err(error));
-        }
-        let pin = |engine: &mut Engine| Ok(engine.image());
-        self.run_job(cx, pin, |server, cx, image| {
-            let image = match image {
-                Ok(image) => match server.check_export(cx) {
-                    Ok(()) => Ok(Some(image)),
-                    Err(error) => {
-                        discard(cx, image); // the replica or the files were replaced in the meantime
-                        Err(error)
-                    }
-                },
-                Err(Postponed(why)) => {
-                    server.worker.snapshot_failures.record(cx.now());
-                    warn_throttled(
-                        cx,
-                        LOG_TARGET,
-                        "pin",
-                        format!("cannot serve a follower or a backup: {why}"),
-                    );
-                    Err(StoreError::Invalid {
-                        text: "the state machine cannot take a snapshot: see the node's log",
-                    })
-                }
-            };
-            then(server, cx, image);
+        let finish = member.epoch.guard_member(|member, common, cx, pinned| {
+            let image = common.host.worker().check_image(pinned, member, cx);
+            then(member, common, cx, image.map(Some))
         });
+        self.jobs.run(cx, |engine| Ok(engine.image()), finish);
+    }
+
+    fn check_image(
+        &mut self,
+        pinned: Result<Image, Postponed>,
+        member: &Member,
+        cx: &Cx,
+    ) -> Result<Image, StoreError> {
+        let image = pinned.map_err(|Postponed(why)| {
+            self.on_failed_snapshot(cx.now());
+            warn_throttled(cx, LOG_TARGET, "pin", format!("cannot serve a follower or a backup: {why}"));
+            StoreError::Invalid { text: "the state machine cannot take a snapshot: see the node's log" }
+        })?;
+        if let Err(error) = self.check_export(member, cx) {
+            discard(cx, image); // a snapshot has replaced the map or the files in the meantime
+            return Err(error);
+        }
+        Ok(image)
     }
 
     /// Fails if the files must not leave this node.
-    fn check_export(&self, cx: &Cx) -> Result<(), StoreError> {
-        if !self.has_machine_files() {
-            return Err(self.machine_timeout());
+    fn check_export(&self, member: &Member, cx: &Cx) -> Result<(), StoreError> {
+        if !self.has_usable_files(&member.replica) {
+            return Err(self.timeout_error(Some(member)));
         }
-        if !self.has_exportable_files() {
+        if !self.has_exportable_files(&member.replica) {
             let text = "not sending the files of the state machine, because they are ahead of its Raft log: the \
                         store's directory was put back from an older copy, or the node crashed while it installed \
                         a snapshot. Start the other nodes. If they are lost, import the files into a new store";
@@ -88,74 +83,79 @@ impl Server {
         Ok(())
     }
 
-    /// Makes the files usable for a snapshot whose map has the commands after `base`.
+    /// Makes the files usable for the map of a snapshot, and then runs `then`.
     pub(in crate::server) fn receive_image(
         &mut self,
-        base: u64,
-        channel: Arc<Inbound>,
+        member: &Member,
+        incoming: IncomingState,
+        directory: &Directory,
         cx: &mut Cx,
-        then: Continuation,
+        then: impl MemberTurn<Result<(), String>>,
     ) {
-        self.protect_foreign_files(cx);
-        let Some(founder) = self.founder() else { return then(self, cx, Err("the disk was closed".into())) };
-        if self.has_verified_files() && self.files_cover(base) && !self.is_machine_disk_full() {
-            return self.run_job(cx, Engine::sync, |server, cx, ()| then(server, cx, Ok(())));
+        let replica = &member.replica;
+        if self.has_verified_files(replica)
+            && self.files_cover(replica, incoming.base)
+            && !self.is_disk_full()
+        {
+            return self.jobs.run(cx, |engine| engine.sync().map(Ok), member.epoch.guard_member(then));
         }
         let transfer = self.begin_transfer(cx);
-        let spooled =
-            spool_image(Cluster::clone(cx), channel, Spool::new(self.disk.clone()), transfer.clone());
-        cx.then(spooled, move |server, cx, spooled| match spooled {
-            Ok(spool) if server.founder() == Some(founder) => {
-                server.install_image(spool, transfer, founder, cx, then)
+        let spool = Spool::new(directory.temporary.clone(), cx.random());
+        let spooled = spool_image(Cluster::clone(cx), incoming.channel, spool, transfer.clone());
+        member.then(cx, spooled, |member, common, cx, spooled| match spooled {
+            Ok(spool) => {
+                common.host.worker().install_image(member, spool, transfer, cx, then);
+                Ok(())
             }
-            Ok(_) => server.abandon_image("the disk was closed".into(), cx, then),
             Err(error) => {
                 if is_full(&error) {
-                    server.give_up_retained_log(&error, cx);
+                    member.give_up_retained_log(&error, common, cx);
                 }
-                server.abandon_image(error.to_string(), cx, then)
+                then(member, common, cx, Err(error.to_string()))
             }
         });
     }
 
     fn install_image(
         &mut self,
+        member: &Member,
         spool: Spool,
         transfer: Arc<Transfer>,
-        founder: DiskId,
-        cx: &mut Cx,
-        then: Continuation,
+        cx: &Cx,
+        then: impl MemberTurn<Result<(), String>>,
     ) {
         self.warn_of_missed_import(transfer.progress(), cx);
         let image = transfer.clone().track(spool);
-        let disk = self.disk.clone();
-        let has_readers = self.has_verified_files(); // they must not see the state go back
-        let install = move |engine: &mut Engine| {
-            let installed = engine.install(image, founder, has_readers);
-            spool::remove_leftovers(&*disk);
-            installed
-        };
-        self.run_job(cx, install, move |server, cx, installed| {
+        let founder = member.replica.founder();
+        let has_readers = self.has_verified_files(&member.replica); // they must not see the state go back
+        let install = move |engine: &mut Engine| engine.install(image, founder, has_readers);
+        let then = member.epoch.guard_member(then);
+        self.jobs.run(cx, install, move |server, cx, installed| {
             drop(transfer);
-            if let Err(Postponed(why)) = &installed {
-                server.give_up_retained_log(why, cx); // the disk is full, or cannot be read
-            } else {
-                let text =
-                    format!("installed a snapshot up to command {}", server.worker.files.applied.index);
-                log_line(cx, Level::Info, LOG_TARGET, text);
-                // The image can contain commands of local callers even if the replica does not need its map.
-                server.machine.callers().on_snapshot_restored();
-                server.worker.is_verified = false; // until the replica has applied the image's last command
-                server.rebuild_backlog(cx.now());
-            }
+            server.on_image_installed(&installed, cx);
             then(server, cx, installed.map_err(|Postponed(why)| why));
         });
     }
+}
 
-    fn abandon_image(&self, why: String, cx: &mut Cx, then: Continuation) {
-        let disk = self.disk.clone();
-        let removed = unblock_disk(cx, move || spool::remove_leftovers(&*disk));
-        cx.then(removed, |server, cx, ()| then(server, cx, Err(why)));
+impl Server {
+    /// The files have changed even if the member that received the image is gone.
+    fn on_image_installed(&mut self, installed: &Result<(), Postponed>, cx: &Cx) {
+        if let Err(Postponed(why)) = installed {
+            if let Some(member) = self.phase.member_mut() {
+                member.give_up_retained_log(why, &self.common, cx); // the disk is full, or cannot be read
+            }
+            return;
+        }
+        let worker = self.common.host.worker();
+        let text = format!("installed a snapshot up to command {}", worker.files.applied.index);
+        log_line(cx, Level::Info, LOG_TARGET, text);
+        // The image can contain commands of local callers even if the replica does not need its map.
+        self.common.machine.callers().on_snapshot_restored();
+        worker.is_verified = false; // until the replica has applied the image's last command
+        if let Some(replica) = self.phase.replica() {
+            worker.rebuild_backlog(replica, cx.now());
+        }
     }
 }
 
@@ -174,7 +174,13 @@ async fn spool_image(
         while !piece.is_empty() && block.len() < BLOCK {
             block.extend_from_slice(&piece);
             transfer.add_received(piece.len() as u64);
-            piece = receive_piece(&node, &channel).await.map_err(io::Error::other)?;
+            piece = match receive_piece(&node, &channel).await {
+                Ok(piece) => piece,
+                Err(why) => {
+                    unblock_disk(&node, move || drop(spool)).await; // the next transfer may need the space
+                    return Err(io::Error::other(why));
+                }
+            };
         }
         let appended = unblock_disk(&node, move || spool.append(&block).map(|()| spool)).await;
         spool = appended.map_err(|error| {

@@ -4,11 +4,14 @@ use super::upgrades::Obstacle;
 use crate::error::StoreError;
 use crate::machine::callers::ReplyReceiver;
 use crate::machine::check::Verifier;
+use crate::machine::clock::Clocks;
 use crate::machine::erased::AnyReply;
 use crate::machine::format::{CommandEnvelope, encode};
 use crate::server::Server;
+use crate::server::common::Common;
 use crate::server::context::Cx;
-use crate::storage::map::Map;
+use crate::server::host::condition::Hold;
+use crate::server::member::Member;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::NodeId;
@@ -50,54 +53,62 @@ impl Server {
         if self.is_disk_full() {
             return Err(StoreError::StorageFull); // this node could not apply the command to get its reply
         }
-        if let Some(error) = self.machine_delay(cx.now()) {
-            return Ok(Admission::Retry(error));
-        }
-        if let Some(Map { machine, .. }) =
-            self.map_at(0).filter(|_| !call.makes_room && !self.machine_type.is_on_disk())
-            && let Some(refusal) = self.machine.compaction().refusal(machine)
-        {
-            // The refusal is final only if the size is up to date. Recent commands may have freed up space.
-            return if self.machine.compaction().is_current(machine) {
-                Err(refusal)
-            } else {
-                Ok(Admission::Retry(refusal))
-            };
-        }
-        if !self.machine.callers().has_capacity() {
-            return Ok(Admission::Retry(StoreError::Busy));
+        let common = &mut self.common;
+        match common.host.hold(self.phase.member(), &common.machine, call.makes_room, cx.now()) {
+            Some(Hold::Retry(error)) => return Ok(Admission::Retry(error)),
+            Some(Hold::Refuse(error)) => return Err(error),
+            None if !common.machine.callers().has_capacity() => {
+                return Ok(Admission::Retry(StoreError::Busy));
+            }
+            None => {}
         }
         // The clock readings arrive together with what the peers know about new commands.
-        if !self.sees_quorum() || !self.has_quorum_of_clocks() {
+        let is_ready =
+            |member: &&Member| member.is_quorum_present() && member.has_quorum_of_clocks(&common.clocks);
+        let Some(member) = self.phase.member().filter(is_ready) else {
             return Ok(Admission::Retry(StoreError::NoMajority));
+        };
+        if let Some(obstacle) = member.obstacle(std::slice::from_ref(&call.command), &call.confirmed, cx) {
+            return Ok(member.hold_call(obstacle, common, cx));
         }
-        if let Some(obstacle) = self.obstacle(std::slice::from_ref(&call.command), &call.confirmed, cx) {
-            return Ok(self.hold_call(obstacle, cx));
-        }
-        let time = self.clocks.median(cx.wall(), cx.now(), self.machine.time());
+        let time = common.clocks.median(cx.wall(), cx.now(), common.machine.time());
         let id = cx.random();
-        let check = self.machine.verifier().cloned();
+        let check = common.machine.verifier().cloned();
         check.iter().for_each(|check| check.call_started(id));
         let sent = CommandEnvelope::Command { id, time, command: call.command };
-        let receiver = self.machine.callers().add(
-            id,
-            encode(&sent).expect("numbers and bytes always encode"),
-            call.deadline,
-        );
+        let payload = encode(&sent).expect("numbers and bytes always encode");
+        let receiver = common.machine.callers().add(id, payload, call.deadline);
         self.advance(cx);
         Ok(Admission::Accepted { id, receiver, check })
     }
 
-    fn hold_call(&self, obstacle: Obstacle, cx: &Cx) -> Admission {
+    /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode
+    /// its command.
+    pub(crate) fn unresponsive_error(&self, unresponsive: &[NodeId]) -> StoreError {
+        let known = self.phase.known();
+        let responds = |disk| {
+            disk == known.me || known.members.node(disk).is_some_and(|node| !unresponsive.contains(&node))
+        };
+        match unresponsive.first() {
+            Some(node) if self.phase.replica().is_some_and(|replica| replica.is_quorum(responds)) => {
+                StoreError::Unresponsive { node: *node }
+            }
+            _ => StoreError::NoMajority,
+        }
+    }
+}
+
+impl Member {
+    fn hold_call(&self, obstacle: Obstacle, common: &Common, cx: &Cx) -> Admission {
         match obstacle {
-            Obstacle::Unconfirmed(peers) => match self.permit() {
+            Obstacle::Unconfirmed(peers) => match common.permit() {
                 Some(permit) => Admission::Unconfirmed { peers, permit },
                 None => Admission::Retry(StoreError::Busy),
             },
             Obstacle::Absent(disk) => {
                 let text = format!("a command is held back: {}", self.describe_absence(disk));
                 warn_throttled(cx, LOG_TARGET, "held command", text);
-                let node = self.members.last_node(disk).or(NodeId::new(disk));
+                let node = self.known.members.last_node(disk).or(NodeId::new(disk));
                 Admission::Retry(
                     node.map_or(StoreError::NoMajority, |node| StoreError::Unresponsive { node }),
                 )
@@ -106,22 +117,7 @@ impl Server {
     }
 
     /// Returns whether this node has read enough clocks that one wrong clock cannot move their median.
-    pub(super) fn has_quorum_of_clocks(&self) -> bool {
-        let has_clock = |disk| disk == self.me || self.clocks.has_reading(disk);
-        self.replica.as_ref().is_some_and(|replica| replica.is_quorum(has_clock))
-    }
-
-    /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode
-    /// its command.
-    pub(crate) fn unresponsive_error(&self, unresponsive: &[NodeId]) -> StoreError {
-        let responds = |disk| {
-            disk == self.me || self.members.node(disk).is_some_and(|node| !unresponsive.contains(&node))
-        };
-        match unresponsive.first() {
-            Some(node) if self.replica.as_ref().is_some_and(|replica| replica.is_quorum(responds)) => {
-                StoreError::Unresponsive { node: *node }
-            }
-            _ => StoreError::NoMajority,
-        }
+    pub(super) fn has_quorum_of_clocks(&self, clocks: &Clocks) -> bool {
+        self.replica.is_quorum(|disk| disk == self.known.me || clocks.has_reading(disk))
     }
 }

@@ -1,24 +1,27 @@
 //! Runs compactions on another thread, and installs their results in the replica.
 
-use crate::server::Server;
+use crate::machine::running::RunningMachine;
 use crate::server::context::Cx;
+use crate::server::member::Member;
 use crate::storage::discard::discard;
 use devts::toolkit::unblock_disk;
 
-impl Server {
+impl Member {
     /// Starts a compaction if one is due and none is running. A snapshot that is being received is about to
     /// replace the state, so compacting it would only cost memory.
-    pub(crate) fn begin_compaction(&mut self, cx: &mut Cx) {
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.transfers.is_receiving()) else { return };
-        let Some((running, work)) = self.machine.start_compaction(&replica.map().machine, cx.now()) else {
+    pub(in crate::server) fn begin_compaction(&self, machine: &mut RunningMachine, cx: &Cx) {
+        if machine.receiving.is_set() {
+            return;
+        }
+        let Some((running, work)) = machine.start_compaction(&self.replica.map().machine, cx.now()) else {
             return;
         };
-        cx.then(unblock_disk(cx, work), move |server, cx, result| {
-            if let Some(base) = server.machine.finish_compaction(running, result, cx)
-                && let Some(replica) = &mut server.replica
-            {
-                discard(cx, replica.replace_base(base));
+        let finish = self.state_epoch.guard_member(move |member, common, cx, result| {
+            if let Some(base) = common.machine.finish_compaction(running, result, cx) {
+                discard(cx, member.replica.replace_base(base));
             }
+            Ok(())
         });
+        cx.then(unblock_disk(cx, work), finish);
     }
 }

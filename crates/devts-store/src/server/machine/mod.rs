@@ -7,5 +7,6 @@ mod compaction;
 mod divergence;
 pub(crate) mod polling;
 mod scratch;
+mod time;
 pub(super) mod timers;
 pub(crate) mod upgrades;

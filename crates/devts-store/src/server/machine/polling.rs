@@ -1,25 +1,24 @@
 //! Each node polls the others for their commands, their clock and a sample of their state.
 
-use crate::machine::clock::{self, Reading};
+use crate::machine::clock::Reading;
 use crate::machine::digest::{Digest, Sample};
 use crate::machine::vocabulary::Established;
 use crate::server::Server;
+use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::known::Known;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
-use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::membership::Life;
-use devts::{Cluster, Event, Member, NodeId};
+use devts::{Cluster, Event, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
-
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A schedule waits for its node's wall clock if that is behind the median by no more than this.
-const MAX_LAG: Duration = Duration::from_secs(1);
 
 /// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
 /// releases.
@@ -82,18 +81,22 @@ impl MachineInfoRequest {
     }
 
     pub(crate) fn respond(&self, server: &Server, cx: &Cx) -> MachineInfo {
-        let [command_schema, state_schema] = server.machine.fingerprints();
-        let sample = server.machine.compaction().sample(self.index);
-        let differs = self.established.is_some_and(|checksum| checksum != server.vocabulary.checksum());
+        self.info(server.phase.known(), &server.common, cx)
+    }
+
+    fn info(&self, known: &Known, common: &Common, cx: &Cx) -> MachineInfo {
+        let [command_schema, state_schema] = common.machine.fingerprints();
+        let sample = common.machine.compaction().sample(self.index);
+        let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
         MachineInfo {
             command_schema,
             state_schema,
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
             wall: cx.wall(),
-            established: differs.then(|| server.vocabulary.established().clone()),
-            expected_back: server.upgrade.expected_back(cx.now()).collect(),
-            can_fire: self.due_commands.iter().all(|command| server.machine_type.can_decode(command)),
+            established: differs.then(|| known.vocabulary.established().clone()),
+            expected_back: known.upgrade.expected_back(cx.now()).collect(),
+            can_fire: self.due_commands.iter().all(|command| common.machine_type.can_decode(command)),
         }
     }
 }
@@ -127,15 +130,16 @@ impl Server {
     /// Polls the other nodes of the store.
     pub(crate) fn poll_peers(&mut self, cx: &mut Cx) {
         self.review_upgrade(cx);
-        let needs_clocks = !self.machine_type.is_none() || self.jobs.has_schedules();
-        let Some(replica) = self.replica.as_ref().filter(|_| needs_clocks) else { return };
+        let common = &mut self.common;
+        let needs_clocks = !common.machine_type.is_none() || common.jobs.has_schedules();
+        let Some(member) = self.phase.member().filter(|_| needs_clocks) else { return };
         let node = cx.handle();
-        let index = self.machine.compaction().last_sampled().unwrap_or_default();
-        let disks = self.members.of_store(replica.founders());
-        let voters = replica.voters();
-        self.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
-        let established = Some(self.vocabulary.checksum());
-        let others = self.peers(cx);
+        let index = common.machine.compaction().last_sampled().unwrap_or_default();
+        let disks = member.present_peers();
+        let voters = member.replica.voters();
+        common.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
+        let established = Some(member.known.vocabulary.checksum());
+        let others = member.peer_processes(cx);
         let responses = async move {
             let query = async |(disk, life): (DiskId, Life)| {
                 let requested = node.now();
@@ -145,109 +149,46 @@ impl Server {
             };
             join_all(others.into_iter().map(query)).await
         };
-        cx.then(responses, move |server, cx, responses| {
-            server.on_responses(index, responses.into_iter().flatten(), cx);
+        member.then(cx, responses, move |member, common, cx, responses| {
+            member.on_responses(index, responses.into_iter().flatten(), common, cx)
         });
     }
+}
 
-    /// Returns the disk and the process of each other running node of the store.
-    pub(in crate::server) fn peers(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
-        let disks = self.replica.iter().flat_map(|replica| self.members.of_store(replica.founders()));
-        let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
-        disks.filter_map(|disk| Some((disk, life(disk)?))).collect()
-    }
-
-    fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
-        let local = MachineInfoRequest::for_sample(index).respond(self, cx);
+impl Member {
+    fn on_responses(
+        &mut self,
+        index: u64,
+        responses: impl Iterator<Item = Response>,
+        common: &mut Common,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        let known = &mut self.known;
+        let local = MachineInfoRequest::for_sample(index).info(known, common, cx);
         let mut samples = Vec::new();
         for Response { disk, life, mut info, requested, received } in responses {
             // The node may have restarted with another binary since it responded.
-            let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
+            let is_running = cx.view().member(life.node).is_some_and(|peer| peer.life() == life);
             let has_other_commands = info.command_schema != local.command_schema;
             if is_running && !has_other_commands {
-                self.members.mark_verified(life);
+                known.members.mark_verified(life);
             }
             if let Some(established) = info.established.take() {
-                self.vocabulary.merge(established, has_other_commands);
+                known.vocabulary.merge(established, has_other_commands);
             }
             // Counting from the request keeps the nodes from extending each other's deadlines.
             for (failed, remaining) in &info.expected_back {
-                self.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
+                known.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
             }
-            self.clocks.record(disk, Reading { wall: info.wall, requested, received });
+            common.clocks.record(disk, Reading { wall: info.wall, requested, received });
             if info.state_schema == local.state_schema {
                 samples.extend(info.sample().map(|sample| (disk, sample)));
             }
         }
-        self.check_clock(cx);
-        self.check_majority_of_clocks(cx);
-        if let Some(sample) = local.sample() {
-            samples.push((self.me, sample));
-            self.compare_states(index, sample, &samples, cx);
-        }
-    }
-
-    /// Returns the time that a command would get if this node issued it now.
-    pub(crate) fn time(&self, cx: &Cx) -> Duration {
-        let agreed = self.machine.time();
-        self.clocks.median(cx.wall(), cx.now(), agreed).max(agreed)
-    }
-
-    /// Returns the time by which schedules run, or `None` until this node has read a quorum of clocks.
-    /// A clock that is behind `reached` counts as set back.
-    ///
-    /// Unlike the time of commands, this one follows the clocks back after most of them were ahead.
-    pub(crate) fn time_for_schedules(&self, reached: Duration, cx: &Cx) -> Option<Duration> {
-        let wall = cx.wall();
-        let median = self.clocks.median(wall, cx.now(), reached);
-        // A job that reads its node's clock should not find that its due time is still to come.
-        let time = if median > wall + MAX_LAG { median } else { median.min(wall) };
-        self.has_quorum_of_clocks().then_some(time)
-    }
-
-    /// Returns whether this node has read the clock of every running node of the store.
-    pub(crate) fn has_all_clocks(&self, cx: &Cx) -> bool {
-        self.peers(cx).iter().all(|(disk, _)| self.clocks.has_reading(*disk))
-    }
-
-    fn check_majority_of_clocks(&self, cx: &Cx) {
-        let (earlier, later) = self.clocks.middle(cx.wall(), cx.now());
-        let offset = later - earlier;
-        if offset > clock::TOLERANCE && self.jobs.has_schedules() {
-            let text = format!(
-                "the wall clocks of the store's nodes differ by {offset:.0?}, and no majority shows which is \
-                 right, so schedules may run early or late by that much. Check the time synchronisation of \
-                 these machines"
-            );
-            warn_throttled(cx, LOG_TARGET, "clock majority", text);
-        }
-    }
-
-    fn check_clock(&self, cx: &Cx) {
-        let wall = cx.wall();
-        let median = self.clocks.median(wall, cx.now(), self.machine.time());
-        let offset = wall.abs_diff(median);
-        if offset > clock::TOLERANCE {
-            let direction = if wall > median { "ahead of" } else { "behind" };
-            let text = format!(
-                "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
-                 Commands and schedules use the median; check the time synchronisation of these machines"
-            );
-            warn_throttled(cx, LOG_TARGET, "clock offset", text);
-        }
-        // This can only happen in a single-node store, or with a majority of wrong clocks.
-        let ahead = self.machine.time().saturating_sub(median.max(wall));
-        if ahead > clock::TOLERANCE {
-            let effect = match self.machine.timers().is_empty() {
-                true => "stands still until then",
-                false => "stays ahead while timers are pending",
-            };
-            let text = format!(
-                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` {effect}. \
-                 Check the time synchronisation of the store's machines",
-                self.machine_type.name
-            );
-            warn_throttled(cx, LOG_TARGET, "frozen time", text);
-        }
+        common.check_clock(cx);
+        common.check_majority_of_clocks(cx);
+        let Some(sample) = local.sample() else { return Ok(()) };
+        samples.push((known.me, sample));
+        self.compare_states(index, sample, &samples, common, cx)
     }
 }

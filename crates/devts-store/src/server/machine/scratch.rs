@@ -1,24 +1,27 @@
 //! Moves the stored commands of a large state into scratch files, and handles the problems of those files.
 
-use crate::server::Server;
+use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
 use crate::storage::discard::discard;
-use crate::storage::scratch::Problem;
+use crate::storage::scratch::{Problem, Scratch};
 use crate::support::logging::log_line;
 use devts::toolkit::unblock_disk;
 use log::Level;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::scratch";
 
-impl Server {
-    pub(in crate::server) fn maintain_scratch(&mut self, cx: &mut Cx) {
-        if self.replica.is_none() {
-            return;
+impl Member {
+    pub(in crate::server) fn maintain_scratch(&mut self, common: &Common, cx: &Cx) -> Result<(), Fault> {
+        let scratch = &common.machine.scratch;
+        if self.is_journal_full() {
+            scratch.on_disk_full();
         }
-        if self.journal.is_full() {
-            self.machine.scratch.on_disk_full();
-        }
-        let Some(problem) = self.machine.scratch.take_problem() else { return self.spill_commands(cx) };
+        let Some(problem) = scratch.take_problem() else {
+            self.spill_commands(scratch, cx);
+            return Ok(());
+        };
         let (Problem::Unwritable(error) | Problem::Unreadable(error)) = &problem;
         let text = format!(
             "cannot keep the encoded state on disk: {error}. This node keeps it in memory until it \
@@ -27,33 +30,31 @@ impl Server {
         log_line(cx, Level::Warn, LOG_TARGET, text);
         match problem {
             Problem::Unwritable(_) => {
-                let scratch = self.machine.scratch.clone();
-                cx.then(unblock_disk(cx, move || scratch.release()), |_, _, ()| {});
+                let scratch = scratch.clone();
+                cx.spawn(unblock_disk(cx, move || scratch.release()));
+                Ok(())
             }
-            Problem::Unreadable(error) => self.on_disk_error(&error, cx),
+            Problem::Unreadable(error) => Err(Fault::Disk(error)),
         }
     }
 
-    fn spill_commands(&mut self, cx: &mut Cx) {
-        let may_spill = !self.machine.is_spilling && self.machine.scratch.uses_disk();
-        let replica = self.replica.as_ref().filter(|_| may_spill);
-        let Some(mut chunks) = replica.and_then(|replica| replica.map().machine.chunks_to_spill()) else {
+    fn spill_commands(&mut self, scratch: &Scratch, cx: &Cx) {
+        if self.spilling.is_set() || !scratch.uses_disk() {
             return;
-        };
-        self.machine.is_spilling = true;
-        let restores = self.machine.restores();
-        let scratch = self.machine.scratch.clone();
+        }
+        let Some(mut chunks) = self.replica.map().machine.chunks_to_spill() else { return };
+        let spilling = self.spilling.set();
+        let scratch = scratch.clone();
         let copied = unblock_disk(cx, move || {
             scratch.adopt(chunks.values_mut().collect()).expect("the chunks are in memory");
-            chunks
+            (chunks, spilling)
         });
-        cx.then(copied, move |server, cx, mut chunks| {
-            server.machine.is_spilling = false;
-            // Another node cuts its chunks differently, so the copies do not fit a state from a snapshot.
-            if let Some(replica) = server.replica.as_mut().filter(|_| server.machine.restores() == restores) {
-                replica.swap_chunks(&mut chunks);
-            }
+        // Another node cuts its chunks differently, so the copies would not fit a state from a snapshot.
+        let swap = self.state_epoch.guard_member(|member, _, cx, (mut chunks, _spilling)| {
+            member.replica.swap_chunks(&mut chunks);
             discard(cx, chunks);
+            Ok(())
         });
+        cx.then(copied, swap);
     }
 }

@@ -8,10 +8,13 @@ use super::polling::confirm;
 use super::upgrades::Obstacle;
 use crate::machine::clock::Stall;
 use crate::machine::format::{CommandEnvelope, encode};
+use crate::machine::running::RunningMachine;
 use crate::raft::members::short;
-use crate::raft::replica::Replica;
 use crate::server::Server;
+use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
 use crate::storage::proposal::{Command, Proposal};
 use crate::storage::record::Position;
 use crate::support::logging::warn_throttled;
@@ -45,102 +48,11 @@ pub(crate) struct Ticker {
 impl Server {
     /// Appends the next batch of ticks, if this node is the leader and a batch is needed.
     pub(crate) fn fire_timers(&mut self, cx: &mut Cx) {
-        let Some(time) = self.time_for_ticks(cx) else { return };
-        let Some(replica) = &self.replica else { return };
-        let Ticker { last_tick, is_querying, retry_at, .. } = self.ticker;
-        let is_in_flight = last_tick.term == replica.term() && last_tick.index > replica.applied();
-        if is_in_flight || is_querying || cx.now() < retry_at {
-            return;
-        }
-        let commands = self.due_commands(time);
-        let must_record_time = self.ticker.stall.is_active() && time >= self.machine.time() + STALL_STEP;
-        if commands.is_empty() && !must_record_time {
-            return;
-        }
-        if let Some(why) =
-            self.map_at(0).and_then(|map| self.machine.compaction().why_timers_wait(&map.machine))
-        {
-            return self.hold_timers(why, cx);
-        }
-        self.fire_once_confirmed(commands, Vec::new(), time, cx);
-    }
-
-    /// Appends a tick for each command, and at least one, unless a node may be unable to apply them.
-    fn fire_once_confirmed(
-        &mut self,
-        commands: Vec<Bytes>,
-        mut confirmed: Vec<Life>,
-        time: Duration,
-        cx: &mut Cx,
-    ) {
-        let peers = match self.obstacle(&commands, &confirmed, cx) {
-            None => return self.append_ticks(commands.len().max(1), time, cx),
-            Some(Obstacle::Absent(disk)) => return self.hold_timers(&self.describe_absence(disk), cx),
-            Some(Obstacle::Unconfirmed(peers)) => peers,
-        };
-        self.ticker.is_querying = true;
-        let node = Cluster::clone(cx);
-        let query = async move {
-            let outcome = confirm(&node, &commands, peers, &mut confirmed, QUERY_TIMEOUT).await;
-            (describe_objection(outcome), commands, confirmed)
-        };
-        cx.then(query, move |server, cx, (objection, commands, confirmed)| {
-            server.ticker.is_querying = false;
-            match objection {
-                // A node may have restarted with another binary in the meantime.
-                None => server.fire_once_confirmed(commands, confirmed, time, cx),
-                Some(why) => server.hold_timers(&why, cx),
-            }
-        });
-    }
-
-    fn hold_timers(&mut self, why: &str, cx: &Cx) {
-        self.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
-        let text = format!("the timers of `{}` are held back: {why}", self.machine_type.name);
-        warn_throttled(cx, LOG_TARGET, "held timers", text);
-    }
-
-    /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
-    fn time_for_ticks(&mut self, cx: &Cx) -> Option<Duration> {
-        if self.machine.timers().is_empty() || self.refusal(None).is_some() || !self.has_quorum_of_clocks() {
-            self.ticker.stall = Stall::default();
-            return None;
-        }
-        let agreed = self.machine.time();
-        let median = self.clocks.median(cx.wall(), cx.now(), agreed);
-        Some(self.ticker.stall.time(median, agreed, cx.now()))
-    }
-
-    /// Returns the commands of the first batch of timers that are due at `time`.
-    fn due_commands(&self, time: Duration) -> Vec<Bytes> {
-        let mut commands = Vec::new();
-        let mut bytes = 0;
-        for (_, timer) in self.machine.timers().iter().take(BATCH_TICKS) {
-            if timer.due > time || bytes >= BATCH_BYTES {
-                break;
-            }
-            bytes += timer.command.len();
-            commands.push(timer.command.clone());
-        }
-        commands
-    }
-
-    fn append_ticks(&mut self, count: usize, time: Duration, cx: &mut Cx) {
-        let Some(term) = self.replica.as_ref().map(Replica::term) else { return };
-        for _ in 0..count {
-            let payload =
-                encode(&CommandEnvelope::Tick { id: cx.random(), time }).expect("numbers always encode");
-            let tick = Proposal::Command(Command { term, payload });
-            if self.refusal(Some(&tick)).is_some() {
-                break;
-            }
-            self.ticker.last_tick = self.append(tick, None);
-        }
-        self.advance(cx);
+        self.as_member(cx, Member::fire_timers);
     }
 
     pub(crate) fn publish_timer_gauges(&self, cx: &Cx) {
-        let timers = self.machine.timers();
+        let timers = self.common.machine.timers();
         cx.set_gauge(
             "devts_store_timers_pending",
             "pending timers of the state machine",
@@ -155,9 +67,115 @@ impl Server {
         cx.set_gauge(
             "devts_store_timers_refused",
             "timers that could not be set, since this node started",
-            self.machine.refused_timers(),
+            self.common.machine.refused_timers(),
         );
     }
+}
+
+impl Member {
+    fn fire_timers(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        let Some(time) = self.time_for_ticks(common, cx) else { return Ok(()) };
+        let Ticker { last_tick, is_querying, retry_at, .. } = self.ticker;
+        let is_in_flight = last_tick.term == self.replica.term() && last_tick.index > self.replica.applied();
+        if is_in_flight || is_querying || cx.now() < retry_at {
+            return Ok(());
+        }
+        let commands = due_commands(&common.machine, time);
+        let must_record_time = self.ticker.stall.is_active() && time >= common.machine.time() + STALL_STEP;
+        if commands.is_empty() && !must_record_time {
+            return Ok(());
+        }
+        if let Some(why) = common.machine.compaction().why_timers_wait(&self.replica.map().machine) {
+            self.hold_timers(why, common, cx);
+            return Ok(());
+        }
+        self.fire_once_confirmed(commands, Vec::new(), time, common, cx)
+    }
+
+    /// Appends a tick for each command, and at least one, unless a node may be unable to apply them.
+    fn fire_once_confirmed(
+        &mut self,
+        commands: Vec<Bytes>,
+        mut confirmed: Vec<Life>,
+        time: Duration,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        let peers = match self.obstacle(&commands, &confirmed, cx) {
+            None => return self.append_ticks(commands.len().max(1), time, common, cx),
+            Some(Obstacle::Absent(disk)) => {
+                self.hold_timers(&self.describe_absence(disk), common, cx);
+                return Ok(());
+            }
+            Some(Obstacle::Unconfirmed(peers)) => peers,
+        };
+        self.ticker.is_querying = true;
+        let node = Cluster::clone(cx);
+        let query = async move {
+            let outcome = confirm(&node, &commands, peers, &mut confirmed, QUERY_TIMEOUT).await;
+            (describe_objection(outcome), commands, confirmed)
+        };
+        self.then(cx, query, move |member, common, cx, (objection, commands, confirmed)| {
+            member.ticker.is_querying = false;
+            match objection {
+                // A node may have restarted with another binary in the meantime.
+                None => member.fire_once_confirmed(commands, confirmed, time, common, cx)?,
+                Some(why) => member.hold_timers(&why, common, cx),
+            }
+            Ok(())
+        });
+        Ok(())
+    }
+
+    fn hold_timers(&mut self, why: &str, common: &Common, cx: &Cx) {
+        self.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
+        let text = format!("the timers of `{}` are held back: {why}", common.machine_type.name);
+        warn_throttled(cx, LOG_TARGET, "held timers", text);
+    }
+
+    /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
+    fn time_for_ticks(&mut self, Common { machine, clocks, .. }: &Common, cx: &Cx) -> Option<Duration> {
+        if machine.timers().is_empty() || !self.serves_as_leader() || !self.has_quorum_of_clocks(clocks) {
+            self.ticker.stall = Stall::default();
+            return None;
+        }
+        let agreed = machine.time();
+        let median = clocks.median(cx.wall(), cx.now(), agreed);
+        Some(self.ticker.stall.time(median, agreed, cx.now()))
+    }
+
+    fn append_ticks(
+        &mut self,
+        count: usize,
+        time: Duration,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        let term = self.replica.term();
+        for _ in 0..count {
+            let payload =
+                encode(&CommandEnvelope::Tick { id: cx.random(), time }).expect("numbers always encode");
+            let Ok(at) = self.append(Proposal::Command(Command { term, payload }), None, common) else {
+                break;
+            };
+            self.ticker.last_tick = at;
+        }
+        self.advance(common, cx)
+    }
+}
+
+/// Returns the commands of the first batch of timers that are due at `time`.
+fn due_commands(machine: &RunningMachine, time: Duration) -> Vec<Bytes> {
+    let mut commands = Vec::new();
+    let mut bytes = 0;
+    for (_, timer) in machine.timers().iter().take(BATCH_TICKS) {
+        if timer.due > time || bytes >= BATCH_BYTES {
+            break;
+        }
+        bytes += timer.command.len();
+        commands.push(timer.command.clone());
+    }
+    commands
 }
 
 /// Returns why the outcome of [`confirm`] holds the timers back, if it does.

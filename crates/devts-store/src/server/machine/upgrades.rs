@@ -10,12 +10,13 @@
 use crate::machine::format::CommandEnvelope;
 use crate::machine::running::RunningMachine;
 use crate::machine::vocabulary::{Novelty, Vocabulary};
-use crate::raft::replica::{Effect, Replica};
+use crate::raft::replica::Effect;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::known::{Known, is_peer};
+use crate::server::member::Member;
 use crate::storage::record::{Configuration, DiskId};
 use bytes::Bytes;
-use devts::Member;
 use devts::codecs::Codec;
 use devts::membership::Life;
 use std::collections::BTreeMap;
@@ -59,12 +60,12 @@ impl Upgrade {
     }
 }
 
-impl Server {
+impl Member {
     /// Returns what keeps these commands out of the Raft log. The `confirmed` processes can decode them.
     pub(super) fn obstacle(&self, commands: &[Bytes], confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let novelty =
-            commands.iter().map(|command| self.vocabulary.novelty(command)).max().unwrap_or_default();
-        if novelty == Novelty::Known && self.members.are_all_verified() {
+            commands.iter().map(|command| self.known.vocabulary.novelty(command)).max().unwrap_or_default();
+        if novelty == Novelty::Known && self.known.members.are_all_verified() {
             return None;
         }
         self.find_obstacle(novelty, confirmed, cx)
@@ -72,23 +73,24 @@ impl Server {
 
     fn find_obstacle(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let view = cx.view();
-        let founders = self.replica.as_ref().map(Replica::founders);
-        let is_of_other_store = |node| founders.is_some_and(|ours| self.members.has_other_store(node, ours));
+        let members = &self.known.members;
         let unconfirmed: Vec<Life> = view
             .iter()
-            .filter(|member| self.is_peer(member, cx) && !is_of_other_store(member.id))
-            .filter(|member| novelty != Novelty::Known || self.members.disk(member.id).is_some())
-            .map(Member::life)
-            .filter(|life| !self.members.is_verified(*life) && !confirmed.contains(life))
+            .filter(|peer| is_peer(peer, cx) && !members.has_other_store(peer.id, self.replica.founders()))
+            .filter(|peer| novelty != Novelty::Known || members.disk(peer.id).is_some())
+            .map(devts::Member::life)
+            .filter(|life| !members.is_verified(*life) && !confirmed.contains(life))
             .collect();
         if !unconfirmed.is_empty() {
             return Some(Obstacle::Unconfirmed(unconfirmed));
         }
-        let Configuration { voters, new_voters, learners } =
-            self.replica.as_ref().filter(|_| novelty == Novelty::New)?.voters();
-        let failed = self.upgrade.expected_back(cx.now()).map(|(disk, _)| disk);
+        if novelty != Novelty::New {
+            return None;
+        }
+        let Configuration { voters, new_voters, learners } = self.replica.voters();
+        let failed = self.known.upgrade.expected_back(cx.now()).map(|(disk, _)| disk);
         let is_absent = |disk: &DiskId| {
-            *disk != self.me && self.members.node(*disk).and_then(|node| view.member(node)).is_none()
+            *disk != self.known.me && members.node(*disk).and_then(|node| view.member(node)).is_none()
         };
         [voters, new_voters, learners]
             .into_iter()
@@ -102,22 +104,26 @@ impl Server {
         format!(
             "{} is down, and may return with a binary that does not know a new command. Start that node with \
              the new binary, or replace it",
-            self.members.name(disk)
+            self.known.members.name(disk)
         )
     }
+}
 
+impl Server {
     /// Forgets the failures that are over, and settles an upgrade that has been complete for long enough.
     pub(super) fn review_upgrade(&mut self, cx: &Cx) {
-        self.upgrade.failed.retain(|disk, until| {
-            cx.now() < *until && *disk != self.me && self.members.node(*disk).is_none()
+        let Known { me, members, upgrade, .. } = self.phase.known_mut();
+        upgrade.failed.retain(|disk, until| cx.now() < *until && disk != me && members.node(*disk).is_none());
+        let is_complete = self.phase.member().is_some_and(|member| {
+            member.known.vocabulary.has_new_names()
+                && member.is_quorum_present()
+                && member.find_obstacle(Novelty::New, &[], cx).is_none()
         });
-        let is_complete = self.vocabulary.has_new_names()
-            && self.sees_quorum()
-            && self.find_obstacle(Novelty::New, &[], cx).is_none();
+        let Known { upgrade, vocabulary, .. } = self.phase.known_mut();
         if !is_complete {
-            self.upgrade.complete_since = None;
-        } else if cx.now() >= *self.upgrade.complete_since.get_or_insert(cx.now()) + SETTLES_AFTER {
-            self.vocabulary.settle();
+            upgrade.complete_since = None;
+        } else if cx.now() >= *upgrade.complete_since.get_or_insert(cx.now()) + SETTLES_AFTER {
+            vocabulary.settle();
         }
     }
 }

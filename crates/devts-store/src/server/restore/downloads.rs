@@ -5,6 +5,7 @@ use crate::storage::activity::Activity;
 use crate::storage::archive::StoreFile;
 use crate::storage::backup::{IDLE_TIMEOUT, Piece};
 use crate::storage::discard::discard;
+use crate::support::stall::StallWatch;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -86,18 +87,14 @@ impl Task {
         timeout: Duration,
         mut reply: Reply<Piece>,
     ) -> Option<(T, Reply<Piece>)> {
-        let mut deadline = self.node.now() + timeout;
-        let mut seen = self.activity.bytes();
+        let mut watch = StallWatch::start(timeout, self.activity.bytes(), self.node.now());
         loop {
             let outcome = self.node.with_timeout(HEARTBEAT, &mut work).await;
-            if seen != self.activity.bytes() {
-                seen = self.activity.bytes();
-                deadline = self.node.now() + timeout;
-            }
+            watch.observe(self.activity.bytes(), self.node.now());
             match outcome {
                 Ok(Ok(value)) => return Some((value, reply)),
                 Ok(Err(error)) => break reply.fail(error),
-                Err(_) if self.node.now() >= deadline => {
+                Err(_) if watch.has_stalled(self.node.now()) => {
                     break reply
                         .fail(Error::msg(format!("reading the store's data has stalled for {timeout:?}")));
                 }

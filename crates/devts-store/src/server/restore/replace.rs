@@ -1,32 +1,29 @@
 //! Replaces a running node's replica with a backup that another node uploads.
 //!
-//! The node receives the backup into its directory, checks it, sets its journal aside, and reopens as a new
-//! disk. From there on it is an ordinary first start with a backup. The backup is durable before the journal
-//! is set aside, so after a crash at any point the disk has either its replica or the backup.
+//! The node receives the backup into its directory and checks it. [`Server::restore`] then reopens the
+//! directory as a new disk, and from there on it is an ordinary first start with a backup.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
 use super::survey::Survey;
 use super::upload::OpenUpload;
-use crate::raft::message::Hello;
-use crate::raft::replica::Replica;
+use crate::rules::founding::recovery_yields_to;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::backup::{self, MAX_DISK_ID};
+use crate::server::member::Member;
+use crate::storage::backup;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
 use crate::storage::journal::JournalState;
 use crate::storage::lost_store;
 use crate::storage::record::{DiskId, Position};
 use crate::support::logging::log_line;
-use crate::support::sync::lock;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
 use devts::{Error, Event};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::restore::replace";
 
@@ -61,32 +58,57 @@ impl Condition {
     }
 }
 
+/// A backup file that a node found when it last opened its directory, and may still need.
+#[derive(Debug)]
+pub(in crate::server) struct FoundBackup {
+    pub(in crate::server) source: Source,
+    /// The index of its last entry, if that can be read.
+    pub(in crate::server) index: Option<u64>,
+}
+
+/// How a backup has got into the directory.
+#[derive(Debug)]
+pub(in crate::server) enum Source {
+    /// An operator has copied it there.
+    Copy,
+    /// A restore has uploaded it.
+    Restore,
+    /// A recovery has uploaded it, from the store with these founders.
+    Recovery(BTreeSet<DiskId>),
+}
+
+/// The state of the restores on this node, each of which spans several phases.
 #[derive(Debug, Default)]
-pub(crate) struct Replacement {
+pub(in crate::server) struct Replacement {
     pub(super) upload: Option<OpenUpload>,
     /// Whether an upload is being decoded, before the replica is closed.
     pub(super) is_checking: bool,
     /// The bytes that the store had processed when the last such check started.
     pub(super) earlier_activity: u64,
-    /// During a recovery, the founders of the store that this node has left.
-    pub(in crate::server) lost: Option<BTreeSet<DiskId>>,
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<BTreeSet<DiskId>>,
-    /// Whether the directory holds an uploaded backup.
-    pub(in crate::server) has_received: bool,
-    /// Whether the journal is closed for a replacement, rather than after a disk error.
-    pub(in crate::server) is_in_progress: bool,
+    pub(in crate::server) found: Option<FoundBackup>,
 }
 
 impl Replacement {
-    /// Returns whether this node, which has no replica, must stay out of the store with these founders.
-    ///
-    /// The other nodes of an abandoned store are about to be replaced too. During a recovery, this node may
-    /// have the only copy of the data, which must not yield to an empty store that has started meanwhile.
-    fn avoids(&self, founders: &BTreeSet<DiskId>) -> bool {
-        let is_restored = founders.first().is_some_and(|founder| *founder <= MAX_DISK_ID);
-        let is_unrelated = !is_restored && self.lost.as_ref().is_some_and(|lost| lost != founders);
-        self.abandoned.contains(founders) || self.has_received && is_unrelated
+    /// Returns whether the directory holds an uploaded backup.
+    pub(in crate::server) fn has_received(&self) -> bool {
+        self.found.as_ref().is_some_and(|found| !matches!(found.source, Source::Copy))
+    }
+
+    /// During a recovery, returns the founders of the store that this node has left.
+    fn lost_store(&self) -> Option<&BTreeSet<DiskId>> {
+        match &self.found.as_ref()?.source {
+            Source::Recovery(founders) => Some(founders),
+            Source::Copy | Source::Restore => None,
+        }
+    }
+
+    /// Returns whether this node, whose disk is blank, must stay out of the store with these founders. The
+    /// other nodes of an abandoned store are about to be replaced too.
+    pub(in crate::server) fn avoids(&self, founders: &BTreeSet<DiskId>) -> bool {
+        self.abandoned.contains(founders)
+            || self.lost_store().is_some_and(|lost| !recovery_yields_to(founders, lost))
     }
 
     /// Returns whether this node has given up a store that still had a quorum.
@@ -96,90 +118,55 @@ impl Replacement {
 }
 
 impl Server {
-    pub(crate) fn on_replace(&mut self, replace: Replace, reply: Reply<()>, cx: &mut Cx) {
-        let file = match self.take_upload(None, cx) {
+    pub(crate) fn on_replace(&mut self, replace: Replace, reply: Reply<()>, cx: &Cx) {
+        let file = match self.common.replacement.take_upload(None, cx) {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
-        self.check_upload(file, cx, move |server, cx, checked| {
-            let survey = server.survey(cx);
-            match checked {
-                Err(error) => reply.fail(error),
-                Ok(file) if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) => {
-                    discard(cx, file);
-                    reply.fail(Error::msg("the store has changed in the meantime; check it, and retry"));
-                }
-                Ok(file) => {
-                    server.replacement.abandoned = replace.abandoned;
-                    // In a repeated recovery, this node has left the lost store already.
-                    let earlier = server.replacement.lost.clone().filter(|_| survey.founders.is_empty());
-                    let is_recovery = matches!(replace.condition, Condition::EndsAt(_));
-                    let lost = is_recovery.then(|| earlier.unwrap_or(survey.founders));
-                    server.replace_with(file, lost, reply, cx);
-                }
-            }
+        self.common.check_upload(file, cx, move |server, cx, checked| match checked {
+            Ok(file) => server.replace_if_unchanged(replace, file, reply, cx),
+            Err(error) => reply.fail(error),
         });
     }
 
-    fn replace_with(
+    fn replace_if_unchanged(
         &mut self,
+        replace: Replace,
         file: IncomingBackup,
-        lost: Option<BTreeSet<DiskId>>,
         reply: Reply<()>,
         cx: &mut Cx,
     ) {
-        let Some(journal) = self.journal.get().cloned() else { return };
-        let text = match self.machine_type.is_on_disk() {
-            true => {
-                "replacing this node's replica with a backup. The files of its state machine will be overwritten"
-            }
-            false => "replacing this node's replica with a backup. Its files are kept as `replaced-*`",
-        };
+        let survey = self.survey(cx);
+        if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) {
+            discard(cx, file);
+            return reply.fail(Error::msg("the store has changed in the meantime; check it, and retry"));
+        }
+        let replacement = &mut self.common.replacement;
+        replacement.abandoned = replace.abandoned;
+        // In a repeated recovery, this node has left the lost store already.
+        let earlier = replacement.lost_store().filter(|_| survey.founders.is_empty()).cloned();
+        let is_recovery = matches!(replace.condition, Condition::EndsAt(_));
+        let lost = is_recovery.then(|| earlier.unwrap_or(survey.founders));
+        let text =
+            format!("replacing this node's replica with a backup. {}", self.common.host.effect_of_restore());
         log_line(cx, Level::Warn, LOG_TARGET, text);
-        self.close(cx);
-        self.replacement.is_in_progress = true;
-        // Leases and commands in progress refer to the old Raft log, and mean nothing in the new one.
-        let held = self.ownerships.iter().filter(|ownership| !ownership.has_ended());
-        held.for_each(|ownership| ownership.give_up());
-        self.machine.callers().tick(Position::default(), Duration::MAX);
-        let stored = unblock_disk(cx, move || {
-            file.keep(lost.as_ref())?;
-            lock(&journal).set_aside()
-        });
-        cx.then(stored, |server, cx, stored| {
-            server.reopen_after(Duration::ZERO, cx);
-            match stored {
-                Ok(()) => reply.send(()),
-                Err(error) => reply.fail(Error::msg(format!("cannot store the backup: {error}"))),
-            }
-        });
-    }
-
-    /// Handles a peer's `Hello` on a node that may be in the middle of a replacement.
-    pub(crate) fn receive_hello(&mut self, mut hello: Hello, cx: &mut Cx) {
-        if self.replica.is_none() && self.replacement.avoids(&hello.founders) {
-            hello.serving_index = None;
-        }
-        if self.replacement.has_received && self.backup.is_some() && hello.serving_index.is_some() {
-            // Every replaced node has the backup, and only the founder uses it. That needs no warning,
-            // because the uploader checks the outcome.
-            discard(cx, self.backup.take());
-        }
-        self.on_hello(hello, cx);
-        self.review_progress(cx);
+        self.restore(file, lost, reply, cx);
     }
 
     /// Drops an upload that was not completed, and an uploaded backup once the node has its data from a
     /// store.
     pub(in crate::server) fn review_replacement(&mut self, cx: &Cx) {
-        self.expire_upload(cx);
+        let replacement = &mut self.common.replacement;
+        replacement.expire_upload(cx);
         // The journal is idle once the snapshot that made this node current is durable.
-        let is_idle = matches!(self.journal, JournalState::Idle(_));
-        let is_current = || self.is_serving() && self.replica.as_ref().is_some_and(Replica::is_current);
-        if self.replacement.has_received && is_idle && is_current() {
-            self.replacement.has_received = false;
-            self.backup_index = None;
-            let disk = self.disk.clone();
+        let has_data = |member: &Member| {
+            member.journal_state == JournalState::Idle
+                && member.accepts_calls()
+                && member.replica.is_current()
+        };
+        if replacement.has_received() && self.phase.member().is_some_and(has_data) {
+            replacement.found = None;
+            let disk = self.common.directory.disk.clone();
             // After a failure, the next start finds the file and retries.
             cx.spawn(unblock_disk(cx, move || {
                 lost_store::remove(&*disk);

@@ -2,11 +2,11 @@
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
-use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::blob::LARGE;
+use crate::server::member::Member;
+use crate::server::phase::Phase;
 use crate::storage::record::{DiskId, Position};
 use devts::Event;
 use serde::{Deserialize, Serialize};
@@ -50,45 +50,50 @@ pub struct Survey {
 
 impl Server {
     pub(crate) fn survey(&self, cx: &Cx) -> Survey {
+        let host = &self.common.host;
+        let (disk, map) = match &self.phase {
+            Phase::Closed(_) => (None, None),
+            Phase::Blank(blank) => {
+                (Some(blank.known.me), blank.backup.as_ref().map(|backup| &backup.saved.map))
+            }
+            Phase::Member(member) => (Some(member.known.me), Some(member.replica.map())),
+        };
+        let has_entries = self.phase.member().is_some_and(Member::has_entries);
         let survey = Survey {
-            disk: self.journal.get().map(|_| self.me),
+            disk,
             expected: cx.expected(),
-            backup: self.backup_index.filter(|_| !self.has_entries()),
-            progress: self.transfer_progress().or_else(|| self.loading_progress()),
-            is_large: self.is_large(),
+            backup: self
+                .common
+                .replacement
+                .found
+                .as_ref()
+                .and_then(|found| found.index)
+                .filter(|_| !has_entries),
+            progress: host.transfer_progress().or_else(|| self.loading_progress(has_entries)),
+            is_large: host.is_large(map.map(|map| &*map.machine)),
             ..Survey::default()
         };
-        let Some(replica) = &self.replica else { return survey };
+        let Some(member) = self.phase.member() else { return survey };
+        let replica = &member.replica;
         Survey {
             founders: replica.founders().clone(),
             voters: replica.voters().voters,
             applied: replica.applied(),
             last: replica.last(),
             has_data: replica.has_user_data(),
-            sees_quorum: self.sees_quorum(),
-            is_abstaining: self.is_abstaining(),
-            leads: replica.is_ready() && self.leads_quorum(cx.now(), ELECTION),
-            is_missing_machine_files: !self.has_exportable_files(),
-            files_ahead: self.files_ahead_of_log(),
+            sees_quorum: member.is_quorum_present(),
+            is_abstaining: member.known.rollback.is_abstaining(),
+            leads: replica.is_ready() && member.leads_quorum(&self.common, cx.now(), ELECTION),
+            is_missing_machine_files: !host.is_exportable(replica),
+            files_ahead: host.files_ahead_of_log(replica),
             ..survey
         }
     }
 
-    fn is_large(&self) -> bool {
-        let backup = self.backup.as_ref().map(|(saved, _)| &saved.map);
-        let map = self.replica.as_ref().map(Replica::map).or(backup);
-        let len = map.map_or(0, |map| map.machine.base().state.len() + map.machine.commands_len() as u64);
-        self.machine_type.is_on_disk() || len >= LARGE
-    }
-
     /// Counts only whole MiB, so that the votes of elections which keep failing do not pass for progress.
-    fn loading_progress(&self) -> Option<u64> {
-        let bytes = self.machine.scratch.activity.bytes().saturating_sub(self.replacement.earlier_activity);
-        (self.replacement.is_checking || !self.has_entries()).then_some(bytes >> 20 << 20)
-    }
-
-    /// Returns whether the replica has received anything. One that has just joined a store has not.
-    pub(super) fn has_entries(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| replica.last().index > 0)
+    fn loading_progress(&self, has_entries: bool) -> Option<u64> {
+        let replacement = &self.common.replacement;
+        let bytes = self.common.machine.scratch.activity.bytes().saturating_sub(replacement.earlier_activity);
+        (replacement.is_checking || !has_entries).then_some(bytes >> 20 << 20)
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::known::peers_in_view;
 use crate::status::StatusRequest;
 use crate::storage::backup::FILE;
 use crate::storage::misplaced::{backups_in, is_backup, misnamed_backups};
@@ -30,21 +31,17 @@ impl Server {
     /// Warns about unused backups. Fails if an empty store would otherwise start right next to its backup.
     pub(in crate::server) async fn check_for_unused_backups(&mut self, cx: &mut Cx) -> devts::Result {
         let UnusedBackups { misplaced, others } = self.find_unused_backups(cx).await;
-        let target = self.directory.join(FILE);
-        let is_blank = self.replica.is_none() && self.backup.is_none();
-        if let Some(file) = misplaced.first().filter(|_| is_blank) {
-            let peers = cx.view();
-            let peers = peers.iter().filter(|peer| self.is_peer(peer, cx));
-            let peers = peers.map(|peer| peer.id).collect();
-            if !any_has_store(Cluster::clone(cx), peers).await {
-                return Err(devts::Error::msg(format!(
-                    "refusing to start an empty store next to the backup `{}`. To restore it, move the file to \
-                     `{}`, or move it out of the data directory, start the service and run `devts restore`. To \
-                     start without it, move it out of the data directory",
-                    file.display(),
-                    target.display()
-                )));
-            }
+        let target = self.common.directory.path.join(FILE);
+        if let Some(file) = misplaced.first().filter(|_| self.phase.is_empty())
+            && !any_has_store(Cluster::clone(cx), peers_in_view(cx)).await
+        {
+            return Err(devts::Error::msg(format!(
+                "refusing to start an empty store next to the backup `{}`. To restore it, move the file to \
+                 `{}`, or move it out of the data directory, start the service and run `devts restore`. To \
+                 start without it, move it out of the data directory",
+                file.display(),
+                target.display()
+            )));
         }
         let mut unused = misplaced.iter().chain(&others);
         if let Some(file) = unused.next() {
@@ -66,10 +63,10 @@ impl Server {
 
     fn find_unused_backups(&self, cx: &Cx) -> impl Future<Output = UnusedBackups> + Send + use<> {
         let node = Cluster::clone(cx);
-        let disk = self.disk.clone();
-        let directory = self.directory.clone();
-        let neighbours = self.neighbours.clone();
-        let is_file_unused = self.replica.is_some() || self.replacement.has_received;
+        let disk = self.common.directory.disk.clone();
+        let directory = self.common.directory.path.clone();
+        let neighbours = self.common.directory.neighbours.clone();
+        let is_file_unused = self.phase.member().is_some() || self.common.replacement.has_received();
         unblock_disk(cx, move || {
             let mut found =
                 UnusedBackups { misplaced: misnamed_backups(&*disk, &directory), ..UnusedBackups::default() };

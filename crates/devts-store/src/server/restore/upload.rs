@@ -2,11 +2,14 @@
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
+use super::replace::Replacement;
 use crate::disk_machine::image::ImageReader;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::server::Server;
+use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::epoch::Turn;
 use crate::storage::backup::{self, IDLE_TIMEOUT};
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
@@ -18,9 +21,6 @@ use devts::{Error, Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
-
-/// An upload may exceed twice the limit of the state machine by this much, which covers the map.
-const UPLOAD_MARGIN: usize = 64 << 20;
 
 /// A piece of a backup file. The sender awaits each response before it sends its next request.
 ///
@@ -53,24 +53,22 @@ pub(super) struct OpenUpload {
 impl Server {
     pub(crate) fn on_upload(&mut self, piece: Upload, reply: Reply<()>, cx: &mut Cx) {
         let Upload { offset, bytes, is_last } = piece;
+        let Common { replacement, host, machine_type, directory, .. } = &mut self.common;
         let len = offset.saturating_add(bytes.len() as u64);
-        let limit = self.machine_type.max_bytes.saturating_mul(2).saturating_add(UPLOAD_MARGIN);
-        if len > limit as u64 && !self.machine_type.is_on_disk() {
+        if len > host.max_upload(*machine_type) {
             return reply.fail(Error::msg("the backup is far larger than the `MAX_BYTES` of this store"));
         }
-        let file = match (offset > 0).then(|| self.take_upload(Some(offset), cx)).transpose() {
+        let file = match (offset > 0).then(|| replacement.take_upload(Some(offset), cx)).transpose() {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
         let id = cx.random();
-        if let Some(old) =
-            self.replacement.upload.replace(OpenUpload { id, from: cx.from(), len, idle: None })
-        {
+        if let Some(old) = replacement.upload.replace(OpenUpload { id, from: cx.from(), len, idle: None }) {
             discard(cx, old);
         }
-        let disk = self.machine.scratch.activity.watch(self.disk.clone());
+        let temporary = directory.temporary.clone();
         let written = unblock_disk(cx, move || {
-            let mut file = file.map_or_else(|| IncomingBackup::create(disk, id), Ok)?;
+            let mut file = file.map_or_else(|| IncomingBackup::create(&temporary, id), Ok)?;
             file.append(&bytes)?;
             if is_last {
                 file.finish()?;
@@ -79,48 +77,55 @@ impl Server {
         });
         cx.then(written, move |server, cx, written| {
             let written = written.map_err(|error| Error::msg(format!("cannot store the backup: {error}")));
-            server.resume_upload(id, written, reply, cx);
+            server.common.replacement.resume_upload(id, written, reply, cx);
         });
     }
 
-    pub(crate) fn on_check_upload(&mut self, reply: Reply<()>, cx: &mut Cx) {
-        let upload = self.replacement.upload.as_mut().filter(|upload| upload.from == cx.from());
+    pub(crate) fn on_check_upload(&mut self, reply: Reply<()>, cx: &Cx) {
+        let upload = self.common.replacement.upload.as_mut().filter(|upload| upload.from == cx.from());
         let Some((id, (file, _))) = upload.and_then(|upload| Some((upload.id, upload.idle.take()?))) else {
             return reply.fail(aborted());
         };
-        self.check_upload(file, cx, move |server, cx, checked| server.resume_upload(id, checked, reply, cx));
+        self.common.check_upload(file, cx, move |server, cx, checked| {
+            server.common.replacement.resume_upload(id, checked, reply, cx);
+        });
     }
+}
 
+impl Common {
     /// Decodes an uploaded file unless that has been done, and then calls `next`.
     pub(super) fn check_upload(
         &mut self,
         mut file: IncomingBackup,
         cx: &Cx,
-        next: impl FnOnce(&mut Server, &mut Cx, devts::Result<IncomingBackup>) + Send + 'static,
+        next: impl Turn<devts::Result<IncomingBackup>>,
     ) {
         self.replacement.is_checking = true;
         self.replacement.earlier_activity = self.machine.scratch.activity.bytes();
         let machine_type = self.machine_type;
+        let needs_image = self.host.needs_image();
         let scratch = self.machine.scratch.clone();
         let checked = unblock_disk(cx, move || {
             if !std::mem::replace(&mut file.is_checked, true) {
-                check(machine_type, &scratch, &file)
+                check(&file, machine_type, needs_image, &scratch)
                     .map_err(|why| Error::msg(format!("cannot restore this backup: {why}")))?;
             }
             Ok(file)
         });
         cx.then(checked, move |server, cx, checked| {
-            server.replacement.is_checking = false;
+            server.common.replacement.is_checking = false;
             next(server, cx, checked);
         });
     }
+}
 
+impl Replacement {
     /// Takes the file back after a blocking step, and responds.
     fn resume_upload(&mut self, id: u64, file: devts::Result<IncomingBackup>, reply: Reply<()>, cx: &Cx) {
-        match (file, self.replacement.upload.take_if(|upload| upload.id == id)) {
+        match (file, self.upload.take_if(|upload| upload.id == id)) {
             (Ok(file), Some(upload)) => {
                 let idle = Some((file, cx.now() + IDLE_TIMEOUT));
-                self.replacement.upload = Some(OpenUpload { idle, ..upload });
+                self.upload = Some(OpenUpload { idle, ..upload });
                 reply.send(());
             }
             (Ok(file), None) => {
@@ -135,14 +140,14 @@ impl Server {
     pub(super) fn take_upload(&mut self, len: Option<u64>, cx: &Cx) -> devts::Result<IncomingBackup> {
         let fits =
             |upload: &mut OpenUpload| upload.from == cx.from() && len.is_none_or(|len| len == upload.len);
-        let idle = self.replacement.upload.take_if(fits).and_then(|upload| upload.idle);
+        let idle = self.upload.take_if(fits).and_then(|upload| upload.idle);
         idle.map(|(file, _)| file).ok_or_else(aborted)
     }
 
     pub(super) fn expire_upload(&mut self, cx: &Cx) {
         let has_expired =
             |upload: &mut OpenUpload| upload.idle.as_ref().is_some_and(|(_, at)| cx.now() >= *at);
-        if let Some(upload) = self.replacement.upload.take_if(has_expired) {
+        if let Some(upload) = self.upload.take_if(has_expired) {
             discard(cx, upload);
         }
     }
@@ -153,11 +158,16 @@ fn aborted() -> Error {
 }
 
 /// Checks that this binary can start a store from a backup file.
-fn check(machine_type: MachineType, scratch: &Scratch, file: &IncomingBackup) -> Result<(), String> {
+fn check(
+    file: &IncomingBackup,
+    machine_type: MachineType,
+    needs_image: bool,
+    scratch: &Scratch,
+) -> Result<(), String> {
     let archive = file.finish().map_err(|error| error.to_string())?;
     let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
     DecodedMachine::load(machine_type, scratch, &mut data.map.machine)?;
-    if machine_type.is_on_disk() {
+    if needs_image {
         let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
         ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;
     }

@@ -6,10 +6,11 @@
 //! any number of them can stop at once.
 
 use super::LATE_TURN;
-use crate::raft::replica::Replica;
+use super::departure::Departure;
 use crate::raft::voters::{VoteHandover, quorum_of};
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
+use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use crate::support::attempt::first;
 use devts::{Event, NodeId};
@@ -28,7 +29,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// How long the leader waits before it moves a vote. If all instances are stopping, their signals arrive
 /// within this time, and no vote needs to move.
 const SETTLE: Duration = Duration::from_millis(500);
-/// How long after the signal a [dispensable](Server::is_dispensable) node waits for a handover. An
+/// How long after the signal a [dispensable](Member::is_dispensable) node waits for a handover. An
 /// overloaded process needs the rest of its time to leave.
 const OPTIONAL_HANDOVER: Duration = Duration::from_secs(12);
 
@@ -51,41 +52,47 @@ pub(crate) struct LeavePermission {
 }
 
 impl Server {
-    pub(crate) fn on_stopping(&mut self, cx: &Cx) -> LeavePermission {
-        let disk = if cx.from() == cx.id() { Some(self.me) } else { self.members.disk(cx.from()) };
+    pub(crate) fn on_stop_announcement(&mut self, cx: &Cx) -> LeavePermission {
+        let known = self.phase.known_mut();
+        let disk = if cx.from() == cx.id() { Some(known.me) } else { known.members.disk(cx.from()) };
         let Some(disk) = disk else { return LeavePermission::default() };
-        self.members.set_stopping(cx.from(), disk, cx.now());
-        // During a change of voters, even a spare may already be needed for the joint quorum.
-        let is_stable =
-            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.are_voters_stable());
-        let keeping = self.replica.as_ref().filter(|replica| self.keeps_quorum_without(disk, replica, cx));
-        let has_removed = |replica: &&Replica| {
-            self.members.has_joined(cx.from(), replica.founders())
-                && replica.are_voters_stable()
-                && !replica.is_voter(disk)
-        };
-        LeavePermission {
-            may_leave: is_stable && self.handover(cx).is_none(),
-            keeps_quorum: keeping.is_some(),
-            removed_at: keeping.filter(has_removed).map(Replica::committed),
-        }
+        known.members.set_stopping(cx.from(), disk, cx.now());
+        self.phase.member().map(|member| member.leave_permission(cx.from(), disk, cx)).unwrap_or_default()
     }
+}
 
-    /// Returns the disks of this store whose nodes are running, including this one.
-    pub(crate) fn present(&self) -> BTreeSet<DiskId> {
-        let others = self.replica.as_ref().map(|replica| self.members.of_store(replica.founders()));
-        others.unwrap_or_default().into_iter().chain([self.me]).collect()
+impl Member {
+    fn leave_permission(&self, node: NodeId, disk: DiskId, cx: &Cx) -> LeavePermission {
+        let replica = &self.replica;
+        // During a change of voters, even a spare may already be needed for the joint quorum.
+        let is_stable = replica.are_voters_stable();
+        let keeps_quorum = self.keeps_quorum_without(disk, cx);
+        let is_removed =
+            is_stable && self.known.members.has_joined(node, replica.founders()) && !replica.is_voter(disk);
+        LeavePermission {
+            may_leave: replica.is_ready() && is_stable && self.handover(cx).is_none(),
+            keeps_quorum,
+            removed_at: (keeps_quorum && is_removed).then(|| replica.committed()),
+        }
     }
 
     /// Returns the present disks whose nodes have not announced a stop.
     pub(super) fn staying(&self) -> BTreeSet<DiskId> {
-        self.present().into_iter().filter(|disk| self.members.stopping_since(*disk).is_none()).collect()
+        self.present().into_iter().filter(|disk| self.known.members.stopping_since(*disk).is_none()).collect()
+    }
+
+    /// Returns whether the other voters that stay, and are able to vote, form a quorum.
+    pub(super) fn keeps_quorum_without(&self, leaving: DiskId, cx: &Cx) -> bool {
+        let staying = self.staying();
+        self.replica
+            .is_quorum(|disk| disk != leaving && staying.contains(&disk) && !self.is_stalled(disk, cx.now()))
     }
 
     /// Returns the vote that has to move. Returns `None` if no voter is leaving, or if the nodes that stay
     /// could not make up for it.
-    pub(crate) fn handover(&self, cx: &Cx) -> Option<VoteHandover> {
-        let voters = self.replica.as_ref()?.voters().voters;
+    pub(in crate::server) fn handover(&self, cx: &Cx) -> Option<VoteHandover> {
+        let voters = self.replica.voters().voters;
+        let members = &self.known.members;
         let present = self.present();
         let staying = self.staying();
         if staying.len() < quorum_of(voters.len().min(cx.expected())) {
@@ -97,48 +104,44 @@ impl Server {
         if !has_spare && staying.len() >= quorum_of(voters.len()) {
             return None;
         }
-        let left_at = |disk: &DiskId| self.members.has_left(*disk).then_some(Duration::ZERO);
-        let since =
-            voters.iter().filter_map(|disk| self.members.stopping_since(*disk).or(left_at(disk))).max()?;
+        let left_at = |disk: &DiskId| members.has_left(*disk).then_some(Duration::ZERO);
+        let since = voters.iter().filter_map(|disk| members.stopping_since(*disk).or(left_at(disk))).max()?;
         // Voters that are already gone come first. The leader comes last, since replacing it costs an
         // election.
-        let voter =
-            voters.difference(&staying).min_by_key(|disk| (present.contains(disk), **disk == self.me))?;
+        let voter = voters
+            .difference(&staying)
+            .min_by_key(|disk| (present.contains(disk), **disk == self.known.me))?;
         Some(VoteHandover { voter: *voter, has_spare, is_settled: cx.now() >= since + SETTLE })
     }
 
     /// Returns whether a vote could have to move before this node leaves.
-    fn needs_release(&self, cx: &Cx) -> bool {
-        let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return false };
-        let voters = replica.voters().voters;
+    fn needs_release(&self, departure: &Departure, cx: &Cx) -> bool {
+        let voters = self.replica.voters().voters;
         let can_move = !self.present().is_subset(&voters) || voters.len() > cx.expected();
-        !replica.are_voters_stable() || (can_move && !self.is_cluster_stopping(replica, cx))
+        self.accepts_calls()
+            && (!self.replica.are_voters_stable() || (can_move && !departure.is_cluster_stopping(self, cx)))
     }
 
     /// Returns whether this node's log ends before `index`, in a joint configuration that removes its vote.
     fn is_removed_at(&self, index: u64) -> bool {
-        self.replica.as_ref().is_some_and(|replica| {
-            let new_voters = replica.voters().new_voters;
-            !new_voters.is_empty() && !new_voters.contains(&self.me) && replica.last().index < index
-        })
+        let new_voters = self.replica.voters().new_voters;
+        !new_voters.is_empty() && !new_voters.contains(&self.known.me) && self.replica.last().index < index
     }
 
     /// Returns whether the other voters form a quorum. A leader that is changing the voters is still not
     /// dispensable, because the other stopping nodes would have to wait for an election.
     fn is_dispensable(&self, cx: &Cx) -> bool {
-        self.replica.as_ref().is_some_and(|replica| {
-            let is_changing_voters = replica.is_leader() && !replica.are_voters_stable();
-            !is_changing_voters && self.keeps_quorum_without(self.me, replica, cx)
-        })
+        let is_changing_voters = self.replica.is_leader() && !self.replica.are_voters_stable();
+        !is_changing_voters && self.keeps_quorum_without(self.known.me, cx)
     }
 
-    fn may_leave(&mut self, permission: &LeavePermission, cx: &Cx) -> bool {
-        self.track_successors(cx);
+    fn may_leave(&self, permission: &LeavePermission, departure: &mut Departure, cx: &Cx) -> bool {
+        departure.track_successors(self, cx);
         if permission.removed_at.is_some_and(|index| self.is_removed_at(index)) {
             return true;
         }
-        (permission.may_leave || !self.needs_release(cx))
-            && (permission.keeps_quorum || !self.is_quorum_at_stake(cx))
+        (permission.may_leave || !self.needs_release(departure, cx))
+            && (permission.keeps_quorum || !departure.is_quorum_at_stake(self, cx))
     }
 }
 
@@ -154,8 +157,9 @@ pub(super) async fn keep_announcing(node: &Handle) {
 pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     let is_released = async |permission| {
         let check = move |server: &mut Server, cx: &mut Cx| {
-            server.may_leave(&permission, cx)
-                || (server.is_dispensable(cx) && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
+            let Some(member) = server.phase.member() else { return true };
+            member.may_leave(&permission, &mut server.common.departure, cx)
+                || (member.is_dispensable(cx) && cx.now() >= signalled_at + OPTIONAL_HANDOVER)
         };
         node.with(check).await.unwrap_or(true)
     };
@@ -168,8 +172,11 @@ pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     let expired = async {
         node.standby_expired().await;
         let verdict = node.with(|server, cx| {
-            if !server.may_leave(&LeavePermission::default(), cx) {
-                server.give_up_handover(cx);
+            let departure = &mut server.common.departure;
+            if let Some(member) = server.phase.member()
+                && !member.may_leave(&LeavePermission::default(), departure, cx)
+            {
+                departure.give_up_handover(member, cx);
             }
         });
         let verdict = verdict.map(drop).shared();
@@ -184,8 +191,8 @@ pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
 /// the latest report of this node's removal.
 async fn announce(node: &Handle) -> LeavePermission {
     let find = |server: &mut Server, cx: &mut Cx| {
-        let audience: Vec<NodeId> = server.members.nodes().chain([cx.id()]).collect();
-        (audience, REQUEST_TIMEOUT + server.lateness.per_round_trip())
+        let audience: Vec<NodeId> = server.phase.known().members.nodes().chain([cx.id()]).collect();
+        (audience, REQUEST_TIMEOUT + server.common.lateness.per_round_trip())
     };
     let (audience, timeout) = node.with(find).await.unwrap_or_default();
     let query = async |to: &NodeId| node.request(*to, StopAnnouncement {}).timeout(timeout).await;

@@ -1,12 +1,12 @@
 //! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
 
 use crate::raft::message::ClientRequest;
-use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::{Cx, Outgoing};
+use crate::server::member::Member;
 use crate::storage::journal::write;
+use crate::storage::map::Write;
 use devts::toolkit::unblock_disk;
-use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Stops the work of all leases, then releases them.
-    pub(crate) fn release_leases<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
-        Box::pin(self.stop_and_release(cx))
-    }
-
-    async fn stop_and_release(&mut self, cx: &mut Cx) {
-        let ownerships = std::mem::take(&mut self.ownerships);
+    pub(super) async fn release_leases(&mut self, cx: &mut Cx) {
+        let ownerships = std::mem::take(&mut self.common.ownerships);
         ownerships.iter().for_each(|ownership| ownership.stop());
         let deadline = cx.now() + TIMEOUT;
         while cx.now() < deadline && !ownerships.iter().all(|ownership| ownership.has_ended()) {
@@ -39,21 +35,26 @@ impl Server {
         if releases.is_empty() {
             return;
         }
-        if !self.replica.as_ref().is_some_and(Replica::is_leader) {
-            let leader = self.leader(cx.id());
-            // Without a known leader, send the releases to all peers. They forward them to the next leader.
-            let to = leader.map_or_else(|| self.members.nodes().collect(), |leader| vec![leader]);
-            for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
-                cx.send(to, Outgoing::ClientRequest(ClientRequest::Write(release.clone())));
-            }
-            return;
+        if let Some(member) = self.phase.member_mut().filter(|member| member.replica.is_leader()) {
+            return member.append_last_writes(releases, deadline, cx).await;
         }
-        let (Some(replica), Some(journal)) = (&mut self.replica, self.journal.get()) else { return };
-        for release in releases {
-            replica.propose(release.into());
+        let leader = self.leader(cx.id());
+        // Without a known leader, send the releases to all peers. They forward them to the next leader.
+        let to = leader.map_or_else(|| self.phase.known().members.nodes().collect(), |leader| vec![leader]);
+        for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
+            cx.send(to, Outgoing::ClientRequest(ClientRequest::Write(release.clone())));
         }
-        // This hook is the last turn, so the normal write path will not run again. Persist the releases here,
-        // and send each follower the entries that it is missing, so that the next leader commits them.
+    }
+}
+
+impl Member {
+    /// The `stopping` hook is the last turn, so the normal write path will not run again. This persists the
+    /// writes, and sends each follower the entries that it is missing, so that the next leader commits them.
+    async fn append_last_writes(&mut self, writes: Vec<Write>, deadline: Duration, cx: &mut Cx) {
+        for write in writes {
+            self.replica.propose(write.into());
+        }
+        let journal = &self.journal;
         let is_writing = || Arc::strong_count(journal) > 1;
         while is_writing() && cx.now() < deadline {
             cx.sleep(POLL_INTERVAL).await;
@@ -62,10 +63,10 @@ impl Server {
             return;
         }
         let journal = journal.clone();
-        let records = replica.take_output().records;
+        let records = self.replica.take_output().records;
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
-            for (to, packet) in replica.final_appends() {
-                if let Some(node) = self.members.node(to) {
+            for (to, packet) in self.replica.final_appends() {
+                if let Some(node) = self.known.members.node(to) {
                     _ = cx.send_packet(node, packet);
                 }
             }

@@ -11,7 +11,7 @@ use super::context::{Cx, Handle};
 use crate::support::attempt::first;
 use devts::operations::StopGuard;
 use futures_util::FutureExt;
-use futures_util::future::join;
+use futures_util::future::{BoxFuture, join};
 use std::time::Duration;
 
 /// How long a turn may take once the time for the handover is up.
@@ -24,6 +24,17 @@ impl Server {
         if let Some(guard) = cx.stand_by(Duration::MAX) {
             cx.spawn(shut_down(cx.handle(), guard));
         }
+    }
+
+    /// The last turn of the node.
+    pub(crate) fn stop<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.common.departure.report(self.phase.member(), cx);
+            self.release_leases(cx).await;
+            if let Err(fault) = self.common.host.close(cx).await {
+                self.on_fault(fault, cx);
+            }
+        })
     }
 }
 

@@ -10,6 +10,7 @@
 use super::query_in_time;
 use crate::server::Server;
 use crate::server::context::Handle;
+use crate::server::member::Member;
 use crate::support::attempt::{COMMIT_TIMEOUT, DEFAULT_GRACE};
 use devts::{Cluster, Event, NodeId};
 use futures_util::FutureExt;
@@ -69,6 +70,14 @@ impl Activity {
     }
 }
 
+impl Member {
+    /// Returns whether this node is a voter, and the peers in `staying` do not form a quorum without it.
+    fn is_vote_needed(&self, staying: &BTreeSet<NodeId>) -> bool {
+        let stays = |disk| self.known.members.node(disk).is_some_and(|peer| staying.contains(&peer));
+        self.replica.voters().voters.contains(&self.known.me) && !self.replica.is_quorum(stays)
+    }
+}
+
 /// Returns once no peer has work for which it needs this node's vote, or the deadline of that work has
 /// passed.
 pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, requested_at: Duration) {
@@ -88,7 +97,10 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
         }
         let stays = |peer: &NodeId| activities.get(peer).is_some_and(|activity| !activity.has_finished);
         let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
-        if !query_in_time(node, move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false) {
+        let is_needed = move |server: &mut Server, _: &mut _| {
+            server.phase.member().is_some_and(|member| member.is_vote_needed(&staying))
+        };
+        if !query_in_time(node, is_needed).await.unwrap_or(false) {
             return;
         }
         node.sleep(POLL).await;
@@ -98,8 +110,9 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
 /// Returns the peers, unless this node has no vote or the store has no quorum even with it.
 async fn dependent_peers(node: &Handle) -> Option<Vec<NodeId>> {
     let find = |server: &mut Server, _: &mut _| {
-        let matters = server.sees_quorum() && server.is_vote_needed(&BTreeSet::new());
-        matters.then(|| server.members().nodes().collect())
+        let member = server.phase.member()?;
+        let matters = member.is_quorum_present() && member.is_vote_needed(&BTreeSet::new());
+        matters.then(|| member.known.members.nodes().collect())
     };
     query_in_time(node, find).await?
 }

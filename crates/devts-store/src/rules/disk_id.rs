@@ -15,15 +15,15 @@ const AGE_PER_DOUBLING: u64 = 365 * DAY;
 
 /// The id that a disk gets if it is new.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct NewDiskId {
-    pub(super) id: DiskId,
+pub(crate) struct NewDiskId {
+    pub(crate) id: DiskId,
     /// The lowest and the highest id that a blank disk may keep.
     equivalent: (DiskId, DiskId),
 }
 
 impl NewDiskId {
     /// `initial_size` is `None` unless the node has a disk machine whose files could found a store.
-    pub(super) fn new(wall: Duration, random: u64, initial_size: Option<u64>) -> NewDiskId {
+    pub(crate) fn new(wall: Duration, random: u64, initial_size: Option<u64>) -> NewDiskId {
         let age = initial_size.map_or(0.0, |size| (size as f64 + 1.0).log2() * AGE_PER_DOUBLING as f64);
         // At the time 0, the id would be that of a disk with a backup.
         let time = wall.as_secs().saturating_sub(age as u64).max(1);
@@ -34,12 +34,12 @@ impl NewDiskId {
         NewDiskId { id, equivalent: (id.saturating_sub(margin), id.saturating_add(margin)) }
     }
 
-    pub(super) fn with_backup(self) -> NewDiskId {
+    pub(crate) fn with_backup(self) -> NewDiskId {
         NewDiskId { id: self.id & MAX_DISK_ID, equivalent: (0, MAX_DISK_ID) }
     }
 
     /// Returns whether a blank disk must give up `stored`, because that id does not reflect its present data.
-    pub(super) fn replaces(self, stored: DiskId) -> bool {
+    pub(crate) fn replaces(self, stored: DiskId) -> bool {
         let (lowest, highest) = self.equivalent;
         !(lowest..=highest).contains(&stored)
     }

@@ -1,0 +1,92 @@
+//! Who founds a store, and which stores a blank disk stays out of.
+//!
+//! The lowest disk id is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to the disks that
+//! have data.
+
+use crate::storage::backup::MAX_DISK_ID;
+use crate::storage::record::DiskId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// With more blank nodes than expected, how long they must stay the same before a store is bootstrapped.
+const STABLE: Duration = Duration::from_secs(2);
+
+/// What a node with a blank disk knows about the nodes of its kind.
+#[derive(Clone, Debug)]
+pub(crate) struct Census {
+    pub(crate) me: DiskId,
+    /// The number of voters that the store should have.
+    pub(crate) expected: usize,
+    /// The number of nodes in the view, including this one and those that have not introduced their disks.
+    pub(crate) nodes: usize,
+    /// The disks that belong to no store, including `me`.
+    pub(crate) blank: BTreeSet<DiskId>,
+    /// How long these disks have been the same.
+    pub(crate) unchanged_for: Duration,
+    /// Whether every peer reports the same blank disks.
+    pub(crate) is_agreed: bool,
+}
+
+impl Census {
+    /// Returns the first voters, if this node is the one to found the store now.
+    ///
+    /// A second store can arise only if as many blank nodes as expected do not see the founder of the first.
+    /// With a surplus, the service may be large enough for two such groups, so the founder gives further
+    /// nodes time to appear.
+    pub(crate) fn founders(&self) -> Option<BTreeSet<DiskId>> {
+        let is_complete =
+            self.nodes == self.expected || (self.nodes > self.expected && self.unchanged_for >= STABLE);
+        let are_all_blank = self.blank.len() == self.nodes;
+        let is_founder = self.blank.first() == Some(&self.me);
+        (is_complete && are_all_blank && self.is_agreed && is_founder)
+            .then(|| self.blank.iter().copied().take(self.expected).collect())
+    }
+}
+
+/// Returns whether a blank disk may give up the backup of a recovery, and join the store of `founders`.
+///
+/// That backup may be the only copy of the data. It yields to a store that was restored too, and to the
+/// `lost` store that it is from, but not to an empty store that has started meanwhile.
+pub(crate) fn recovery_yields_to(founders: &BTreeSet<DiskId>, lost: &BTreeSet<DiskId>) -> bool {
+    let is_restored = founders.first().is_some_and(|founder| *founder <= MAX_DISK_ID);
+    is_restored || founders == lost
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Census, Duration, MAX_DISK_ID, STABLE, recovery_yields_to};
+
+    fn first_of_three() -> Census {
+        let blank = [1, 2, 3].into();
+        Census { me: 1, expected: 3, nodes: 3, blank, unchanged_for: Duration::ZERO, is_agreed: true }
+    }
+
+    #[test]
+    fn only_the_lowest_disk_founds_a_store_and_only_if_all_nodes_are_blank_and_agree() {
+        assert_eq!(first_of_three().founders(), Some([1, 2, 3].into()));
+        let waiting = [
+            Census { me: 2, ..first_of_three() },
+            Census { is_agreed: false, ..first_of_three() },
+            Census { nodes: 2, blank: [1, 2].into(), unchanged_for: STABLE, ..first_of_three() },
+            Census { nodes: 4, unchanged_for: STABLE, ..first_of_three() },
+        ];
+        for census in waiting {
+            assert_eq!(census.founders(), None, "{census:?}");
+        }
+    }
+
+    #[test]
+    fn surplus_of_nodes_must_be_stable_and_the_lowest_disks_vote() {
+        let surplus = Census { nodes: 5, blank: [1, 2, 3, 4, 5].into(), ..first_of_three() };
+        assert_eq!(surplus.founders(), None);
+        assert_eq!(Census { unchanged_for: STABLE, ..surplus }.founders(), Some([1, 2, 3].into()));
+    }
+
+    #[test]
+    fn backup_of_a_recovery_never_yields_to_an_empty_store() {
+        let lost = [MAX_DISK_ID + 1].into();
+        assert!(recovery_yields_to(&lost, &lost));
+        assert!(recovery_yields_to(&[MAX_DISK_ID, MAX_DISK_ID + 2].into(), &lost));
+        assert!(!recovery_yields_to(&[MAX_DISK_ID + 2].into(), &lost));
+    }
+}

@@ -1,0 +1,10 @@
+//! The decisions on which the safety of the data depends, as functions of plain values.
+//!
+//! The server collects the values and acts on the result. Nothing here has a node, a clock or a disk, so a
+//! unit test can state each case directly.
+
+pub(crate) mod disk_id;
+pub(crate) mod files;
+pub(crate) mod founding;
+pub(crate) mod rival;
+pub(crate) mod voting;

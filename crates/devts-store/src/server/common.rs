@@ -1,0 +1,99 @@
+//! `Common`: the state of a server that lasts for as long as its node runs.
+
+use super::availability::Shortfall;
+use super::host::Host;
+use super::notes::NoteWriter;
+use super::readiness::Readiness;
+use super::restore::downloads::Downloads;
+use super::restore::replace::Replacement;
+use super::shutdown::departure::Departure;
+use crate::lease_state::jobs::ScheduledJobs;
+use crate::lease_state::ownership::Ownership;
+use crate::machine::clock::Clocks;
+use crate::machine::erased::MachineType;
+use crate::machine::running::RunningMachine;
+use crate::raft::lateness::Lateness;
+use crate::storage::scratch::Scratch;
+use crate::storage::temporary::TemporaryFiles;
+use crate::waiters::readers::Readers;
+use crate::waiters::watchers::Watchers;
+use devts::rt::Disk;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
+/// the rest is reserved for lease renewals and elections.
+const MAX_CALLS: usize = 192;
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    /// For error messages. Empty on a simulated disk.
+    pub(super) path: PathBuf,
+    /// The other directories of the process, in which a misplaced backup is looked for.
+    pub(super) neighbours: Vec<PathBuf>,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) temporary: TemporaryFiles,
+}
+
+#[derive(Debug)]
+pub(super) struct Common {
+    pub(super) machine_type: MachineType,
+    pub(super) directory: Directory,
+    /// Whether the program has overridden [`Builder::bootstrap`](devts::Builder::bootstrap) since the start.
+    pub(super) is_bootstrap_allowed: bool,
+
+    // The state machine, and what the program is waiting for. A disk error only delays these calls.
+    pub(super) machine: RunningMachine,
+    pub(super) host: Host,
+    pub(super) readers: Readers,
+    pub(super) watchers: Watchers,
+    /// The leases that this node holds or is acquiring.
+    pub(super) ownerships: Vec<Arc<Ownership>>,
+    pub(super) jobs: ScheduledJobs,
+    /// A semaphore: each user call that is in flight to another node holds a clone.
+    calls: Arc<()>,
+
+    // Work that can outlast a phase.
+    pub(super) replacement: Replacement,
+    pub(super) downloads: Downloads,
+    pub(super) note_writer: NoteWriter,
+    pub(super) departure: Departure,
+
+    // What the node has measured and reported.
+    pub(super) lateness: Lateness,
+    pub(super) clocks: Clocks,
+    pub(super) readiness: Readiness,
+    pub(super) shortfall: Option<Shortfall>,
+}
+
+impl Common {
+    pub(super) fn new(path: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Common {
+        let scratch = Scratch::new(disk.clone());
+        let temporary = TemporaryFiles::new(scratch.activity.watch(disk.clone()));
+        Common {
+            machine_type,
+            directory: Directory { path, neighbours: Vec::new(), disk, temporary },
+            is_bootstrap_allowed: false,
+            machine: RunningMachine::new(machine_type, scratch),
+            host: Host::in_memory(machine_type),
+            readers: Readers::default(),
+            watchers: Watchers::default(),
+            ownerships: Vec::new(),
+            jobs: ScheduledJobs::default(),
+            calls: Arc::default(),
+            replacement: Replacement::default(),
+            downloads: Downloads::default(),
+            note_writer: NoteWriter::default(),
+            departure: Departure::default(),
+            lateness: Lateness::default(),
+            clocks: Clocks::default(),
+            readiness: Readiness::default(),
+            shortfall: None,
+        }
+    }
+
+    /// Returns a permit for a user call to another node, or `None` if too many calls are in flight.
+    pub(super) fn permit(&self) -> Option<Arc<()>> {
+        (Arc::strong_count(&self.calls) <= MAX_CALLS).then(|| self.calls.clone())
+    }
+}

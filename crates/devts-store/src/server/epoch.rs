@@ -1,0 +1,63 @@
+//! Drops the completions of background work that was started for a state which no longer exists.
+//!
+//! A disk error, a restore or a halt can end the phase while a write, a request or a transfer is in progress.
+//! What its completion may touch depends on how the work was started:
+//!
+//! | Started with | The completion gets | It runs |
+//! |---|---|---|
+//! | [`Member::then`], [`Epoch::guard_member`] | that member, and [`Common`] | while the epoch lasts |
+//! | [`Epoch::guard`] | the server, in the same phase | while the epoch lasts |
+//! | `Cx::then` alone | the server, in any phase | always |
+//!
+//! The last form is only for work that belongs to [`Common`]: the jobs of a disk machine, the commands of
+//! local callers, uploads and notes. Dropping one of these completions would leave its owner waiting.
+
+use super::Server;
+use super::common::Common;
+use super::context::Cx;
+use super::member::Member;
+use super::phase::Fault;
+use crate::storage::discard::discard;
+use std::sync::Arc;
+
+/// A completion that gets the whole server.
+pub(super) trait Turn<T>: FnOnce(&mut Server, &mut Cx, T) + Send + 'static {}
+
+impl<T, F: FnOnce(&mut Server, &mut Cx, T) + Send + 'static> Turn<T> for F {}
+
+/// A completion of work that a member has started.
+pub(super) trait MemberTurn<T>:
+    FnOnce(&mut Member, &mut Common, &mut Cx, T) -> Result<(), Fault> + Send + 'static
+{
+}
+
+impl<T, F> MemberTurn<T> for F where
+    F: FnOnce(&mut Member, &mut Common, &mut Cx, T) -> Result<(), Fault> + Send + 'static
+{
+}
+
+/// The lifetime of the state that owns this value. It ends when the value is dropped, so no transition has to
+/// remember to end it.
+#[derive(Debug, Default)]
+pub(super) struct Epoch(Arc<()>);
+
+impl Epoch {
+    /// Wraps a completion so that it runs only while this epoch lasts.
+    pub(super) fn guard<T: Send + 'static, F: Turn<T>>(&self, turn: F) -> impl Turn<T> + use<T, F> {
+        let epoch = Arc::downgrade(&self.0);
+        move |server: &mut Server, cx: &mut Cx, output| match epoch.strong_count() {
+            0 => discard(cx, (turn, output)), // either may hold a whole state
+            _ => turn(server, cx, output),
+        }
+    }
+
+    /// Like [`guard`](Epoch::guard), for an epoch that a member owns.
+    pub(super) fn guard_member<T: Send + 'static, F: MemberTurn<T>>(
+        &self,
+        turn: F,
+    ) -> impl Turn<T> + use<T, F> {
+        self.guard(|server: &mut Server, cx: &mut Cx, output| {
+            server.as_member(cx, |member, common, cx| turn(member, common, cx, output));
+        })
+    }
+}

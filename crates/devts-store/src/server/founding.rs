@@ -1,0 +1,139 @@
+//! How a node with a blank disk founds a store or joins one. [`rules::founding`](crate::rules::founding) decides
+//! which node is the founder.
+
+use super::Server;
+use super::context::Cx;
+use super::host::Host;
+use super::phase::{Backup, Blank, Fault, Phase};
+use crate::rules::founding::Census;
+use crate::storage::record::{DiskId, DurableState};
+use crate::support::logging::log_line;
+use log::Level;
+use std::collections::BTreeSet;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::membership";
+
+/// Whether the state machine is ready to be the initial state of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Founding {
+    Unprepared,
+    Preparing,
+    Prepared,
+}
+
+impl Blank {
+    fn census(&mut self, nodes: usize, cx: &Cx) -> Census {
+        let members = &mut self.known.members;
+        let blank = members.blank(self.known.me);
+        Census {
+            me: self.known.me,
+            expected: cx.expected(),
+            nodes,
+            unchanged_for: cx.now() - members.blank_since(&blank, cx.now()),
+            is_agreed: members.all_report(&blank),
+            blank,
+        }
+    }
+
+    /// Starts to prepare the state machine, unless that has been done.
+    fn prepare_founding(&mut self, host: &mut Host, cx: &Cx) -> Result<Founding, Fault> {
+        if self.founding == Founding::Unprepared {
+            let image = self.backup.as_mut().and_then(|backup| backup.image.take());
+            let finish = self.epoch.guard(|server, cx, prepared| match (prepared, &mut server.phase) {
+                (Ok(()), Phase::Blank(blank)) => blank.founding = Founding::Prepared,
+                (Ok(()), _) => unreachable!("the epoch is that of a blank disk"),
+                (Err(fault), _) => server.on_fault(fault, cx),
+            });
+            self.founding = host.prepare_founding(self.known.me, image, cx, finish)?;
+        }
+        Ok(self.founding)
+    }
+}
+
+impl Server {
+    /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
+    /// waiting for. `nodes` is the number of nodes of this kind in the view.
+    pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
+        let is_forbidden = self.is_bootstrap_forbidden(cx);
+        let Phase::Blank(blank) = &mut self.phase else { return None };
+        let Some(founders) = blank.census(nodes, cx).founders().filter(|_| !is_forbidden) else {
+            return Some(self.missing_store_reason(cx));
+        };
+        match blank.prepare_founding(&mut self.common.host, cx) {
+            Ok(Founding::Prepared) => {
+                let backup = blank.backup.take();
+                self.found_store(founders, backup, cx);
+            }
+            Ok(Founding::Unprepared | Founding::Preparing) => {}
+            Err(fault) => self.on_fault(fault, cx),
+        }
+        None
+    }
+
+    fn found_store(&mut self, founders: BTreeSet<DiskId>, backup: Option<Backup>, cx: &mut Cx) {
+        let text = format!("bootstrapping a new store with {} nodes", founders.len());
+        log_line(cx, Level::Info, LOG_TARGET, text);
+        let (saved, loaded) = match backup {
+            Some(Backup { saved, loaded, .. }) => (saved, Some(loaded)),
+            None if self.common.machine_type.is_none() => (DurableState::default(), None),
+            // The log starts after an entry that never existed, so all other nodes get the founder's initial
+            // state in a snapshot, instead of each using the `Default` of its own binary.
+            None => (DurableState::starting_after(1), None),
+        };
+        self.become_member(founders, saved, loaded, cx);
+    }
+
+    /// Makes a blank disk a member of an existing store.
+    pub(super) fn join_store(&mut self, founders: BTreeSet<DiskId>, cx: &mut Cx) {
+        // After a restore, every node has the backup, and only the founder uses it. That needs no warning,
+        // because the uploader checks the outcome.
+        if !self.phase.is_empty() && !self.common.replacement.has_received() {
+            let text = "joining an existing store, and ignoring the file `backup`. To restore it, start all \
+                        nodes with empty directories, and put the file into this node's directory";
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+        }
+        self.become_member(founders, DurableState::default(), None, cx);
+    }
+
+    pub(crate) fn allow_bootstrap(&mut self) {
+        self.common.is_bootstrap_allowed = true;
+    }
+
+    pub(super) fn may_bootstrap(&self, cx: &Cx) -> bool {
+        cx.may_bootstrap() || self.common.is_bootstrap_allowed
+    }
+
+    /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
+    fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
+        !self.may_bootstrap(cx) && self.phase.is_empty() && !self.phase.known().members.knows_store()
+    }
+
+    /// Describes what a node without the store's data is waiting for.
+    pub(super) fn missing_store_reason(&self, cx: &Cx) -> String {
+        let known = self.phase.known();
+        if known.members.knows_store() && self.common.replacement.has_abandoned_store() {
+            return "a restore has replaced the data of this node, but not yet of all others. If it was \
+                    interrupted, repeat it with `--replace`, or restart this instance to keep the current data"
+                .into();
+        }
+        if known.members.knows_store() {
+            return "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
+                    lost, run `devts store recover`".into();
+        }
+        if self.is_bootstrap_forbidden(cx) {
+            return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \
+                    or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. If \
+                    this release adds the store, as a first `Streams::start` does, or if it should start empty, \
+                    deploy once without the variable"
+                .into();
+        }
+        let found = known.members.blank(known.me).len();
+        if found >= cx.expected() {
+            return format!("the first start of a store waits until its {found} nodes all see each other");
+        }
+        format!(
+            "the first start of a store waits for {} nodes with empty directories, and has found {found}",
+            cx.expected()
+        )
+    }
+}

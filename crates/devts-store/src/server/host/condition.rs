@@ -1,0 +1,95 @@
+//! What a [`Host`] reports: whether it takes more commands, its problems, its limits and its gauges.
+
+use super::{Host, Kind};
+use crate::error::StoreError;
+use crate::machine::erased::MachineType;
+use crate::machine::running::RunningMachine;
+use crate::raft::message::Refusal;
+use crate::raft::replica::Replica;
+use crate::server::context::Cx;
+use crate::server::disk_machine::Worker;
+use crate::server::member::Member;
+use crate::server::retention::Limits;
+use crate::server::usage::report_machine_usage;
+use std::time::Duration;
+
+/// Why a host does not take the command of a local caller.
+pub(in crate::server) enum Hold {
+    /// The call is retried, and fails with this error at its deadline.
+    Retry(StoreError),
+    Refuse(StoreError),
+}
+
+impl Host {
+    /// `makes_room` says that the command only removes data.
+    pub(in crate::server) fn hold(
+        &self,
+        member: Option<&Member>,
+        machine: &RunningMachine,
+        makes_room: bool,
+        now: Duration,
+    ) -> Option<Hold> {
+        match &self.0 {
+            Kind::Disk(worker) => worker.delay(member, now).map(Hold::Retry),
+            Kind::None | Kind::Memory if makes_room => None,
+            Kind::None | Kind::Memory => {
+                let stored = &member?.replica.map().machine;
+                let refusal = machine.compaction().refusal(stored)?;
+                // The refusal is final only if the size is up to date. Recent commands may have freed up space.
+                let is_final = machine.compaction().is_current(stored);
+                Some(if is_final { Hold::Refuse(refusal) } else { Hold::Retry(refusal) })
+            }
+        }
+    }
+
+    /// Returns why this node, as the leader, takes no further command from any node.
+    pub(in crate::server) fn backlog_refusal(&self) -> Option<Refusal> {
+        self.disk()?.backlog_refusal()
+    }
+
+    /// Returns whether the machine's own disk is full, which need not be that of the journal.
+    pub(in crate::server) fn is_disk_full(&self) -> bool {
+        self.disk().is_some_and(Worker::is_disk_full)
+    }
+
+    pub(in crate::server) fn is_far_behind(&self, now: Duration) -> bool {
+        self.disk().is_some_and(|worker| worker.is_far_behind(now))
+    }
+
+    /// Returns whether the machine has the state that the replica's commands continue.
+    pub(in crate::server) fn has_state(&self, replica: &Replica) -> bool {
+        self.disk().is_none_or(|worker| worker.has_usable_files(replica))
+    }
+
+    /// Returns why this node's machine cannot serve, although those of other nodes may.
+    pub(in crate::server) fn problem(&self, replica: Option<&Replica>) -> Option<String> {
+        self.disk()?.problem(replica)
+    }
+
+    /// Returns whether this node may take over from a leader whose machine is stuck.
+    pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
+        self.disk().is_none_or(|worker| worker.is_fit_to_lead(member, now))
+    }
+
+    /// Returns how much of the Raft log is worth keeping, compared with the size of a snapshot.
+    pub(in crate::server) fn log_limits(&self, machine_type: MachineType, replica: &Replica) -> Limits {
+        match &self.0 {
+            Kind::None | Kind::Memory => Limits::for_state(&replica.map().machine, machine_type.max_bytes),
+            Kind::Disk(worker) => Limits::for_log_bytes(worker.log_bytes()),
+        }
+    }
+
+    pub(in crate::server) fn publish_gauges(
+        &self,
+        replica: Option<&Replica>,
+        machine_type: MachineType,
+        machine: &RunningMachine,
+        cx: &Cx,
+    ) {
+        match (&self.0, replica) {
+            (Kind::Memory, Some(replica)) => report_machine_usage(replica.map(), machine_type, machine, cx),
+            (Kind::Disk(worker), _) => worker.publish_gauges(cx),
+            (Kind::None | Kind::Memory, _) => {}
+        }
+    }
+}

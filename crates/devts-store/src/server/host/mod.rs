@@ -1,0 +1,165 @@
+//! `Host`: what applies the committed commands. No other part of the server knows whether the state machine is
+//! in memory or on disk.
+//!
+//! A machine in memory applies each command in the turn that commits it, and its state is part of the map. A
+//! [disk machine](super::disk_machine) follows on another thread, and its state travels as an *image* next to
+//! the map. This file has the path of the commands, [`condition`] what a host reports, and [`state`] the
+//! transfer of its state.
+
+pub(super) mod condition;
+pub(super) mod state;
+
+use super::common::Directory;
+use super::context::Cx;
+use super::disk_machine::Worker;
+use super::member::Member;
+use super::phase::Fault;
+use super::restore::replace::Replacement;
+use crate::disk_machine::erased::AnyDiskMachine;
+use crate::machine::erased::MachineType;
+use crate::machine::running::RunningMachine;
+use crate::raft::message::Packet;
+use crate::raft::replica::{Applied, Replica};
+use crate::storage::activity::Activity;
+use crate::storage::record::Position;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Host(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    /// The store has only its map.
+    None,
+    Memory,
+    Disk(Box<Worker>),
+}
+
+impl Host {
+    pub(super) fn in_memory(machine_type: MachineType) -> Host {
+        Host(if machine_type.is_none() { Kind::None } else { Kind::Memory })
+    }
+
+    pub(super) fn on_disk(machine: Box<dyn AnyDiskMachine>, machine_type: MachineType) -> Host {
+        let log_bytes = machine_type.log_bytes.expect("the type is that of a disk machine");
+        Host(Kind::Disk(Box::new(Worker::new(machine, log_bytes))))
+    }
+
+    /// Returns the worker to code that only a disk machine can reach: its own completions, and the calls of
+    /// its handle.
+    pub(super) fn worker(&mut self) -> &mut Worker {
+        self.disk_mut().expect("the store has a disk machine")
+    }
+
+    fn disk(&self) -> Option<&Worker> {
+        match &self.0 {
+            Kind::Disk(worker) => Some(worker),
+            Kind::None | Kind::Memory => None,
+        }
+    }
+
+    fn disk_mut(&mut self) -> Option<&mut Worker> {
+        match &mut self.0 {
+            Kind::Disk(worker) => Some(worker),
+            Kind::None | Kind::Memory => None,
+        }
+    }
+
+    /// Opens the machine's own files, if it has any.
+    pub(super) async fn open(
+        &mut self,
+        directory: &Directory,
+        activity: &Activity,
+        cx: &mut Cx,
+    ) -> devts::Result {
+        let Some(worker) = self.disk_mut() else { return Ok(()) };
+        worker.open(directory, activity, cx).await
+    }
+
+    /// Syncs and closes those files.
+    pub(super) async fn close(&mut self, cx: &mut Cx) -> Result<(), Fault> {
+        let Some(worker) = self.disk_mut() else { return Ok(()) };
+        worker.close(cx).await
+    }
+
+    /// Takes an entry that the replica has applied to its map. The reply to a command reaches its caller
+    /// through `machine`, now or later.
+    pub(super) fn apply(
+        &mut self,
+        applied: &Applied,
+        replica: &Replica,
+        machine: &mut RunningMachine,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        match &mut self.0 {
+            Kind::None | Kind::Memory => {
+                machine.applied(applied, &replica.map().machine, cx).map_err(Fault::Halt)?
+            }
+            Kind::Disk(worker) => worker.enqueue(applied, cx.now()),
+        }
+        Ok(())
+    }
+
+    /// Starts the background work that the applied commands call for, which lets the map drop them.
+    pub(super) fn advance(
+        &mut self,
+        member: &mut Member,
+        machine: &mut RunningMachine,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        match &mut self.0 {
+            Kind::None => {}
+            Kind::Memory => member.begin_compaction(machine, cx),
+            Kind::Disk(worker) => worker.advance(&mut member.replica, machine, cx)?,
+        }
+        Ok(())
+    }
+
+    /// Returns a position up to which the state machine has applied all commands.
+    pub(super) fn applied_at(&self, replica: Option<&Replica>) -> Position {
+        match self.disk().and_then(Worker::next_command) {
+            Some(next) => Position { index: next.index - 1, ..next },
+            None => replica.map(Replica::applied_at).unwrap_or_default(),
+        }
+    }
+
+    /// Continues with the commands of a map that was read from the disk or from a snapshot.
+    pub(super) fn on_map_replaced(&mut self, replica: &Replica, now: Duration) {
+        if let Some(worker) = self.disk_mut() {
+            worker.rebuild_backlog(replica, now);
+        }
+    }
+
+    /// Called when the disk has got a new id, whose Raft log may be that of another store.
+    pub(super) fn forget_history(&mut self) {
+        if let Some(worker) = self.disk_mut() {
+            worker.forget_history();
+        }
+    }
+
+    /// Returns as much of a Raft message as the machine can keep up with.
+    pub(super) fn throttle(&mut self, packet: Packet, replica: &Replica, cx: &Cx) -> Option<Packet> {
+        match self.disk_mut() {
+            Some(worker) => worker.throttle(packet, replica, cx),
+            None => Some(packet),
+        }
+    }
+
+    /// Does the work of a tick.
+    pub(super) fn review(
+        &mut self,
+        member: Option<&Member>,
+        machine: &RunningMachine,
+        replacement: &Replacement,
+        cx: &Cx,
+    ) -> Result<(), Fault> {
+        let Some(worker) = self.disk_mut() else { return Ok(()) };
+        worker.review(member, machine, replacement, cx)
+    }
+
+    pub(super) fn check_invariants(&self, replica: &Replica) {
+        if let Some(worker) = self.disk() {
+            worker.check_invariants(replica);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! How the state of a [`Host`] gets into a new store, a snapshot or a backup, and out of one.
+//!
+//! A function that takes a continuation always runs it in a later turn, whatever the kind of the host.
+
+use super::{Host, Kind};
+use crate::disk_machine::image::Image;
+use crate::error::StoreError;
+use crate::machine::erased::MachineType;
+use crate::machine::running::RunningMachine;
+use crate::machine::served::ServedState;
+use crate::raft::members::short;
+use crate::raft::replica::Replica;
+use crate::server::common::Directory;
+use crate::server::context::Cx;
+use crate::server::epoch::{MemberTurn, Turn};
+use crate::server::founding::Founding;
+use crate::server::member::Member;
+use crate::server::phase::Fault;
+use crate::server::pieces::Inbound;
+use crate::server::restore::replace::Replacement;
+use crate::storage::blob::{Blob, LARGE};
+use crate::storage::encoded::EncodedMachine;
+use crate::storage::record::DiskId;
+use crate::support::logging::log_line;
+use devts::toolkit::format_size;
+use log::Level;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
+
+/// An upload may exceed twice the limit of a machine in memory by this much, which covers the map.
+const UPLOAD_MARGIN: usize = 64 << 20;
+
+/// A snapshot whose map has arrived.
+pub(in crate::server) struct IncomingState {
+    /// The map has the commands after this index.
+    pub(in crate::server) base: u64,
+    /// The size of the state and the commands in the map.
+    len: usize,
+    /// An image follows on this channel, if the machine has one.
+    pub(in crate::server) channel: Arc<Inbound>,
+}
+
+impl IncomingState {
+    pub(in crate::server) fn new(stored: &EncodedMachine, channel: Arc<Inbound>) -> IncomingState {
+        IncomingState { base: stored.base().index, len: stored.state_len() + stored.commands_len(), channel }
+    }
+}
+
+impl Host {
+    /// Returns the size of the machine's own files, if they could become the initial state of a store.
+    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
+        self.disk()?.initial_size()
+    }
+
+    /// Makes the machine the initial state of the store of `founder`, from the image of a backup if there is
+    /// one. If the result is `Preparing`, `then` gets the outcome.
+    pub(in crate::server) fn prepare_founding(
+        &mut self,
+        founder: DiskId,
+        image: Option<Blob>,
+        cx: &Cx,
+        then: impl Turn<Result<(), Fault>>,
+    ) -> Result<Founding, Fault> {
+        let Some(worker) = self.disk_mut() else { return Ok(Founding::Prepared) };
+        worker.prepare_founding(founder, image, cx, then).map(|()| Founding::Preparing)
+    }
+
+    /// Pins the image of the machine, if it has one, and runs `then` in a turn whose map has all commands that
+    /// follow the image.
+    pub(in crate::server) fn pin_image(
+        &mut self,
+        member: &Member,
+        cx: &Cx,
+        then: impl MemberTurn<Result<Option<Image>, StoreError>>,
+    ) {
+        match self.disk_mut() {
+            Some(worker) => worker.pin_image(member, cx, then),
+            None => member.then(cx, ready(Ok(None)), then),
+        }
+    }
+
+    /// Notes that a snapshot was not sent because the state could not be read.
+    pub(in crate::server) fn on_unreadable_snapshot(&mut self, now: Duration) {
+        if let Some(worker) = self.disk_mut() {
+            worker.on_failed_snapshot(now);
+        }
+    }
+
+    /// Receives the rest of a snapshot, and runs `then` once the machine can continue with its map.
+    pub(in crate::server) fn receive_image(
+        &mut self,
+        member: &Member,
+        incoming: IncomingState,
+        directory: &Directory,
+        replacement: &Replacement,
+        cx: &mut Cx,
+        then: impl MemberTurn<Result<(), String>>,
+    ) -> Result<(), Fault> {
+        if let Some(worker) = self.disk_mut() {
+            worker.protect_foreign_files(member, replacement)?;
+            worker.receive_image(member, incoming, directory, cx, then);
+        } else {
+            let sender = short(incoming.channel.peer());
+            let text = format!("received a snapshot ({}) from node {sender}", format_size(incoming.len));
+            log_line(cx, Level::Info, LOG_TARGET, text);
+            member.then(cx, ready(Ok(())), then);
+        }
+        Ok(())
+    }
+
+    /// Returns a number of bytes that grows while this node receives or installs an image.
+    pub(in crate::server) fn transfer_progress(&self) -> Option<u64> {
+        self.disk()?.transfer_progress()
+    }
+
+    /// Returns whether this node's image would help a peer that needs the commands up to `index`.
+    pub(in crate::server) fn has_image_up_to(&self, replica: &Replica, index: u64) -> bool {
+        self.disk().is_some_and(|worker| worker.files_cover(replica, index))
+    }
+
+    /// Returns whether the state may be copied into a snapshot or a backup.
+    pub(in crate::server) fn is_exportable(&self, replica: &Replica) -> bool {
+        self.disk().is_none_or(|worker| worker.has_exportable_files(replica))
+    }
+
+    /// Returns the index of the last command in the machine's files, if the Raft log does not have it.
+    pub(in crate::server) fn files_ahead_of_log(&self, replica: &Replica) -> Option<u64> {
+        self.disk()?.files_ahead_of_log(replica)
+    }
+
+    /// Returns the running state, if a backup should be compared with it.
+    pub(in crate::server) fn served_state(
+        &self,
+        machine: &RunningMachine,
+        stored: &EncodedMachine,
+    ) -> Option<ServedState> {
+        match self.0 {
+            Kind::Memory => machine.served_state(stored),
+            Kind::None | Kind::Disk(_) => None,
+        }
+    }
+
+    /// Returns whether a backup is too large to be held in memory.
+    pub(in crate::server) fn is_large(&self, stored: Option<&EncodedMachine>) -> bool {
+        match self.0 {
+            Kind::None | Kind::Memory => {
+                stored.is_some_and(|stored| stored.base().state.len() + stored.commands_len() as u64 >= LARGE)
+            }
+            Kind::Disk(_) => true,
+        }
+    }
+
+    /// Returns the size beyond which an upload cannot be a backup that this store could restore.
+    pub(in crate::server) fn max_upload(&self, machine_type: MachineType) -> u64 {
+        match self.0 {
+            Kind::None | Kind::Memory => {
+                machine_type.max_bytes.saturating_mul(2).saturating_add(UPLOAD_MARGIN) as u64
+            }
+            Kind::Disk(_) => u64::MAX,
+        }
+    }
+
+    /// Returns whether a backup is of no use without an image.
+    pub(in crate::server) fn needs_image(&self) -> bool {
+        self.disk().is_some()
+    }
+
+    /// Describes what a restore does with the present data.
+    pub(in crate::server) fn effect_of_restore(&self) -> &'static str {
+        match self.0 {
+            Kind::None | Kind::Memory => "Its files are kept as `replaced-*`",
+            Kind::Disk(_) => "The files of its state machine will be overwritten",
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `Known`: what a node has learned under its disk id.
+//!
+//! Each phase passes it to the next, so a disk error forgets none of it. A restore changes the disk id, and
+//! with it replaces all of this at once.
+
+use super::context::Cx;
+use super::machine::upgrades::Upgrade;
+use super::notes::Notes;
+use super::rollback::Rollback;
+use crate::machine::erased::MachineType;
+use crate::machine::vocabulary::Vocabulary;
+use crate::raft::members::Members;
+use crate::rules::rival::Rival;
+use crate::storage::record::DiskId;
+use devts::{Member, NodeId};
+
+#[derive(Debug)]
+pub(super) struct Known {
+    /// The id of this node's disk, or 0 until it has been opened.
+    pub(super) me: DiskId,
+    /// The peers that have exchanged a `Hello` with this disk.
+    pub(super) members: Members,
+    pub(super) rival: Option<Rival>,
+    pub(super) rollback: Rollback,
+    pub(super) vocabulary: Vocabulary,
+    pub(super) upgrade: Upgrade,
+}
+
+impl Known {
+    pub(super) fn new(me: DiskId, machine_type: MachineType, notes: Option<&Notes>) -> Known {
+        Known {
+            me,
+            members: Members::default(),
+            rival: notes.and_then(|notes| notes.rival.clone()),
+            rollback: Rollback::default(),
+            vocabulary: Vocabulary::new(machine_type, notes.map(|notes| notes.established.clone())),
+            upgrade: Upgrade::default(),
+        }
+    }
+
+    /// Returns whether a node of this kind is in the view, but has not introduced its disk yet.
+    pub(super) fn awaits_hello(&self, cx: &Cx) -> bool {
+        cx.view().iter().any(|member| is_peer(member, cx) && self.members.disk(member.id).is_none())
+    }
+}
+
+/// Returns whether a member of the cluster is another node of this kind.
+pub(super) fn is_peer(member: &Member, cx: &Cx) -> bool {
+    member.kind == cx.kind() && member.id != cx.id()
+}
+
+/// Returns the other nodes of this kind, whichever store they belong to.
+pub(super) fn peers_in_view(cx: &Cx) -> Vec<NodeId> {
+    cx.view().iter().filter(|member| is_peer(member, cx)).map(|member| member.id).collect()
+}

@@ -1,0 +1,251 @@
+//! Every change of a server's [`Phase`].
+//!
+//! | From | To | When |
+//! |---|---|---|
+//! | `Closed` | `Blank` or `Member` | The journal has been opened: [`Server::on_opened`] |
+//! | `Blank` | `Member` | The node founds a store or joins one: [`Server::become_member`] |
+//! | `Member` | `Closed` | The disk has failed: [`Server::on_fault`] |
+//! | `Blank` or `Member` | `Closed` | A restore replaces the data: [`Server::restore`] |
+//! | any | `Closed`, for good | The node stops with an error: [`Server::on_fault`] |
+
+use super::Server;
+use super::common::Common;
+use super::context::Cx;
+use super::epoch::Epoch;
+use super::founding::Founding;
+use super::known::Known;
+use super::loading::watch_loading;
+use super::member::{Member, Origin};
+use super::notes::Notes;
+use super::open::{Contents, Opened, explain, open_when_unlocked};
+use super::phase::{Blank, Closure, Fault, Phase};
+use crate::machine::replay::DecodedMachine;
+use crate::raft::replica::Replica;
+use crate::storage::discard::discard;
+use crate::storage::incoming::IncomingBackup;
+use crate::storage::record::{DiskId, DurableState, Position};
+use crate::support::logging::{log_line, warn_throttled, with_store_name};
+use crate::support::sync::lock;
+use devts::Error;
+use devts::handlers::Reply;
+use devts::toolkit::unblock_disk;
+use futures_util::future::BoxFuture;
+use log::Level;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk";
+
+/// The delay before the journal is reopened after an error.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+impl Server {
+    /// Opens the disk, and resumes from its contents.
+    pub(crate) fn start<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, devts::Result> {
+        Box::pin(async move {
+            if cx.expected() == 0 {
+                return Err(Error::msg(with_store_name(
+                    cx,
+                    "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
+                )));
+            }
+            // The id of a new disk depends on the machine's files, so they are opened first.
+            let Common { host, directory, machine, .. } = &mut self.common;
+            let activity = machine.scratch.activity.clone();
+            host.open(directory, &activity, cx).await?;
+            let opened = open_when_unlocked(&self.common, cx);
+            let opened = watch_loading(cx, &self.common.directory, &activity, opened).await?;
+            let opened = opened.map_err(|error| explain(error, &self.common.directory))?;
+            self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
+            self.check_for_unused_backups(cx).await?;
+            if cx.expected() == 1 {
+                // A single node has no peers to wait for, so it can bootstrap and lead before the first tick.
+                self.review_membership(cx);
+                self.advance(cx);
+            }
+            self.publish_readiness(cx);
+            Ok(())
+        })
+    }
+
+    /// Resumes from the contents of a journal that has just been opened.
+    fn on_opened(&mut self, opened: Opened, cx: &mut Cx) -> Result<(), String> {
+        opened.log_contents(&self.common.directory, cx);
+        let Opened { journal, contents, peer_progress, notes, found_backup } = opened;
+        let contents = contents?;
+        let mut known = self.leave_phase(cx);
+        if known.me != journal.identity().disk {
+            known = self.start_over(journal.identity().disk, notes, cx);
+        }
+        known.rollback.on_reopened(matches!(contents, Contents::Replica { .. }));
+        self.common.replacement.found = found_backup;
+        let journal = Arc::new(Mutex::new(journal));
+        let backup = match contents {
+            Contents::Nothing => None,
+            Contents::Backup { backup, .. } => Some(*backup),
+            Contents::Replica { replica, loaded, retained } => {
+                let member = Member::new(known, journal, *replica, Origin::Disk(retained), peer_progress);
+                self.enter_membership(member, *loaded, cx);
+                return Ok(());
+            }
+        };
+        let founding = Founding::Unprepared;
+        let blank = Blank { epoch: Epoch::default(), known, journal, peer_progress, backup, founding };
+        self.phase = Phase::Blank(Box::new(blank));
+        Ok(())
+    }
+
+    /// Forgets what belongs to the previous disk id. The indexes of a new disk may be those of another store.
+    fn start_over(&mut self, me: DiskId, notes: Option<Notes>, cx: &Cx) -> Known {
+        let common = &mut self.common;
+        common.watchers.reset();
+        common.host.forget_history();
+        common.machine.reset_observed_index();
+        let known = Known::new(me, common.machine_type, notes.as_ref());
+        known.log_rival(cx);
+        common.note_writer.start_over(&known, notes);
+        known
+    }
+
+    /// Gives a blank disk its first replica. `loaded` is the machine in `saved`, if that is already decoded.
+    pub(super) fn become_member(
+        &mut self,
+        founders: BTreeSet<DiskId>,
+        mut saved: DurableState,
+        loaded: Option<DecodedMachine>,
+        cx: &mut Cx,
+    ) {
+        let Phase::Blank(blank) = &mut self.phase else { unreachable!("only a blank disk joins a store") };
+        let journal = blank.journal.clone();
+        let peer_progress = std::mem::take(&mut blank.peer_progress);
+        match loaded.map_or_else(|| DecodedMachine::of(self.common.machine_type, &mut saved.map.machine), Ok)
+        {
+            Ok(loaded) => {
+                let known = self.leave_phase(cx);
+                let replica = Replica::bootstrap(known.me, founders, saved);
+                let member = Member::new(known, journal, replica, Origin::Bootstrap, peer_progress);
+                self.enter_membership(member, loaded, cx);
+            }
+            Err(why) => self.on_fault(Fault::Halt(why), cx),
+        }
+    }
+
+    fn enter_membership(&mut self, mut member: Member, loaded: DecodedMachine, cx: &mut Cx) {
+        member.replace_state(loaded, &mut self.common, cx);
+        self.common.watchers.resume(member.replica.map(), member.replica.applied());
+        member.restart_timer(&self.common, cx);
+        self.phase = Phase::Member(Box::new(member));
+    }
+
+    /// Runs `step` if this node is a member, and acts on its fault.
+    pub(super) fn as_member(
+        &mut self,
+        cx: &mut Cx,
+        step: impl FnOnce(&mut Member, &mut Common, &mut Cx) -> Result<(), Fault>,
+    ) {
+        if let Phase::Member(member) = &mut self.phase
+            && let Err(fault) = step(member, &mut self.common, cx)
+        {
+            self.on_fault(fault, cx);
+        }
+    }
+
+    /// Closes the journal, so that nothing more is persisted or served, and then reopens it or stops.
+    pub(super) fn on_fault(&mut self, fault: Fault, cx: &mut Cx) {
+        match fault {
+            Fault::Disk(error) => {
+                let text = format!("the store's disk failed, reopening it: {error}");
+                log_line(cx, Level::Error, LOG_TARGET, text);
+                self.close(Closure::Failed, cx);
+                self.reopen_after(REOPEN_DELAY, cx);
+            }
+            Fault::Halt(why) => {
+                self.close(Closure::Halted, cx);
+                cx.stop_with_error(with_store_name(cx, why));
+            }
+        }
+    }
+
+    /// Replaces the data of an open disk with an uploaded backup, and responds once that is durable. In a
+    /// recovery, `lost` has the founders of the store that the backup is from.
+    ///
+    /// The journal is set aside, so the directory reopens as a blank disk with a new id, and the node
+    /// [starts over](Server::start_over). The backup is durable first, so after a crash at any point the disk
+    /// has either its replica or the backup.
+    pub(super) fn restore(
+        &mut self,
+        file: IncomingBackup,
+        lost: Option<BTreeSet<DiskId>>,
+        reply: Reply<()>,
+        cx: &mut Cx,
+    ) {
+        let journal = self.phase.journal().expect("only an open disk is restored").clone();
+        self.close(Closure::Restoring, cx);
+        // Leases and commands in progress refer to the old Raft log, and mean nothing in the new one.
+        let held = self.common.ownerships.iter().filter(|ownership| !ownership.has_ended());
+        held.for_each(|ownership| ownership.give_up());
+        self.common.machine.callers().tick(Position::default(), Duration::MAX);
+        let stored = unblock_disk(cx, move || {
+            file.keep(lost.as_ref())?;
+            lock(&journal).set_aside()
+        });
+        let reopen = self.phase.epoch().guard(|server, cx, stored| {
+            server.reopen_after(Duration::ZERO, cx);
+            match stored {
+                Ok(()) => reply.send(()),
+                Err(error) => reply.fail(Error::msg(format!("cannot store the backup: {error}"))),
+            }
+        });
+        cx.then(stored, reopen);
+    }
+
+    fn close(&mut self, reason: Closure, cx: &Cx) {
+        let known = self.leave_phase(cx);
+        self.phase = Phase::closed(reason, known);
+    }
+
+    /// Ends the phase, and with it the epochs of its background work. The caller must enter the next phase.
+    ///
+    /// A write in progress holds the directory lock, so the journal is not reopened before that write ends.
+    fn leave_phase(&mut self, cx: &Cx) -> Known {
+        match std::mem::replace(&mut self.phase, Phase::initial(self.common.machine_type)) {
+            Phase::Closed(closed) => closed.known,
+            Phase::Blank(blank) => {
+                blank.backup.into_iter().for_each(|backup| discard(cx, backup));
+                blank.known
+            }
+            Phase::Member(member) => {
+                let applied = member.replica.applied();
+                let mut map = member.replica.into_map();
+                discard(cx, std::mem::take(&mut map.machine));
+                self.common.watchers.keep(map, applied);
+                self.common.readers.abandon_unconfirmed();
+                member.known
+            }
+        }
+    }
+
+    fn reopen_after(&mut self, delay: Duration, cx: &mut Cx) {
+        let delay = cx.sleep(delay);
+        let open = open_when_unlocked(&self.common, cx);
+        let opened = async move {
+            delay.await;
+            open.await
+        };
+        let resume = self.phase.epoch().guard(|server, cx, opened| match opened {
+            Ok(opened) => {
+                if let Err(why) = server.on_opened(opened, cx) {
+                    server.on_fault(Fault::Halt(why), cx);
+                }
+            }
+            Err(error) => {
+                let text = format!("cannot reopen the store's disk, retrying: {error}");
+                warn_throttled(cx, LOG_TARGET, "open", text);
+                server.close(Closure::Failed, cx);
+                server.reopen_after(REOPEN_DELAY, cx);
+            }
+        });
+        cx.then(opened, resume);
+    }
+}

@@ -1,0 +1,116 @@
+//! `Member`: the phase in which a node's disk is open and belongs to a store.
+
+use super::common::Common;
+use super::context::Cx;
+use super::epoch::{Epoch, MemberTurn};
+use super::known::Known;
+use super::machine::timers::Ticker;
+use super::retention::Retention;
+use super::rollback::Reports;
+use crate::machine::replay::DecodedMachine;
+use crate::raft::latency::DiskLatency;
+use crate::raft::replica::Replica;
+use crate::raft::timer::ElectionTimer;
+use crate::raft::transfers::Transfers;
+use crate::raft::voters::Reconfiguration;
+use crate::storage::journal::{JournalState, SharedJournal};
+use crate::storage::progress::PeerProgress;
+use crate::storage::retained::RetainedLog;
+use crate::support::busy::Busy;
+use crate::waiters::writers::Writers;
+
+/// All of this except `known` is dropped when the journal is closed.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) epoch: Epoch,
+    /// Also ends when a snapshot replaces the state machine.
+    pub(super) state_epoch: Epoch,
+    pub(super) known: Known,
+    pub(super) replica: Replica,
+
+    pub(super) journal: SharedJournal,
+    pub(super) journal_state: JournalState,
+    /// Whether the disk has persisted which store it belongs to.
+    pub(super) has_joined_store: bool,
+    /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
+    pub(super) writes_checkpoint: bool,
+    pub(super) latency: DiskLatency,
+    pub(super) retention: Retention,
+    /// Set while commands are being moved to a scratch file.
+    pub(super) spilling: Busy,
+
+    pub(super) timer: ElectionTimer,
+    pub(super) reports: Reports,
+    pub(super) transfers: Transfers,
+    pub(super) reconfiguration: Reconfiguration,
+    pub(super) writers: Writers,
+    pub(super) ticker: Ticker,
+}
+
+/// Where the replica of a member comes from.
+pub(super) enum Origin {
+    /// The journal had it, and the directory has these files of the retained log.
+    Disk(RetainedLog),
+    /// The disk was blank.
+    Bootstrap,
+}
+
+impl Member {
+    pub(super) fn new(
+        known: Known,
+        journal: SharedJournal,
+        replica: Replica,
+        origin: Origin,
+        peer_progress: PeerProgress,
+    ) -> Member {
+        let (has_joined_store, reports, retained) = match origin {
+            Origin::Disk(retained) => (true, Reports::of_reopened_disk(&replica, peer_progress), retained),
+            Origin::Bootstrap => (false, Reports::of_new_disk(peer_progress), RetainedLog::default()),
+        };
+        Member {
+            epoch: Epoch::default(),
+            state_epoch: Epoch::default(),
+            known,
+            replica,
+            journal,
+            journal_state: JournalState::Idle,
+            has_joined_store,
+            writes_checkpoint: false,
+            latency: DiskLatency::default(),
+            retention: Retention::new(retained),
+            spilling: Busy::default(),
+            timer: ElectionTimer::default(),
+            reports,
+            transfers: Transfers::default(),
+            reconfiguration: Reconfiguration::default(),
+            writers: Writers::default(),
+            ticker: Ticker::default(),
+        }
+    }
+
+    /// Continues with the state machine that was decoded from a new map, of the disk or of a snapshot.
+    pub(super) fn replace_state(&mut self, loaded: DecodedMachine, common: &mut Common, cx: &Cx) {
+        self.state_epoch = Epoch::default();
+        common.machine.restore(loaded, cx);
+        common.host.on_map_replaced(&self.replica, cx.now());
+    }
+
+    /// Awaits `future` in a task, then runs `turn` with its output, unless this member is gone by then.
+    pub(super) fn then<T: Send + 'static>(
+        &self,
+        cx: &Cx,
+        future: impl Future<Output = T> + Send + 'static,
+        turn: impl MemberTurn<T>,
+    ) {
+        cx.then(future, self.epoch.guard_member(turn));
+    }
+
+    pub(super) fn is_journal_full(&self) -> bool {
+        self.journal_state == JournalState::Full
+    }
+
+    /// Returns whether the replica has received anything. One that has just joined a store has not.
+    pub(super) fn has_entries(&self) -> bool {
+        self.replica.last().index > 0
+    }
+}

@@ -1,0 +1,145 @@
+//! Persistence: appends the replica's records to the write-ahead log as group commits.
+
+use super::Server;
+use super::common::Common;
+use super::context::Cx;
+use super::member::Member;
+use super::phase::Fault;
+use crate::raft::replica::Effects;
+use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
+use crate::support::logging::{log_line, warn_throttled};
+use crate::waiters::writers::Writers;
+use devts::rt::is_full;
+use devts::toolkit::unblock_disk;
+use log::Level;
+use std::io;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk";
+
+/// The delay before a write is retried on a full disk.
+const FULL_RETRY: Duration = Duration::from_secs(1);
+
+impl Server {
+    /// See [`Member::advance`].
+    pub(crate) fn advance(&mut self, cx: &mut Cx) {
+        self.as_member(cx, Member::advance);
+    }
+}
+
+impl Member {
+    /// Processes the replica's output, unless a write is in progress. Output accumulates during a write, and
+    /// is then persisted as one group commit.
+    ///
+    /// Replication batches the writes of many callers, and under load each completed batch starts the next
+    /// one. If it inherited the span of the current turn, that caller's trace would never complete.
+    pub(super) fn advance(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        devts::traces::untraced(|| {
+            self.serve_lagging_followers(common, cx);
+            self.send_commands(common, cx);
+            self.process_output(common, cx)?;
+            if self.replica.take_timer_reset() {
+                self.timer.note_heard(cx.now());
+                self.restart_timer(common, cx);
+            }
+            self.retain_log(common, cx);
+            common.host.advance(self, &mut common.machine, cx)?;
+            common.readers.respond(&self.replica, cx.now());
+            Ok(())
+        })
+    }
+
+    fn process_output(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        while self.journal_state == JournalState::Idle && self.replica.has_output() {
+            let output = self.replica.take_output();
+            let state = self.compact_log(common);
+            if output.records.is_empty() && state.is_none() {
+                if self.perform(output.after_write, common, cx)?.is_break() {
+                    break;
+                }
+                continue;
+            }
+            self.journal_state = JournalState::Writing;
+            self.latency.begin(cx.now());
+            let journal = self.journal.clone();
+            let written = unblock_disk(cx, move || write(&journal, output.records, state));
+            self.then(cx, written, |member, common, cx, written| {
+                member.on_written(written, output.after_write, common, cx)
+            });
+            _ = self.perform(output.during_write, common, cx)?; // the write ends this loop anyway
+        }
+        Ok(())
+    }
+
+    /// Handles the result of a journal write. `effects` are performed only once the records are durable.
+    fn on_written(
+        &mut self,
+        written: io::Result<Option<StartedCheckpoint>>,
+        effects: Effects,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
+        match written {
+            Ok(Some(checkpoint)) => self.write_checkpoint(checkpoint, cx),
+            Ok(None) => {}
+            Err(error) if is_full(&error) => {
+                self.wait_for_space(&error, effects, common, cx);
+                return Ok(());
+            }
+            Err(error) => return Err(Fault::Disk(error)),
+        }
+        if self.journal_state == JournalState::Writing {
+            self.latency.end(cx); // time spent waiting for free space is not latency
+        }
+        self.journal_state = JournalState::Idle;
+        if !std::mem::replace(&mut self.has_joined_store, true) {
+            self.announce(cx);
+        }
+        if self.perform(effects, common, cx)?.is_continue() {
+            self.advance(common, cx)?;
+        }
+        Ok(())
+    }
+
+    /// Retries a write whose records the journal has kept in its buffer.
+    fn wait_for_space(&mut self, error: &io::Error, effects: Effects, common: &Common, cx: &mut Cx) {
+        if !self.is_journal_full() {
+            log_line(cx, Level::Error, LOG_TARGET, "the store's disk is full, waiting for free space");
+            // This node sends nothing now, so another one will soon be elected. The pending writes may never
+            // be committed, so drop their replies.
+            self.writers = Writers::default();
+        }
+        self.journal_state = JournalState::Full;
+        self.give_up_retained_log(error, common, cx);
+        let delay = cx.sleep(FULL_RETRY);
+        let journal = self.journal.clone();
+        let retry = unblock_disk(cx, move || write(&journal, Records::default(), None));
+        let written = async move {
+            delay.await;
+            retry.await
+        };
+        self.then(cx, written, |member, common, cx, written| member.on_written(written, effects, common, cx));
+    }
+
+    /// Writes a checkpoint concurrently with further appends, so that it does not hold up the leader's
+    /// heartbeats on a slow disk.
+    fn write_checkpoint(&mut self, (checkpoint, state): StartedCheckpoint, cx: &Cx) {
+        self.writes_checkpoint = true;
+        let stored = unblock_disk(cx, move || checkpoint.store_pieces(&state.to_blobs()));
+        self.then(cx, stored, |member, common, cx, stored| {
+            member.on_checkpoint_written(stored, common, cx);
+            Ok(())
+        });
+    }
+
+    fn on_checkpoint_written(&mut self, stored: Result<(), io::Error>, common: &Common, cx: &Cx) {
+        self.writes_checkpoint = false;
+        let Err(error) = stored else { return self.retention.on_checkpoint(cx.now()) };
+        let text = format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
+        warn_throttled(cx, LOG_TARGET, "checkpoint", text);
+        if is_full(&error) {
+            common.machine.scratch.on_disk_full();
+            self.give_up_retained_log(error, common, cx);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What a member knows about the other nodes of its store: which are present, which leads, and whether they
+//! form a quorum.
+
+use super::common::Common;
+use super::context::Cx;
+use super::member::Member;
+use crate::storage::record::DiskId;
+use devts::NodeId;
+use devts::membership::Life;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+impl Member {
+    /// Returns the disks of this store whose nodes are running, except for this one.
+    pub(super) fn present_peers(&self) -> BTreeSet<DiskId> {
+        self.known.members.of_store(self.replica.founders())
+    }
+
+    /// Returns the disks of this store whose nodes are running, including this one.
+    pub(super) fn present(&self) -> BTreeSet<DiskId> {
+        self.present_peers().into_iter().chain([self.known.me]).collect()
+    }
+
+    /// Returns the disk and the process of each other running node of the store.
+    pub(super) fn peer_processes(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
+        let life = |disk| cx.view().member(self.known.members.node(disk)?).map(devts::Member::life);
+        self.present_peers().into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect()
+    }
+
+    /// Returns the node that this one believes to be the leader. `me` is the id of this node.
+    pub(super) fn leader(&self, me: NodeId) -> Option<NodeId> {
+        let leader = self.replica.leader()?;
+        if leader == self.known.me { Some(me) } else { self.known.members.node(leader) }
+    }
+
+    /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
+    pub(super) fn leads_quorum(&self, common: &Common, now: Duration, within: Duration) -> bool {
+        let is_alone = || !self.is_journal_full() && self.replica.is_quorum(|disk| disk == self.known.me);
+        self.replica.is_leader() && (is_alone() || now < common.readers.confirmed_at() + within)
+    }
+
+    /// Returns whether the nodes of a quorum of the voters are running. Those of another store do not count.
+    pub(super) fn is_quorum_present(&self) -> bool {
+        self.replica.is_quorum(|disk| self.is_voter_present(disk))
+    }
+
+    /// Returns whether a quorum is present even without the voters whose votes are suspended.
+    pub(super) fn can_quorum_vote(&self, now: Duration) -> bool {
+        self.has_joined_store
+            && self.replica.is_quorum(|disk| self.is_voter_present(disk) && !self.abstains(disk, now))
+    }
+
+    /// Returns whether a quorum is present, and this store has not yielded to a second store in the cluster.
+    pub(super) fn accepts_calls(&self) -> bool {
+        !self.known.is_superseded() && self.is_quorum_present()
+    }
+
+    fn is_voter_present(&self, disk: DiskId) -> bool {
+        disk == self.known.me || self.known.members.may_vote(disk, self.replica.founders())
+    }
+}
