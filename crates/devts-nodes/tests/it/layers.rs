@@ -79,3 +79,13 @@ fn no_file_imports_from_a_higher_layer() {
     sources.retain(|source| source.module[0] != "page"); // it is above all layers, and uses the public API
     assert_layered(&sources, LAYERS);
 }
+
+/// The queue is also an example of what users can build on a store.
+#[test]
+fn queue_imports_only_the_public_api_of_the_store() {
+    let helpers = ["attempt::", "escape_controls", "hash::", "sync::"]; // these know nothing of a store
+    for source in sources(&[]).iter().filter(|source| source.module[0] == "queue") {
+        let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
+        assert!(source.code.split("::internal::").skip(1).all(is_helper), "{:?}", source.module);
+    }
+}
