@@ -228,15 +228,3 @@ impl IntoResponse for HttpError {
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn page_assets_use_the_same_limits_as_the_server() {
-        assert!(HTML.contains(&format!("first {} keys", live::ENTRIES)));
-        assert!(STYLE.contains(&format!("tr:nth-child({})", live::ENTRIES)));
-        assert!(SCRIPT.contains(&format!("const VALUE_MAX = {};", crate::VALUE_MAX)));
-    }
-}

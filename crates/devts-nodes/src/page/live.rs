@@ -30,8 +30,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
 use std::time::Duration;
 
-/// The maximum number of entries to show, and of characters to show per value.
-pub(super) const ENTRIES: usize = 500;
+/// The maximum number of entries to show, and of characters to show per value. `page.html` and `page.css`
+/// repeat the number of entries.
+const ENTRIES: usize = 500;
 const VALUE: usize = 400;
 /// The delay after which the browser reconnects.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

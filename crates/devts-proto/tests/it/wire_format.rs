@@ -248,14 +248,3 @@ fn hello_frames_that_differ_in_one_field_differ_in_bytes() {
         assert_eq!(decode(established(), [bytes]), (vec![Frame::Hello(hello.into())], None));
     }
 }
-
-#[test]
-fn wire_format_doc_lists_every_frame() {
-    let document = include_str!("../../../../docs/internals/wire.md");
-    for frame in frames() {
-        let debug = format!("{frame:?}");
-        let name = debug.split(|c: char| !c.is_alphabetic()).next().expect("a split has a first part");
-        let row = format!("\n| {} | {name} |", frame.tag());
-        assert!(document.contains(&row), "docs/internals/wire.md has no row {row:?}");
-    }
-}

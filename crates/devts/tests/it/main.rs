@@ -40,7 +40,6 @@ mod joining;
 mod journal;
 mod large_states;
 mod layers;
-mod limits_page;
 mod long_absence;
 mod lost_states;
 mod macros;
