@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Checks that every relative link and anchor of the Markdown pages leads somewhere. Knows nothing of the web.
-Also checks that the book lists every page, that each test named in promises.md exists, and that the quick tier tests each promise."""
+Also checks that the book lists every page, and that each test named in promises.md exists."""
 import pathlib
 import re
 import subprocess
@@ -21,17 +21,12 @@ def anchors(page):
 
 
 def untested_promises():
-    """Tests in the last column that are no function, and promises without a test in the quick tier."""
+    """Reports the names in the last column that are not functions."""
     source = "".join((root / name).read_text(encoding="utf-8") for name in files("*.rs"))
     known = set(re.findall(r"\bfn (\w+)", source))
-    ignored = set(re.findall(r"#\[ignore.*\]\s+(?:#\[.*\]\s+)*(?:fn )?(\w+)", source))
     for cell in re.findall(r"\|([^|\n]*)\|$", (root / promises).read_text(encoding="utf-8"), re.M):
         tests = re.findall(r"`(\w+)`", cell)
         yield from (f"there is no test {test}" for test in tests if test not in known)
-        quick = re.findall(r"\*\*`(\w+)`\*\*", cell)
-        yield from (f"{test} is bold, but the quick tier ignores it" for test in quick if test in ignored)
-        if tests and not quick and "deep tier only" not in cell:
-            yield f"the promise that {tests[0]} tests has no test in the quick tier: make one name bold"
 
 
 names = files("*.md")

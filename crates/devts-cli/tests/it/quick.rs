@@ -1,16 +1,12 @@
-//! The quick tier: those tests of `main.rs` whose names are bold in `.ci/promises.md`.
+//! The quick tier: a selection of the modules of `main.rs`. See `docs/internals/testing.md`.
 
-#![allow(
-    unused,
-    unfulfilled_lint_expectations,
-    reason = "the other tests are removed, but not their helpers"
-)]
+#![allow(dead_code, reason = "other modules use more of the helpers, and `main.rs` reports the unused ones")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-
-#[macro_use]
-extern crate devts_quick;
 
 mod cluster;
 mod inspect;
+mod keygen;
 mod kv;
 mod leases;
+mod queue;
+mod stream;

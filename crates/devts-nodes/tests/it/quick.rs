@@ -1,46 +1,42 @@
-//! The quick tier: those tests of `main.rs` whose names are bold in `.ci/promises.md`.
+//! The quick tier: a selection of the modules of `main.rs`. See `docs/internals/testing.md`.
 
-#![allow(
-    unused,
-    unfulfilled_lint_expectations,
-    reason = "the other tests are removed, but not their helpers"
-)]
+#![allow(dead_code, reason = "other modules use more of the helpers, and `main.rs` reports the unused ones")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-#[macro_use]
-extern crate devts_quick;
+// The helpers that are shared with the tests of the store.
+#[path = "../../../devts-store/tests/it/logs.rs"]
+mod logs;
+#[path = "../../../devts-store/tests/it/sources.rs"]
+mod sources;
+#[path = "../../../devts-store/tests/it/workload.rs"]
+mod workload;
 
 mod backup_files;
 mod bounds;
 mod convergence;
-mod deployment;
-mod everywhere;
-mod expiry;
-#[path = "../../../devts-store/src/from_seeds.rs"]
-mod from_seeds;
+mod deployment {
+    mod builder;
+    mod fleet;
+    mod probes;
+}
 mod hub;
-#[path = "../../../devts-store/tests/it/logs.rs"]
-mod logs;
+mod layers;
 mod on_disk;
 mod page_access;
-mod process;
 mod queue;
-mod queue_bounds;
 mod queue_keys;
 mod releases;
-mod restarts;
+mod services;
 mod sessions;
-mod sessions_bounds;
-mod sessions_durability;
-mod sessions_logouts;
-mod sessions_upgrade;
-mod sessions_users;
-#[path = "../../../devts-store/tests/it/sources.rs"]
-mod sources;
-#[path = "../../../devts-store/tests/it/hosts.rs"]
-mod store_hosts;
-mod store_recovery;
-mod streams;
+mod streams {
+    mod instances;
+    mod replays;
+    mod serving;
+    mod several;
+}
 mod updates;
-#[path = "../../../devts-store/tests/it/workload.rs"]
-mod workload;
+mod workers {
+    mod children;
+    mod hosts;
+    mod rounds;
+}

@@ -1,13 +1,5 @@
-//! The quick tier: those tests of `main.rs` whose names are bold in `.ci/promises.md`.
+//! The quick tier: a selection of the modules of `main.rs`. See `docs/internals/testing.md`.
 
-#![allow(
-    unused,
-    unfulfilled_lint_expectations,
-    reason = "the other tests are removed, but not their helpers"
-)]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-
-#[macro_use]
-extern crate devts_quick;
 
 mod conformance;

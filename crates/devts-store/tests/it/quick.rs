@@ -1,31 +1,18 @@
-//! The quick tier: those tests of `main.rs` whose names are bold in `.ci/promises.md`.
+//! The quick tier: a selection of the modules of `main.rs`. See `docs/internals/testing.md`.
 
-#![allow(
-    unused,
-    unfulfilled_lint_expectations,
-    reason = "the other tests are removed, but not their helpers"
-)]
+#![allow(dead_code, reason = "other modules use more of the helpers, and `main.rs` reports the unused ones")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-#[macro_use]
-extern crate devts_quick;
-
-mod catch_up;
-mod data_loss;
-mod disk_machine;
-mod disks;
-mod faults;
+mod error_codes;
+mod events;
 mod files;
 mod hosts;
+mod layers;
 mod leases;
 mod logs;
 mod machine;
-mod mistakes;
-mod mixed_versions;
-mod observers;
-mod scaling;
 mod schedule;
+mod sources;
 mod store;
-mod timers;
 mod upgrades;
 mod workload;
