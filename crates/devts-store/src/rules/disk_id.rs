@@ -31,7 +31,9 @@ impl NewDiskId {
         // A founder may already have chosen a blank disk as a voter, so a prompt restart must keep its id.
         // After a day, the time that has passed cannot be told from a change of the files.
         let margin = if initial_size.is_some() { DAY << 32 } else { DiskId::MAX };
-        NewDiskId { id, equivalent: (id.saturating_sub(margin), id.saturating_add(margin)) }
+        // A disk whose backup is gone would otherwise found an empty store, ahead of one that has the backup.
+        let lowest = id.saturating_sub(margin).max(MAX_DISK_ID + 1);
+        NewDiskId { id, equivalent: (lowest, id.saturating_add(margin)) }
     }
 
     pub(crate) fn with_backup(self) -> NewDiskId {
@@ -78,5 +80,12 @@ mod tests {
         let changed = [at_hour(6, Some(12_300)), at_hour(6, Some(0)), at_hour(6, None).with_backup()];
         assert!(unchanged.iter().all(|new| !new.replaces(stored)));
         assert!(changed.iter().all(|new| new.replaces(stored)));
+    }
+
+    #[test]
+    fn blank_disk_whose_backup_is_gone_no_longer_comes_first() {
+        let stored = at_hour(5, None).with_backup().id;
+        assert!(!at_hour(6, None).with_backup().replaces(stored));
+        assert!(at_hour(6, None).replaces(stored));
     }
 }
