@@ -36,6 +36,9 @@ impl Spool {
     }
 
     fn create_file(&mut self) -> io::Result<Appender> {
+        if self.files.is_empty() {
+            self.directory.sweep(&[Purpose::Image]); // an earlier image may have met a failing disk
+        }
         let (file, appender) = self.directory.create(Purpose::Image, self.next_id)?;
         self.next_id = self.next_id.wrapping_add(1);
         self.files.push_back(file);

@@ -212,11 +212,16 @@ impl<R> Callers<R> {
         self.is_paused = false;
     }
 
+    /// Fails all calls as their deadlines would.
+    pub(crate) fn expire_all(&mut self) {
+        self.tick(Position::default(), Duration::MAX);
+    }
+
     /// A snapshot has replaced the state, so not seeing a command no longer proves that it was not applied.
     ///
     /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
     /// waiting, because a command can still arrive after the snapshot.
-    pub(crate) fn on_snapshot_restored(&mut self) {
+    pub(crate) fn on_state_replaced(&mut self) {
         for caller in self.callers.values_mut() {
             caller.may_be_skipped = caller.last_possible.is_some();
         }
@@ -271,7 +276,7 @@ mod tests {
         let mut accepted = callers.add(1, "a".into(), DEADLINE);
         let _refused = callers.add(2, "b".into(), DEADLINE);
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
-        callers.on_snapshot_restored();
+        callers.on_state_replaced();
         callers.on_batch_response(batch, 1, Some(StoreError::Busy), Some(6));
         assert_eq!(sent_at(&mut callers, 1, 6).unwrap().1, "b");
         assert_eq!(accepted.try_recv(), Ok(Some(Err(StoreError::Unknown))));

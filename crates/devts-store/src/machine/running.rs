@@ -186,8 +186,8 @@ impl RunningMachine {
     }
 
     /// Replaces the running state, from a snapshot or from the disk.
-    pub(crate) fn restore(&mut self, loaded: DecodedMachine, node: &Cluster) {
-        self.callers.on_snapshot_restored();
+    pub(crate) fn replace_state(&mut self, loaded: DecodedMachine, node: &Cluster) {
+        self.callers.on_state_replaced();
         self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);
         discard(node, std::mem::replace(&mut self.running, loaded));

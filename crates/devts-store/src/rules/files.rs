@@ -17,7 +17,7 @@ pub(crate) fn are_usable(files: FilePosition, founder: DiskId, stored: &EncodedM
 ///
 /// If the store's directories were put back from older copies, the Raft log reuses the indexes of the files
 /// for other commands. Only the id distinguishes the two histories.
-pub(crate) fn follow_log(files: FilePosition, stored: &EncodedMachine) -> bool {
+pub(crate) fn match_log(files: FilePosition, stored: &EncodedMachine) -> bool {
     let has_id = |payload: &[u8]| match Codec::Cbor.decode(payload) {
         Ok(CommandEnvelope::Command { id, .. }) => id == files.id,
         _ => false,
@@ -71,10 +71,10 @@ mod tests {
 
     #[test]
     fn files_follow_the_log_only_if_it_has_their_last_command_with_its_id() {
-        assert!(follow_log(files(5, 50), &stored()));
-        assert!(follow_log(files(7, 70), &stored()));
+        assert!(match_log(files(5, 50), &stored()));
+        assert!(match_log(files(7, 70), &stored()));
         for other_history in [files(7, 71), files(7, 90), files(8, 80), files(12, 120)] {
-            assert!(!follow_log(other_history, &stored()), "{other_history:?}");
+            assert!(!match_log(other_history, &stored()), "{other_history:?}");
         }
     }
 

@@ -9,6 +9,9 @@
 //! | [`Epoch::guard`] | the server, in the same phase | while the epoch lasts |
 //! | `Cx::then` alone | the server, in any phase | always |
 //!
+//! A member's `state_epoch` also ends when a snapshot replaces its state machine. The end of an epoch does not
+//! cancel the work itself, unless that work has an [`EpochWatch`].
+//!
 //! The last form is only for work that belongs to [`Common`]: the jobs of a disk machine, the commands of
 //! local callers, uploads and notes. Dropping one of these completions would leave its owner waiting.
 
@@ -18,7 +21,7 @@ use super::context::Cx;
 use super::member::Member;
 use super::phase::Fault;
 use crate::storage::discard::discard;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// A completion that gets the whole server.
 pub(super) trait Turn<T>: FnOnce(&mut Server, &mut Cx, T) + Send + 'static {}
@@ -41,13 +44,27 @@ impl<T, F> MemberTurn<T> for F where
 #[derive(Debug, Default)]
 pub(super) struct Epoch(Arc<()>);
 
+/// Lets long work stop early once its completion would be dropped.
+#[derive(Debug)]
+pub(super) struct EpochWatch(Weak<()>);
+
+impl EpochWatch {
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
 impl Epoch {
+    pub(super) fn watch(&self) -> EpochWatch {
+        EpochWatch(Arc::downgrade(&self.0))
+    }
+
     /// Wraps a completion so that it runs only while this epoch lasts.
     pub(super) fn guard<T: Send + 'static, F: Turn<T>>(&self, turn: F) -> impl Turn<T> + use<T, F> {
-        let epoch = Arc::downgrade(&self.0);
-        move |server: &mut Server, cx: &mut Cx, output| match epoch.strong_count() {
-            0 => discard(cx, (turn, output)), // either may hold a whole state
-            _ => turn(server, cx, output),
+        let epoch = self.watch();
+        move |server: &mut Server, cx: &mut Cx, output| match epoch.has_ended() {
+            true => discard(cx, (turn, output)), // either may hold a whole state
+            false => turn(server, cx, output),
         }
     }
 

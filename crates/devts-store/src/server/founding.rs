@@ -25,11 +25,12 @@ impl Blank {
     fn census(&mut self, nodes: usize, cx: &Cx) -> Census {
         let members = &mut self.known.members;
         let blank = members.blank(self.known.me);
+        let now = cx.now();
         Census {
             me: self.known.me,
             expected: cx.expected(),
             nodes,
-            unchanged_for: cx.now() - members.blank_since(&blank, cx.now()),
+            unchanged_for: now - members.blank_since(&blank, now),
             is_agreed: members.all_report(&blank),
             blank,
         }
@@ -87,7 +88,7 @@ impl Server {
     pub(super) fn join_store(&mut self, founders: BTreeSet<DiskId>, cx: &mut Cx) {
         // After a restore, every node has the backup, and only the founder uses it. That needs no warning,
         // because the uploader checks the outcome.
-        if !self.phase.is_empty() && !self.common.replacement.has_received() {
+        if !self.phase.is_blank_without_backup() && !self.common.replacement.has_received() {
             let text = "joining an existing store, and ignoring the file `backup`. To restore it, start all \
                         nodes with empty directories, and put the file into this node's directory";
             log_line(cx, Level::Warn, LOG_TARGET, text);
@@ -105,7 +106,9 @@ impl Server {
 
     /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
     fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
-        !self.may_bootstrap(cx) && self.phase.is_empty() && !self.phase.known().members.knows_store()
+        !self.may_bootstrap(cx)
+            && self.phase.is_blank_without_backup()
+            && !self.phase.known().members.knows_store()
     }
 
     /// Describes what a node without the store's data is waiting for.

@@ -5,6 +5,7 @@
 //! | `Closed` | `Blank` or `Member` | The journal has been opened: [`Server::on_opened`] |
 //! | `Blank` | `Member` | The node founds a store or joins one: [`Server::become_member`] |
 //! | `Member` | `Closed` | The disk has failed: [`Server::on_fault`] |
+//! | `Closed` | `Closed` | Opening has failed, and is retried: [`Server::reopen_after`] |
 //! | `Blank` or `Member` | `Closed` | A restore replaces the data: [`Server::restore`] |
 //! | any | `Closed`, for good | The node stops with an error: [`Server::on_fault`] |
 
@@ -23,7 +24,7 @@ use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
-use crate::storage::record::{DiskId, DurableState, Position};
+use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::support::sync::lock;
 use devts::Error;
@@ -86,7 +87,7 @@ impl Server {
             Contents::Backup { backup, .. } => Some(*backup),
             Contents::Replica { replica, loaded, retained } => {
                 let member = Member::new(known, journal, *replica, Origin::Disk(retained), peer_progress);
-                self.enter_membership(member, *loaded, cx);
+                self.enter_member_phase(member, *loaded, cx);
                 return Ok(());
             }
         };
@@ -125,13 +126,13 @@ impl Server {
                 let known = self.leave_phase(cx);
                 let replica = Replica::bootstrap(known.me, founders, saved);
                 let member = Member::new(known, journal, replica, Origin::Bootstrap, peer_progress);
-                self.enter_membership(member, loaded, cx);
+                self.enter_member_phase(member, loaded, cx);
             }
             Err(why) => self.on_fault(Fault::Halt(why), cx),
         }
     }
 
-    fn enter_membership(&mut self, mut member: Member, loaded: DecodedMachine, cx: &mut Cx) {
+    fn enter_member_phase(&mut self, mut member: Member, loaded: DecodedMachine, cx: &mut Cx) {
         member.replace_state(loaded, &mut self.common, cx);
         self.common.watchers.resume(member.replica.map(), member.replica.applied());
         member.restart_timer(&self.common, cx);
@@ -173,6 +174,10 @@ impl Server {
     /// The journal is set aside, so the directory reopens as a blank disk with a new id, and the node
     /// [starts over](Server::start_over). The backup is durable first, so after a crash at any point the disk
     /// has either its replica or the backup.
+    ///
+    /// The node loses its phase, all that is [`Known`], its leases and its pending calls. It keeps the rest of
+    /// [`Common`], so watchers and schedules continue in the restored store. The state machine is replaced only
+    /// when the node founds or joins that store.
     pub(super) fn restore(
         &mut self,
         file: IncomingBackup,
@@ -185,7 +190,7 @@ impl Server {
         // Leases and commands in progress refer to the old Raft log, and mean nothing in the new one.
         let held = self.common.ownerships.iter().filter(|ownership| !ownership.has_ended());
         held.for_each(|ownership| ownership.give_up());
-        self.common.machine.callers().tick(Position::default(), Duration::MAX);
+        self.common.machine.callers().expire_all();
         let stored = unblock_disk(cx, move || {
             file.keep(lost.as_ref())?;
             lock(&journal).set_aside()

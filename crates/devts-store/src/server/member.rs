@@ -91,7 +91,7 @@ impl Member {
     /// Continues with the state machine that was decoded from a new map, of the disk or of a snapshot.
     pub(super) fn replace_state(&mut self, loaded: DecodedMachine, common: &mut Common, cx: &Cx) {
         self.state_epoch = Epoch::default();
-        common.machine.restore(loaded, cx);
+        common.machine.replace_state(loaded, cx);
         common.host.on_map_replaced(&self.replica, cx.now());
     }
 
@@ -109,7 +109,7 @@ impl Member {
         self.journal_state == JournalState::Full
     }
 
-    /// Returns whether the replica has received anything. One that has just joined a store has not.
+    /// Returns whether the Raft log has any entry. It has none right after the node has joined a store.
     pub(super) fn has_entries(&self) -> bool {
         self.replica.last().index > 0
     }

@@ -6,7 +6,7 @@
 //!
 //! * A method of [`Member`] has a replica and an open journal, and cannot change the phase. It returns a
 //!   [`Fault`](phase::Fault) if the node cannot go on.
-//! * A method of [`Server`] can run in any phase, so it has to look.
+//! * A method of [`Server`] can run in any phase, so it must check the phase.
 //!
 //! The same goes for the completion of background work. See [`epoch`].
 

@@ -19,7 +19,7 @@ use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::Scratch;
-use crate::storage::temporary::TemporaryFiles;
+use crate::storage::temporary::{Purpose, TemporaryFiles};
 use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::NodeId;
@@ -99,7 +99,7 @@ impl Opener {
         let identity = Identity { node: self.node, disk: new_id.id };
         let (mut journal, (stored, logged, archive)) =
             Journal::open_in_pieces(disk.clone(), &owner, identity, |found, checkpoint| {
-                self.temporary.sweep();
+                self.temporary.sweep(&[Purpose::Upload, Purpose::Scratch]);
                 let logged = found.commits.iter().map(Bytes::len).sum();
                 let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
                 let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;

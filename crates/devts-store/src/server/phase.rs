@@ -106,8 +106,7 @@ impl Phase {
         self.member().map(|member| &member.replica)
     }
 
-    /// Returns whether the disk is open, and has neither a replica nor a backup.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn is_blank_without_backup(&self) -> bool {
         matches!(self, Phase::Blank(blank) if blank.backup.is_none())
     }
 

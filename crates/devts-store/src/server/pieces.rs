@@ -1,5 +1,6 @@
 //! Streams the bytes of a snapshot through a channel. A stream may take any time, but must not stall.
 
+use super::epoch::EpochWatch;
 use crate::storage::discard::discard;
 use bytes::Bytes;
 use devts::toolkit::unblock_disk;
@@ -17,7 +18,14 @@ const FLUSH_AFTER: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) type Outbound = Channel<Bytes, ()>;
-pub(super) type Inbound = Channel<(), Bytes>;
+
+/// The receiving end of a stream.
+pub(super) struct Inbound {
+    pub(super) channel: Channel<(), Bytes>,
+    /// That of the member which has accepted the stream. Its successor cannot accept another one until this
+    /// one has ended.
+    pub(super) epoch: EpochWatch,
+}
 
 /// Why a stream was not sent completely.
 pub(super) enum Interruption {
@@ -78,9 +86,12 @@ pub(super) async fn send_piece(node: &Cluster, channel: &Outbound, piece: Bytes)
     }
 }
 
-pub(super) async fn receive_piece(node: &Cluster, channel: &Inbound) -> Result<Bytes, String> {
+pub(super) async fn receive_piece(node: &Cluster, inbound: &Inbound) -> Result<Bytes, String> {
+    if inbound.epoch.has_ended() {
+        return Err("the disk was closed".into());
+    }
     let received =
-        node.with_timeout(STALL_TIMEOUT, channel.recv()).await.map_err(|_| stalled("the sender"))?;
+        node.with_timeout(STALL_TIMEOUT, inbound.channel.recv()).await.map_err(|_| stalled("the sender"))?;
     received.map_err(|error| error.to_string())?.ok_or_else(|| "the sender has given up; see its log".into())
 }
 

@@ -62,8 +62,12 @@ impl Server {
         if self.phase.member().is_some_and(Member::is_journal_full) {
             return cx.mark_not_ready("the store's disk is full");
         }
-        if self.phase.closure().is_some_and(|reason| reason != Closure::Restoring) {
-            return cx.mark_not_ready("the store's disk has failed");
+        match self.phase.closure() {
+            Some(Closure::Failed) => return cx.mark_not_ready("the store's disk has failed"),
+            Some(Closure::Halted) => {
+                return cx.mark_not_ready("the store is stopping after an error; see the log");
+            }
+            Some(Closure::Starting | Closure::Restoring) | None => {}
         }
         if self.phase.known().is_superseded() {
             return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");

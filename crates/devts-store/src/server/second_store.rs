@@ -1,7 +1,8 @@
 //! Finds a second store in the cluster. [`Rival`] decides which of the two is superseded.
 //!
-//! That must outlast the other store, or callers would get wrong data as soon as it is down. So a node keeps
-//! its rival in its notes, and passes it to its peers with the responses to their progress reports.
+//! The decision must outlast the other store, or callers would get wrong data as soon as that store is down.
+//! So a node keeps its rival in its notes, and passes it to its peers with the responses to their progress
+//! reports.
 
 use super::common::Common;
 use super::context::Cx;

@@ -24,7 +24,7 @@ use crate::support::busy::BusyToken;
 use crate::support::logging::{log_line, warn_throttled};
 use bytes::Bytes;
 use devts::toolkit::{format_size, unblock_disk};
-use devts::{Cluster, Event, NodeId};
+use devts::{Channel, Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -65,9 +65,10 @@ fn machine(packet: &mut Packet) -> Option<&mut EncodedMachine> {
 }
 
 impl Server {
-    pub(crate) fn on_snapshot_offer(&mut self, offer: SnapshotOffer, channel: Inbound, cx: &Cx) {
+    pub(crate) fn on_snapshot_offer(&mut self, offer: SnapshotOffer, channel: Channel<(), Bytes>, cx: &Cx) {
         if let Some(member) = self.phase.member() {
-            member.receive_snapshot(offer, channel, &mut self.common, cx);
+            let inbound = Inbound { channel, epoch: member.epoch.watch() };
+            member.receive_snapshot(offer, inbound, &mut self.common, cx);
         }
     }
 }

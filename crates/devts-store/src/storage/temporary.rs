@@ -29,12 +29,14 @@ impl Purpose {
             Purpose::Scratch => format!("machine-scratch-{id}"),
         }
     }
-}
 
-fn is_temporary(name: &str) -> bool {
-    name.starts_with("backup.received.") && name.ends_with(".new")
-        || name.strip_prefix("snapshot-").is_some_and(|id| id.parse::<u64>().is_ok())
-        || name.starts_with("machine-scratch-")
+    fn has_file(self, name: &str) -> bool {
+        match self {
+            Purpose::Upload => name.starts_with("backup.received.") && name.ends_with(".new"),
+            Purpose::Image => name.strip_prefix("snapshot-").is_some_and(|id| id.parse::<u64>().is_ok()),
+            Purpose::Scratch => name.starts_with("machine-scratch-"),
+        }
+    }
 }
 
 /// The temporary files of one node. Clones share them.
@@ -58,11 +60,13 @@ impl TemporaryFiles {
         Ok((file, appender))
     }
 
-    /// Removes the files that are not in use. The caller must hold the directory lock. After an error, the
-    /// next sweep retries.
-    pub(crate) fn sweep(&self) {
+    /// Removes the files of these purposes that are not in use. After an error, the next sweep retries.
+    ///
+    /// The caller must hold the lock under which such files are created. It must not list a purpose that its
+    /// store never has, because a file named `snapshot-1` is then an operator's.
+    pub(crate) fn sweep(&self, purposes: &[Purpose]) {
         for name in self.disk.list().unwrap_or_default() {
-            if is_temporary(&name) && !lock(&self.in_use).contains(&name) {
+            if purposes.iter().any(|purpose| purpose.has_file(&name)) && !lock(&self.in_use).contains(&name) {
                 _ = self.disk.remove(&name);
             }
         }
@@ -106,7 +110,7 @@ mod tests {
     use devts::sim::World;
 
     #[test]
-    fn sweep_removes_the_leftovers_of_every_purpose_and_nothing_else() {
+    fn sweep_removes_the_leftovers_of_its_purposes_and_nothing_else() {
         let world = World::new(1);
         let disk = Runtime::disk(&world.machine("host"), "store".as_ref()).unwrap();
         let others = ["backup.received", "backup.received.recovery", "snapshot-of-monday"];
@@ -117,7 +121,9 @@ mod tests {
         }
         let files = TemporaryFiles::new(disk.clone());
         let in_use = files.create(Purpose::Image, 2).unwrap();
-        files.sweep();
+        files.sweep(&[Purpose::Upload, Purpose::Scratch]);
+        assert!(disk.list().unwrap().contains(&"snapshot-1".into()));
+        files.sweep(&[Purpose::Image]);
         assert!(disk.list().unwrap().contains(&"snapshot-2".into()));
         drop(in_use);
         assert_eq!(disk.list().unwrap(), others);

@@ -45,6 +45,7 @@ impl Worker {
 
     /// Starts over with the commands in the replica's map.
     pub(in crate::server) fn rebuild_backlog(&mut self, replica: &Replica, now: Duration) {
+        self.initial_base = replica.map().machine.base().index;
         self.backlog = Backlog::default();
         for command in replica.map().machine.commands() {
             let (index, payload) = command.expect("the commands of a disk machine are in memory");
@@ -65,6 +66,10 @@ impl Worker {
         machine: &mut RunningMachine,
         cx: &Cx,
     ) -> Result<(), Fault> {
+        // The image may be older than unverified files, so they must not be verified and read meanwhile.
+        if self.installing.is_set() && !self.is_verified {
+            return Ok(());
+        }
         self.verify_files(replica)?;
         if !self.has_usable_files(replica) {
             return Ok(());

@@ -12,7 +12,7 @@
 use super::Worker;
 use crate::raft::message::{ClientRequest, ClientResponse};
 use crate::raft::replica::Replica;
-use crate::rules::files::follow_log;
+use crate::rules::files::match_log;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
@@ -29,7 +29,7 @@ impl Worker {
     /// Returns whether the files may be copied into a snapshot or a backup.
     pub(in crate::server) fn has_exportable_files(&self, replica: &Replica) -> bool {
         self.has_usable_files(replica)
-            && (self.is_verified || follow_log(self.files.applied, &replica.map_with_whole_log().machine))
+            && (self.is_verified || match_log(self.files.applied, &replica.map_with_whole_log().machine))
     }
 
     /// Returns the index of the last command in the files, if the Raft log does not have that command.
@@ -44,7 +44,7 @@ impl Worker {
         if !self.awaits_verification(replica) || replica.applied() < self.files.applied.index {
             return Ok(());
         }
-        self.is_verified = follow_log(self.files.applied, &replica.map().machine);
+        self.is_verified = match_log(self.files.applied, &replica.map().machine);
         if self.is_verified { Ok(()) } else { Err(self.other_history()) }
     }
 

@@ -15,11 +15,10 @@ impl Worker {
         let base = stored.base().index;
         assert_ordered(&[("synced in the files", synced.index), ("applied to the files", applied.index)]);
 
-        // After a power loss, the map still has every command that the files have lost. How far an earlier
-        // process has synced is unknown until this one has synced too.
-        if self.has_usable_files(replica) && synced.founder == applied.founder {
-            assert_ordered(&[("base", base), ("synced in the files", synced.index)]);
-        }
+        // The map drops no command that a power loss could take from the files. A map from the disk or from a
+        // snapshot can already be further, because this process does not know what was synced before.
+        let synced_here = if synced.founder == Some(replica.founder()) { synced.index } else { 0 };
+        assert_ordered(&[("base", base), ("synced in the files", synced_here.max(self.initial_base))]);
 
         // The machine misses no command, and is given none that the replica has not applied.
         match self.backlog.last() {

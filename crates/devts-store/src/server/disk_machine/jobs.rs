@@ -11,6 +11,7 @@ use crate::server::epoch::Turn;
 use crate::server::loading::watch_loading;
 use crate::server::phase::Fault;
 use crate::storage::activity::Activity;
+use crate::storage::temporary::Purpose;
 use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
 use devts::data::DataError;
@@ -119,7 +120,9 @@ impl Worker {
         };
         let locked = cx.open_when_unlocked(directory.path.clone(), take_lock).await;
         let lock = locked.map_err(|source| JoinError::Data { directory: directory.path.clone(), source })?;
-        let resume = |engine: &mut Engine| {
+        let temporary = directory.temporary.clone();
+        let resume = move |engine: &mut Engine| {
+            temporary.sweep(&[Purpose::Image]); // the machine may need the space
             engine.resume(lock)?;
             (engine.files().applied.index == 0).then(|| engine.measure()).transpose()
         };

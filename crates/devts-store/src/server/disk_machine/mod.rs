@@ -36,6 +36,7 @@ use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
 use crate::raft::replica::Replica;
 use crate::rules::files::are_usable;
+use crate::support::busy::Busy;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
@@ -52,6 +53,8 @@ pub(super) struct Worker {
     /// The positions after the last job.
     files: Files,
     backlog: Backlog,
+    /// The base of the map when it was read from the disk or from a snapshot.
+    initial_base: u64,
     /// The size of the commands that were applied since the last sync.
     unsynced_bytes: usize,
     next_sync: Duration,
@@ -71,6 +74,8 @@ pub(super) struct Worker {
     request_rounds: usize,
     /// The image that is being received or installed.
     transfer: Weak<Transfer>,
+    /// Set while the installation of a received image is queued or running.
+    installing: Busy,
     next_progress_line: Duration,
 }
 

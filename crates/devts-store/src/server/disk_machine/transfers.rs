@@ -101,7 +101,7 @@ impl Worker {
         }
         let transfer = self.begin_transfer(cx);
         let spool = Spool::new(directory.temporary.clone(), cx.random());
-        let spooled = spool_image(Cluster::clone(cx), incoming.channel, spool, transfer.clone());
+        let spooled = spool_image(Cluster::clone(cx), incoming.inbound, spool, transfer.clone());
         member.then(cx, spooled, |member, common, cx, spooled| match spooled {
             Ok(spool) => {
                 common.host.worker().install_image(member, spool, transfer, cx, then);
@@ -129,9 +129,10 @@ impl Worker {
         let founder = member.replica.founder();
         let has_readers = self.has_verified_files(&member.replica); // they must not see the state go back
         let install = move |engine: &mut Engine| engine.install(image, founder, has_readers);
+        let installing = self.installing.set();
         let then = member.epoch.guard_member(then);
         self.jobs.run(cx, install, move |server, cx, installed| {
-            drop(transfer);
+            drop((transfer, installing));
             server.on_image_installed(&installed, cx);
             then(server, cx, installed.map_err(|Postponed(why)| why));
         });
@@ -151,7 +152,7 @@ impl Server {
         let text = format!("installed a snapshot up to command {}", worker.files.applied.index);
         log_line(cx, Level::Info, LOG_TARGET, text);
         // The image can contain commands of local callers even if the replica does not need its map.
-        self.common.machine.callers().on_snapshot_restored();
+        self.common.machine.callers().on_state_replaced();
         worker.is_verified = false; // until the replica has applied the image's last command
         if let Some(replica) = self.phase.replica() {
             worker.rebuild_backlog(replica, cx.now());

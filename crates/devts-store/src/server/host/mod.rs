@@ -1,10 +1,12 @@
 //! `Host`: what applies the committed commands. No other part of the server knows whether the state machine is
-//! in memory or on disk.
+//! in memory or on disk. Below the server, only [`DecodedMachine::load`] does, because the formats differ.
 //!
 //! A machine in memory applies each command in the turn that commits it, and its state is part of the map. A
 //! [disk machine](super::disk_machine) follows on another thread, and its state travels as an *image* next to
 //! the map. This file has the path of the commands, [`condition`] what a host reports, and [`state`] the
 //! transfer of its state.
+//!
+//! [`DecodedMachine::load`]: crate::machine::replay::DecodedMachine::load
 
 pub(super) mod condition;
 pub(super) mod state;

@@ -39,13 +39,13 @@ pub(in crate::server) struct IncomingState {
     pub(in crate::server) base: u64,
     /// The size of the state and the commands in the map.
     len: usize,
-    /// An image follows on this channel, if the machine has one.
-    pub(in crate::server) channel: Arc<Inbound>,
+    /// An image follows on this stream, if the machine has one.
+    pub(in crate::server) inbound: Arc<Inbound>,
 }
 
 impl IncomingState {
-    pub(in crate::server) fn new(stored: &EncodedMachine, channel: Arc<Inbound>) -> IncomingState {
-        IncomingState { base: stored.base().index, len: stored.state_len() + stored.commands_len(), channel }
+    pub(in crate::server) fn new(stored: &EncodedMachine, inbound: Arc<Inbound>) -> IncomingState {
+        IncomingState { base: stored.base().index, len: stored.state_len() + stored.commands_len(), inbound }
     }
 }
 
@@ -103,7 +103,7 @@ impl Host {
             worker.protect_foreign_files(member, replacement)?;
             worker.receive_image(member, incoming, directory, cx, then);
         } else {
-            let sender = short(incoming.channel.peer());
+            let sender = short(incoming.inbound.channel.peer());
             let text = format!("received a snapshot ({}) from node {sender}", format_size(incoming.len));
             log_line(cx, Level::Info, LOG_TARGET, text);
             member.then(cx, ready(Ok(())), then);

@@ -17,6 +17,7 @@ use crate::storage::incoming::IncomingBackup;
 use crate::storage::journal::JournalState;
 use crate::storage::lost_store;
 use crate::storage::record::{DiskId, Position};
+use crate::support::busy::Busy;
 use crate::support::logging::log_line;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -24,8 +25,12 @@ use devts::{Error, Event};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::restore::replace";
+
+/// How often a restore checks whether the backup of the previous one has been removed.
+const REMOVAL_POLL: Duration = Duration::from_millis(50);
 
 /// Replaces the replica with the uploaded backup. The response follows once the backup is durable.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -88,6 +93,8 @@ pub(in crate::server) struct Replacement {
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<BTreeSet<DiskId>>,
     pub(in crate::server) found: Option<FoundBackup>,
+    /// Set while an uploaded backup is being removed. The next one gets the same name, so it has to wait.
+    removing: Busy,
 }
 
 impl Replacement {
@@ -136,6 +143,11 @@ impl Server {
         reply: Reply<()>,
         cx: &mut Cx,
     ) {
+        if self.common.replacement.removing.is_set() {
+            return cx.then(cx.sleep(REMOVAL_POLL), |server, cx, ()| {
+                server.replace_if_unchanged(replace, file, reply, cx);
+            });
+        }
         let survey = self.survey(cx);
         if survey.disk != Some(replace.disk) || !replace.condition.holds(&survey) {
             discard(cx, file);
@@ -164,13 +176,18 @@ impl Server {
                 && member.accepts_calls()
                 && member.replica.is_current()
         };
-        if replacement.has_received() && self.phase.member().is_some_and(has_data) {
+        if replacement.has_received()
+            && !replacement.removing.is_set()
+            && self.phase.member().is_some_and(has_data)
+        {
             replacement.found = None;
+            let removing = replacement.removing.set();
             let disk = self.common.directory.disk.clone();
             // After a failure, the next start finds the file and retries.
             cx.spawn(unblock_disk(cx, move || {
                 lost_store::remove(&*disk);
                 _ = disk.remove(backup::RECEIVED);
+                drop(removing);
             }));
         }
     }

@@ -32,7 +32,7 @@ impl Server {
     pub(in crate::server) async fn check_for_unused_backups(&mut self, cx: &mut Cx) -> devts::Result {
         let UnusedBackups { misplaced, others } = self.find_unused_backups(cx).await;
         let target = self.common.directory.path.join(FILE);
-        if let Some(file) = misplaced.first().filter(|_| self.phase.is_empty())
+        if let Some(file) = misplaced.first().filter(|_| self.phase.is_blank_without_backup())
             && !any_has_store(Cluster::clone(cx), peers_in_view(cx)).await
         {
             return Err(devts::Error::msg(format!(

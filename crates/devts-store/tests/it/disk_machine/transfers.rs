@@ -63,6 +63,36 @@ fn next_leader_repeats_a_transfer_whose_sender_has_died() {
 }
 
 #[test]
+fn disk_error_ends_a_transfer_at_once_and_the_next_one_completes() {
+    with_hosts(5, async |world, hosts| {
+        let (nodes, new) = join_slowly(world, hosts).await?;
+        world.sleep(10 * SECOND).await;
+        assert!(has_spooled_files(&hosts[3]));
+        // The receiver has nothing to write to its journal until it learns of a new term.
+        hosts[3].disk().fail_next_sync();
+        let sender = hosts[leader(world, &nodes).await].id();
+        for voter in hosts[..3].iter().filter(|host| host.id() != sender) {
+            world.apply(&Fault::partition(sender, voter.id()))?;
+        }
+        while logs::count("the store's disk failed") == 0 {
+            world.sleep(SECOND).await;
+        }
+        // The first transfer alone would need another 30 s.
+        let sent = logs::count("sending the state");
+        world.sleep(15 * SECOND).await;
+        assert!(logs::count("sending the state") > sent);
+        let sent = logs::count("sending the state");
+        world.sleep(10 * SECOND).await;
+        assert_eq!(logs::count("sending the state"), sent, "the node still declines snapshots");
+        world.apply(&Fault::Heal)?;
+        world.sleep(60 * SECOND).await;
+        assert_eq!(new.read().await?.len(), 20);
+        assert!(!has_spooled_files(&hosts[3]));
+        Ok(())
+    });
+}
+
+#[test]
 fn transfer_to_a_full_disk_frees_its_files_and_is_repeated() {
     with_hosts(3, async |world, hosts| {
         hosts[3].disk().set_capacity(Some(500_000));
