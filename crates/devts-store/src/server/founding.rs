@@ -1,5 +1,5 @@
-//! How a node with a blank disk founds a store or joins one. [`rules::founding`](crate::rules::founding) decides
-//! which node is the founder.
+//! How a node with a blank disk founds a store or joins one. [`rules::founding`](crate::rules::founding)
+//! decides which node is the founder.
 
 use super::Server;
 use super::context::Cx;
