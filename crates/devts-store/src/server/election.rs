@@ -90,7 +90,8 @@ impl Member {
         self.replica.voters().voters.range(..self.known.me).filter(|disk| is_present(disk)).count() as u32
     }
 
-    /// Acts on the timer if it has expired: a leader sends heartbeats, and any other node considers a campaign.
+    /// Acts on the timer if it has expired: a leader sends heartbeats, and any other node considers a
+    /// campaign.
     pub(super) fn check_timer(&mut self, common: &Common, cx: &mut Cx) {
         if cx.now() < self.timer.deadline() {
             return;

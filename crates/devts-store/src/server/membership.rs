@@ -1,4 +1,5 @@
-//! Membership: peers exchange their disk ids, and the leader adjusts the voters to the nodes that are running.
+//! Membership: peers exchange their disk ids, and the leader adjusts the voters to the nodes that are
+//! running.
 
 use super::Server;
 use super::context::{Cx, Outgoing};

@@ -5,7 +5,7 @@
 //! other files have one activity each, and the receiver of a method shows what the method can touch:
 //!
 //! * A method of [`Member`] has a replica and an open journal, and cannot change the phase. It returns a
-//!   [`Fault`](phase::Fault) if the node cannot go on.
+//!   [`Fault`](phase::Fault) if the phase has to end.
 //! * A method of [`Server`] can run in any phase, so it must check the phase.
 //!
 //! The same goes for the completion of background work. See [`epoch`].

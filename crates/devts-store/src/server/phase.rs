@@ -63,7 +63,7 @@ pub(super) struct Backup {
     pub(super) image: Option<Blob>,
 }
 
-/// Why a phase cannot go on.
+/// An error that ends the phase.
 #[derive(Debug)]
 pub(super) enum Fault {
     /// The state in memory may be ahead of the disk, so the node recovers as from a crash.

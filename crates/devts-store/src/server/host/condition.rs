@@ -35,7 +35,8 @@ impl Host {
             Kind::None | Kind::Memory => {
                 let stored = &member?.replica.map().machine;
                 let refusal = machine.compaction().refusal(stored)?;
-                // The refusal is final only if the size is up to date. Recent commands may have freed up space.
+                // The refusal is final only if the size is up to date. Recent commands may have freed up
+                // space.
                 let is_final = machine.compaction().is_current(stored);
                 Some(if is_final { Hold::Refuse(refusal) } else { Hold::Retry(refusal) })
             }

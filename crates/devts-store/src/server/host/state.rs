@@ -68,8 +68,8 @@ impl Host {
         worker.prepare_founding(founder, image, cx, then).map(|()| Founding::Preparing)
     }
 
-    /// Pins the image of the machine, if it has one, and runs `then` in a turn whose map has all commands that
-    /// follow the image.
+    /// Pins the image of the machine, if it has one, and runs `then` in a turn whose map has all commands
+    /// that follow the image.
     pub(in crate::server) fn pin_image(
         &mut self,
         member: &Member,
