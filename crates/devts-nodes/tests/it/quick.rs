@@ -25,7 +25,6 @@ mod on_disk;
 mod page_access;
 mod queue;
 mod queue_keys;
-mod releases;
 mod services;
 mod sessions;
 mod streams {
