@@ -1,10 +1,13 @@
 //! The state machine: the latest change of each key, ordered by its index in the Raft log.
 
 use crate::backend;
-use devts::Result;
 use devts::rt::Disk;
+use devts::{Error, Result};
 use devts_store::{At, DiskMachine, Snapshot};
-use redb::{Database, Durability, ReadableDatabase, TableDefinition, WriteTransaction};
+use redb::{
+    Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition, TableError,
+    WriteTransaction,
+};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -13,12 +16,47 @@ const CHANGES: TableDefinition<u64, (&str, Option<&str>)> = TableDefinition::new
 /// The index of each key's entry in `CHANGES`.
 const KEYS: TableDefinition<&str, u64> = TableDefinition::new("keys");
 const POSITION: TableDefinition<(), Option<&[u8]>> = TableDefinition::new("position");
+/// The number of the [`Version`] in use. Without a row, it is the first.
+const VERSION: TableDefinition<(), u8> = TableDefinition::new("version");
+
+/// The first byte of the version's record in a snapshot. A change starts with its index, which is never 0.
+const VERSION_RECORD: u8 = 0;
+/// Must change whenever `snapshot_to_compare` yields other records for the same state.
+const COMPARED_ENCODING: u32 = 1;
 
 /// An enum, so that a later release can add commands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
     /// A key and its new value. `None` deletes the key.
     Set(String, Option<String>),
+    /// Raises the version under which all later commands run.
+    UseVersion(Version),
+}
+
+/// What the commands do. Replicas replay stored commands, and two releases share a cluster during an upgrade,
+/// so a fix must take effect at the same index on all of them.
+///
+/// The store holds a command back until all replicas know its variants. It would not notice a new number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Version {
+    First = 1,
+    /// Deleting a key that has no value changes nothing, instead of adding a tombstone to the feed.
+    Second = 2,
+}
+
+impl Version {
+    pub(crate) fn from_number(number: u8) -> Result<Version> {
+        let known = [Version::First, Version::Second].into_iter().find(|version| *version as u8 == number);
+        known.ok_or_else(|| {
+            Error::msg(format!(
+                "cannot use version {number}, which this binary does not know: start a newer release"
+            ))
+        })
+    }
+
+    fn read(table: &impl ReadableTable<(), u8>) -> Result<Version> {
+        table.get(())?.map_or(Ok(Version::First), |number| Version::from_number(number.value()))
+    }
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -35,8 +73,19 @@ pub(crate) struct Tables(Arc<Database>);
 
 impl Tables {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Tables> {
-        let create_tables = |database: &Database| commit(begin_write(database)?, [], None);
+        let create_tables = |database: &Database| {
+            let transaction = begin_write(database)?;
+            Writer::open(&transaction)?;
+            commit(transaction, None)
+        };
         Ok(Tables(Arc::new(backend::open(&*disk, create_tables)?)))
+    }
+
+    pub(crate) fn version(&self) -> Result<Version> {
+        match self.0.begin_read()?.open_table(VERSION) {
+            Err(TableError::TableDoesNotExist(_)) => Ok(Version::First), // a file of the first release
+            table => Version::read(&table?),
+        }
     }
 
     pub(crate) fn get(&self, key: &str) -> Result<Option<String>> {
@@ -60,23 +109,27 @@ impl Tables {
 impl DiskMachine for Tables {
     const NAME: &'static str = "redb";
     type Command = Command;
-    /// The index of the change.
+    /// The index of the command.
     type Reply = u64;
 
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        self.version()?; // keeps an old binary away from newer data
         let position = self.0.begin_read()?.open_table(POSITION)?.get_owned(())?;
         Ok(position.and_then(|position| position.value().map(Vec::from)))
     }
 
     fn apply(&mut self, batch: Vec<(Self::Command, At)>, position: &[u8]) -> Result<Vec<u64>> {
-        let indexes = batch.iter().map(|(_, at)| at.index()).collect();
-        let changes = batch
-            .into_iter()
-            .map(|(Command::Set(key, value), at)| Ok(Change { index: at.index(), key, value }));
         let mut transaction = begin_write(&self.0)?;
         // The Raft log keeps these commands until the next `sync`.
         transaction.set_durability(Durability::None)?;
-        commit(transaction, changes, Some(position))?;
+        let mut writer = Writer::open(&transaction)?;
+        let mut indexes = Vec::new();
+        for (command, at) in batch {
+            writer.apply(command, at.index())?;
+            indexes.push(at.index());
+        }
+        drop(writer);
+        commit(transaction, Some(position))?;
         Ok(indexes)
     }
 
@@ -86,14 +139,37 @@ impl DiskMachine for Tables {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
-        Ok(Snapshot::new(self.changes_after(0)?.map(|change| Ok(postcard::to_allocvec(&change?)?))))
+        // The first version has no record, so that the first release can install these snapshots.
+        let version = self.version()?;
+        let header = (version > Version::First).then(|| Ok(vec![VERSION_RECORD, version as u8]));
+        let changes = self.changes_after(0)?.map(|change| Ok(postcard::to_allocvec(&change?)?));
+        Ok(Snapshot::new(header.into_iter().chain(changes)))
+    }
+
+    /// Adds `KEYS` to the snapshot, because lookups depend on it. The first byte distinguishes the two parts.
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        let snapshot = self.snapshot()?.map(|record| Ok([&[0], &record?[..]].concat()));
+        let keys = self.0.begin_read()?.open_table(KEYS)?.range_owned(..)?.map(|entry| {
+            let (key, index) = entry?;
+            Ok(postcard::to_allocvec(&(1u8, key.value(), index.value()))?)
+        });
+        Ok(Some((COMPARED_ENCODING, Snapshot::new(snapshot.chain(keys)))))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let transaction = begin_write(&self.0)?;
         transaction.delete_table(CHANGES)?;
         transaction.delete_table(KEYS)?;
-        commit(transaction, snapshot.map(|record| Ok(postcard::from_bytes(&record?)?)), Some(position))
+        transaction.delete_table(VERSION)?;
+        let mut writer = Writer::open(&transaction)?;
+        for record in snapshot {
+            match &record?[..] {
+                [VERSION_RECORD, number] => writer.set_version(Version::from_number(*number)?)?,
+                change => writer.insert(postcard::from_bytes(change)?)?,
+            }
+        }
+        drop(writer);
+        commit(transaction, Some(position))
     }
 }
 
@@ -103,22 +179,55 @@ fn begin_write(database: &Database) -> Result<WriteTransaction> {
     Ok(transaction)
 }
 
-/// Commits the changes together with the position. An error aborts the transaction.
-fn commit(
-    transaction: WriteTransaction,
-    changes: impl IntoIterator<Item = Result<Change>>,
-    position: Option<&[u8]>,
-) -> Result {
-    let mut by_index = transaction.open_table(CHANGES)?;
-    let mut by_key = transaction.open_table(KEYS)?;
-    for change in changes {
-        let Change { index, key, value } = change?;
-        if let Some(previous) = by_key.insert(&*key, index)? {
-            by_index.remove(previous.value())?;
-        }
-        by_index.insert(index, (&*key, value.as_deref()))?;
-    }
-    drop((by_index, by_key));
+fn commit(transaction: WriteTransaction, position: Option<&[u8]>) -> Result {
     transaction.open_table(POSITION)?.insert((), position)?;
     Ok(transaction.commit()?)
 }
+
+/// The tables of a write transaction.
+struct Writer<'a> {
+    changes: Table<'a, u64, (&'static str, Option<&'static str>)>,
+    keys: Table<'a, &'static str, u64>,
+    version: Table<'a, (), u8>,
+}
+
+impl Writer<'_> {
+    /// Creates the tables that are missing.
+    fn open(transaction: &WriteTransaction) -> Result<Writer<'_>> {
+        Ok(Writer {
+            changes: transaction.open_table(CHANGES)?,
+            keys: transaction.open_table(KEYS)?,
+            version: transaction.open_table(VERSION)?,
+        })
+    }
+
+    fn apply(&mut self, command: Command, index: u64) -> Result {
+        let version = Version::read(&self.version)?;
+        match command {
+            Command::Set(key, None) if version >= Version::Second && !self.has_value(&key)? => Ok(()),
+            Command::Set(key, value) => self.insert(Change { index, key, value }),
+            Command::UseVersion(requested) => self.set_version(version.max(requested)),
+        }
+    }
+
+    fn has_value(&self, key: &str) -> Result<bool> {
+        let Some(index) = self.keys.get(key)? else { return Ok(false) };
+        Ok(self.changes.get(index.value())?.is_some_and(|change| change.value().1.is_some()))
+    }
+
+    fn insert(&mut self, Change { index, key, value }: Change) -> Result {
+        if let Some(previous) = self.keys.insert(&*key, index)? {
+            self.changes.remove(previous.value())?;
+        }
+        self.changes.insert(index, (&*key, value.as_deref()))?;
+        Ok(())
+    }
+
+    fn set_version(&mut self, version: Version) -> Result {
+        self.version.insert((), version as u8)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,6 @@
 //! Runs redb on simulated disks: as it is, with planted mistakes, and with a subscriber of its feed.
 
-use crate::machine::{Change, Command, Tables};
+use crate::machine::{Change, Command, Tables, Version};
 use devts::rt::Runtime;
 use devts::sim::host::Rng;
 use devts::sim::{self, Fault, World};
@@ -10,6 +10,9 @@ use futures_util::future::{try_join, try_join_all};
 use std::path::Path;
 
 fn command(rng: &mut Rng) -> Command {
+    if rng.percent(1) {
+        return Command::UseVersion(Version::Second);
+    }
     // Some values are larger than a page.
     let repeats = if rng.percent(5) { 2000 } else { 1 };
     Command::Set(

@@ -53,11 +53,14 @@ fn keys_and_feed_survive_a_kill() -> Result {
     let (_, cursor) = server.request("PUT /keys/milk", "oat")?;
     let (_, last) = server.request("DELETE /keys/tea", "")?;
     assert_eq!(server.request("PUT /keys/large", &"x".repeat(1_500_000))?.0, 400);
+    assert_eq!(server.request("POST /version/200", "")?.0, 400);
+    assert_eq!(server.request("POST /version/2", "")?.0, 200);
     drop(server);
 
     let server = Server::start(&temporary.data_dir()?)?;
     assert_eq!(server.request("GET /keys/milk", "")?, (200, "oat".into()));
     assert_eq!(server.request("GET /keys/tea", "")?.0, 404);
+    assert_eq!(server.request("DELETE /keys/absent", "")?.0, 200);
     let deletion = format!(r#"[{{"index":{last},"key":"tea","value":null}}]"#);
     assert_eq!(server.request(&format!("GET /changes/{cursor}"), "")?, (200, deletion));
     assert_eq!(server.request(&format!("GET /changes/{last}"), "")?, (200, "[]".into()));
