@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Measures memory, restarts and catching up, with three processes of this example. Needs Linux and `ss`.
 
+Other scenarios measure how the store finds a replica that differs or hangs.
+
 The data is in a temporary directory (see TMPDIR), and needs up to eight times the largest size.
 """
 import argparse
@@ -9,8 +11,10 @@ import http.client
 import json
 import os
 import pathlib
+import random
 import re
 import shutil
+import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -23,9 +27,12 @@ INSTANCES = range(3)
 ROW_BYTES = 1000
 ROWS_PER_REQUEST = 250
 TIMEOUT = 1800
+DEFAULT_SIZES = {"recovery": [500, 5000], "changed-row": [100], "comparison": [5000], "churn": [10], "hung-disk": [10]}
 FAILURES = (OSError, http.client.HTTPException)
 # Settings for a real cluster must not reach the processes of the benchmark.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("DEVTS_")}
+ENVIRONMENT["RUST_LOG"] = "info,devts_sqlite=debug"  # the scenarios read the logs
+HUNG_DISK_TOOLS = ["mkfs.ext4", "mount", "umount", "fsfreeze"]
 
 missed_bars = []
 
@@ -86,8 +93,9 @@ class Cluster:
         for index in indexes:
             shutil.rmtree(self.directory / str(index), ignore_errors=True)
 
-    def request(self, index, path, body=None):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port + index, timeout=300)) as connection:
+    def request(self, index, path, body=None, timeout=300):
+        connection = http.client.HTTPConnection("127.0.0.1", self.port + index, timeout=timeout)
+        with contextlib.closing(connection):
             connection.request("POST" if body else "GET", path, body)
             response = connection.getresponse()
             text = response.read().decode()
@@ -100,9 +108,9 @@ class Cluster:
         assert "error" not in result, result
         return result.get("values")
 
-    def wait_for(self, probe):
+    def wait_for(self, probe, timeout=TIMEOUT):
         """Returns the result of the first call of `probe` that succeeds."""
-        deadline = time.monotonic() + TIMEOUT
+        deadline = time.monotonic() + timeout
         while True:
             assert all(process.poll() is None for process in self.processes.values()), "an instance has exited"
             try:
@@ -125,6 +133,29 @@ class Cluster:
             if node["knows"] and node["knows"]["leads"]:
                 return self.seeds.index(addresses[node["id"]])
         raise OSError("there is no leader")
+
+    def log(self, index):
+        return (self.directory / f"{index}.log").read_text()
+
+    def scans(self, index):
+        """Returns the bytes and the seconds of each complete scan for a comparison."""
+        found = re.findall(r"read (\d+) bytes for a comparison in ([\d.]+) s", self.log(index))
+        return [(int(size), float(seconds)) for size, seconds in found]
+
+    def wait_for_comparison(self, min_bytes=0):
+        """Waits until every instance has completed another scan, and returns the seconds of the slowest."""
+        earlier = [len(self.scans(index)) for index in INSTANCES]
+
+        def duration(index):
+            time.sleep(0.2)
+            for size, seconds in self.scans(index)[earlier[index] :]:
+                if size >= min_bytes:
+                    return seconds
+            raise OSError(f"instance {index} has completed no scan")
+
+        slowest = max(self.wait_for(lambda: duration(index), timeout=3600) for index in INSTANCES)
+        time.sleep(5)  # the instances exchange their hashes
+        return slowest
 
     def insert(self, megabytes):
         """Sends the rows as parameters, so that all their bytes pass through the Raft log."""
@@ -242,19 +273,161 @@ def restore(cluster):
     cluster.check_rows(*INSTANCES)
 
 
-def measure(cluster, megabytes, missed):
-    """Runs all steps, and returns the highest peak memory of any process."""
-    steps = {
-        "filling": lambda: fill(cluster, megabytes),
+def light_writes(cluster):
+    """Writes to a random instance ten times a second, and ignores failures."""
+
+    def write():
+        with contextlib.suppress(*FAILURES):
+            body = json.dumps(["INSERT INTO data (value) VALUES (random() || datetime())"])
+            cluster.request(random.choice(INSTANCES), "/db/execute", body, timeout=1)
+
+    return repeating(0.1, write)
+
+
+def change_row(cluster):
+    changed = cluster.wait_for(cluster.leader)
+    files = cluster.directory / str(changed) / "sqlite"
+    with light_writes(cluster):
+        [path] = files.glob("*.db")
+        with contextlib.closing(sqlite3.connect(path)) as database, database:
+            update = "UPDATE data SET value = 'changed' WHERE id = ?"
+            assert database.execute(update, [cluster.rows // 2]).rowcount == 1
+        started = time.monotonic()
+        cluster.processes[changed].wait(TIMEOUT)
+        report("the changed replica stops after", time.monotonic() - started, " s", 300)
+        assert "A majority serves another state" in cluster.log(changed)
+        cluster.kill(changed)
+        time.sleep(10)
+        cluster.wait_until_ready(*cluster.processes)  # fails if another instance has stopped
+    shutil.rmtree(files)
+    cluster.start(changed)
+    cluster.wait_until_ready(changed)
+    assert cluster.sql(changed, "query", "SELECT count(*) FROM data WHERE value = 'changed'") == [[0]]
+
+
+def compare_under_writes(cluster, megabytes):
+    rows = 100
+    sql = "INSERT INTO data (value) VALUES " + ",".join(["(?)"] * rows)
+    values = [os.urandom(ROW_BYTES // 2).hex() for _ in range(rows)]
+    waits = []
+    started = time.monotonic()
+
+    def write():
+        """Keeps a schedule of 2 MB/s, so it catches up after a slow write."""
+        time.sleep(max(0, started + len(waits) * rows * ROW_BYTES / 2e6 - time.monotonic()))
+        sent = time.monotonic()
+        cluster.sql(len(waits) % 3, "execute", sql, *values)
+        waits.append(time.monotonic() - sent)
+
+    with repeating(0, write):
+        seconds = cluster.wait_for_comparison(min_bytes=megabytes * 10**6)
+        report("a comparison is complete after", time.monotonic() - started, " s", 3600)
+        time.sleep(20)  # includes the checkpoint that the scan has held back
+    rate = len(waits) * rows * ROW_BYTES / 1e6 / (time.monotonic() - started)
+    print(f"       the slowest scan took {seconds} s, under {rate:.1f} MB/s of writes")
+    report("shortfall of the writes", max(0, 2 - rate), " MB/s", 0.1)
+    report("slowest write", max(waits), " s", 1)
+    report_alarms(cluster)
+
+
+def churn(cluster, kills):
+    def check_voters(index):
+        if cluster.request(index, "/page/live").count('"votes":true,"voters":3') != 3:
+            raise OSError("not all instances vote")
+
+    with light_writes(cluster):
+        for number in range(1, kills + 1):
+            victim = random.choice(INSTANCES)
+            data = cluster.directory / str(victim)
+            cluster.kill(victim)
+            if lost := random.choice([None, None, data / "sqlite", data]):
+                shutil.rmtree(lost)
+            cluster.start(victim)
+            cluster.wait_until_ready(*INSTANCES)
+            cluster.wait_for(lambda: check_voters(victim))  # until then, no other disk may be lost
+            time.sleep(random.random())
+            if number % 20 == 0 or number == kills:
+                cluster.wait_for_comparison()
+                print(f"       compared after {number} kills", flush=True)
+    cluster.wait_until_ready(*INSTANCES)
+    report_alarms(cluster)
+
+
+def report_alarms(cluster):
+    report("false alarms", sum(cluster.log(index).count("different states") for index in INSTANCES), "", 0)
+
+
+@contextlib.contextmanager
+def own_disk(cluster, index, megabytes):
+    """Mounts a new file system as the data directory of an instance."""
+    image = cluster.directory / "disk.img"
+    directory = cluster.directory / str(index)
+    directory.mkdir()
+    with open(image, "wb") as file:
+        file.truncate((8 * megabytes + 1000) * 10**6)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(image.unlink)
+        subprocess.run(["mkfs.ext4", "-q", image], check=True)
+        subprocess.run(["mount", "-o", "loop", image, directory], check=True)
+        cleanup.callback(subprocess.run, ["umount", directory], check=True)
+        cleanup.callback(cluster.kill, index)
+        yield directory
+
+
+def hang_disk(cluster, megabytes):
+    hung = 2
+
+    def check_not_ready():
+        try:
+            cluster.request(hung, "/readyz", timeout=1)
+        except FAILURES as reason:
+            return reason
+        raise OSError("the instance with the hung disk is still ready")
+
+    with own_disk(cluster, hung, megabytes) as directory:
+        fill(cluster, megabytes)
+        with light_writes(cluster):
+            assert directory.is_mount()
+            subprocess.run(["fsfreeze", "--freeze", directory], check=True)
+            try:
+                started = time.monotonic()
+                print("      ", cluster.wait_for(check_not_ready, timeout=300))
+                report("readiness fails after", time.monotonic() - started, " s", 15)
+                cluster.wait_until_ready(0, 1)
+            finally:
+                subprocess.run(["fsfreeze", "--unfreeze", directory], check=True)
+            started = time.monotonic()
+            cluster.wait_until_ready(*INSTANCES)
+            print(f"       ready again after {time.monotonic() - started:.1f} s")
+
+
+def steps_of(cluster, megabytes, arguments):
+    filling = {"filling": lambda: fill(cluster, megabytes)}
+    missed = arguments.missed
+    kills = arguments.kills
+    match arguments.scenario:
+        case "changed-row":
+            return filling | {"one row of the leader is changed by hand": lambda: change_row(cluster)}
+        case "comparison":
+            return filling | {"a comparison under writes": lambda: compare_under_writes(cluster, megabytes)}
+        case "churn":
+            return filling | {f"{kills} kills of healthy replicas": lambda: churn(cluster, kills)}
+        case "hung-disk":
+            return {"one disk hangs": lambda: hang_disk(cluster, megabytes)}
+    return filling | {
         "restarts after kill -9": lambda: restart(cluster),
         f"a follower misses {missed} MB": lambda: catch_up(cluster, missed),
         "a new replica joins under writes": lambda: replace_under_writes(cluster),
         "a backup": lambda: cluster.run_cli("backup"),
         "its restore on empty disks": lambda: restore(cluster),
     }
+
+
+def measure(cluster, megabytes, arguments):
+    """Runs all steps of the scenario, and returns the highest peak memory of any process."""
     print(f"The logs are in {cluster.directory}, and stay there after an error or a missed bar.")
     try:
-        for name, step in steps.items():
+        for name, step in steps_of(cluster, megabytes, arguments).items():
             print(f"\n== {megabytes} MB: {name}", flush=True)
             started = time.monotonic()
             with repeating(5, cluster.show_progress):
@@ -271,18 +444,23 @@ def measure(cluster, megabytes, missed):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("sizes", nargs="*", type=int, default=[500, 5000], help="in MB (default: 500 5000)")
+    parser.add_argument("sizes", nargs="*", type=int, help="in MB (default: 500 5000, or the scenario's own)")
+    parser.add_argument("--scenario", choices=DEFAULT_SIZES, default="recovery", help="(default: recovery)")
+    parser.add_argument("--kills", type=int, default=200, help="in the scenario churn (default: 200)")
     parser.add_argument("--missed", type=int, default=100, help="the MB that a follower misses (default: 100)")
     parser.add_argument("--port", type=int, default=4101, help="the first of six ports (default: 4101)")
     parser.add_argument("--programs", type=pathlib.Path, help="use devts and devts-sqlite from this directory")
     arguments = parser.parse_args()
 
+    if arguments.scenario == "hung-disk":
+        if os.geteuid() != 0 or not os.path.exists("/dev/loop-control") or not all(map(shutil.which, HUNG_DISK_TOOLS)):
+            return print(f"SKIPPED: a hung disk needs root, loop devices, and {', '.join(HUNG_DISK_TOOLS)}")
     programs = arguments.programs
     if not programs:
         subprocess.run(["cargo", "build", "--release", "-p", "devts-sqlite", "-p", "devts-cli"], cwd=ROOT, check=True)
         programs = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
-    sizes = sorted(arguments.sizes)
-    peaks = [measure(Cluster(programs.resolve(), arguments.port), size, arguments.missed) for size in sizes]
+    sizes = sorted(arguments.sizes or DEFAULT_SIZES[arguments.scenario])
+    peaks = [measure(Cluster(programs.resolve(), arguments.port), size, arguments) for size in sizes]
     if len(sizes) > 1:
         print(f"\n== {sizes[-1]} MB against {sizes[0]} MB")
         report("highest peak memory", peaks[-1] / peaks[0], " times", 1.2)

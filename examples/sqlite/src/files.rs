@@ -3,10 +3,12 @@
 //! Each install creates a file with the next generation number, such as `2.db`. SQLite finds the write-ahead
 //! log by the name of the database, so reusing a name would mix the new file with the log of the old one.
 
+use crate::request::Revision;
 use devts::rt::Lock;
 use devts::{Error, Result};
 use devts_store::Snapshot;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags, OptionalExtension};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -47,9 +49,22 @@ impl Files {
 
     /// Opens a connection that keeps seeing the current state, regardless of later writes and installs.
     pub(crate) fn pin(&self) -> Result<Connection> {
+        self.pin_with(OpenFlags::SQLITE_OPEN_READ_ONLY)
+    }
+
+    /// Like `pin`, but the connection can also run a checkpoint once its transaction is over.
+    pub(crate) fn pin_for_checkpoint(&self) -> Result<Connection> {
+        let connection =
+            self.pin_with(OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+        // After an install, closing it would delete the write-ahead log, and so race with `remove_unused`.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        Ok(connection)
+    }
+
+    fn pin_with(&self, flags: OpenFlags) -> Result<Connection> {
         // The lock keeps an install from removing the files until the first read has opened them all.
         let generation = self.generation.read().expect(UNPOISONED);
-        let reader = Connection::open_with_flags(self.path(*generation), OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+        let reader = Connection::open_with_flags(self.path(*generation), flags)?;
         reader.execute_batch("BEGIN; SELECT 1 FROM sqlite_schema LIMIT 0")?;
         Ok(reader)
     }
@@ -155,4 +170,22 @@ pub(crate) fn has_position_table(connection: &Connection) -> rusqlite::Result<bo
 pub(crate) fn store_position(connection: &Connection, position: Option<&[u8]>) -> Result {
     connection.prepare_cached("REPLACE INTO _devts (rowid, position) VALUES (0, ?)")?.execute([position])?;
     Ok(())
+}
+
+/// The revision has a row of its own next to the position, so that snapshots carry it.
+pub(crate) fn store_revision(connection: &Connection, revision: Revision) -> Result {
+    connection.execute("REPLACE INTO _devts (rowid, position) VALUES (-1, ?)", [revision as u8])?;
+    Ok(())
+}
+
+/// Returns the minimum revision of all writes. Fails if this binary does not know that revision.
+pub(crate) fn stored_revision(connection: &Connection) -> Result<Revision> {
+    let mut select = connection.prepare_cached("SELECT position FROM _devts WHERE rowid = -1")?;
+    let Some(number) = select.query_row([], |row| row.get(0)).optional()? else { return Ok(Revision::First) };
+    Revision::from_number(number).ok_or_else(|| {
+        Error::msg(format!(
+            "cannot use the database: it has revision {number}, which this binary does not know. Start a newer \
+             release"
+        ))
+    })
 }

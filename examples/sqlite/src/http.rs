@@ -1,11 +1,11 @@
-//! The part of rqlite's HTTP API that runs SQL, a readiness route and the live page.
+//! The part of rqlite's HTTP API that runs SQL, the routes for operators, and the live page.
 
 use crate::files::Files;
 use crate::machine::Sqlite;
-use crate::request::Request;
+use crate::request::{Request, Revision};
 use crate::rules::on_large_stack;
 use crate::session::{Failure, Session};
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
@@ -35,6 +35,7 @@ pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>) ->
     Router::new()
         .route("/db/execute", post(execute))
         .route("/db/request", post(execute))
+        .route("/revision/{number}", post(use_revision))
         .with_state(database.clone())
         .route("/db/query", get(query).post(query).with_state((database, files)))
         .layer(middleware::from_fn(same_site))
@@ -53,6 +54,15 @@ async fn execute(
         Err(error @ StoreError::Invalid { .. }) => Err(failure(StatusCode::BAD_REQUEST, error)),
         Err(error) => Err(unavailable(error)),
     }
+}
+
+/// The first revision is refused, because its command would end the rollback to 0.1.2 and change nothing.
+async fn use_revision(State(database): State<Database>, Path(number): Path<u8>) -> Response {
+    let revision =
+        Revision::from_number(number).filter(|revision| !revision.is_first()).ok_or_else(|| {
+            failure(StatusCode::BAD_REQUEST, format!("this binary cannot switch to revision {number}"))
+        })?;
+    database.apply(Request::use_revision(revision)).await.map(respond).map_err(unavailable)
 }
 
 async fn query(

@@ -1,6 +1,7 @@
 //! SQLite as the state machine of a store.
 
-use crate::files::{Files, has_position_table, store_position};
+use crate::contents::{self, Scans};
+use crate::files::{Files, has_position_table, store_position, store_revision, stored_revision};
 use crate::request::Request;
 use crate::rules::on_large_stack;
 use crate::session::{Failure, Session};
@@ -23,6 +24,7 @@ const MAX_NEW_PAGES: i64 = 65_536;
 pub(crate) struct Sqlite {
     files: Arc<Files>,
     writer: Session,
+    scans: Scans,
 }
 
 impl DiskMachine for Sqlite {
@@ -31,10 +33,16 @@ impl DiskMachine for Sqlite {
     type Reply = Vec<Value>;
 
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        stored_revision(&self.writer.connection)?; // keeps an old binary away from newer data
         position(&self.writer.connection)
     }
 
-    fn apply(&mut self, batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
+    fn apply(&mut self, mut batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
+        let mut minimum = stored_revision(&self.writer.connection)?;
+        for (request, _) in &mut batch {
+            minimum = minimum.max(request.use_revision.unwrap_or_default());
+            request.revision = request.revision.max(minimum);
+        }
         match on_large_stack(|| self.commit(&batch, position)) {
             // SQLite has one error code for a full disk, which is local, and for `MAX_NEW_PAGES` or an
             // exhausted AUTOINCREMENT, which are the caller's errors. Without spilling, only COMMIT writes to
@@ -53,6 +61,10 @@ impl DiskMachine for Sqlite {
         // A checkpoint is not enough, because it stops at the oldest reader. SQLite holds no lock on this
         // file, so a second descriptor is harmless.
         File::open(self.files.current().with_extension("db-wal"))?.sync_data()?;
+        // A scan holds checkpoints back, and then runs a long one itself. Here that would delay all writes.
+        if self.scans.is_any_running() {
+            return Ok(());
+        }
         // The short wait lets queries complete, which could otherwise keep the log from ever restarting.
         let connection = &self.writer.connection;
         connection.busy_timeout(Duration::from_millis(50))?;
@@ -79,6 +91,11 @@ impl DiskMachine for Sqlite {
         Ok(Snapshot::new(records).estimated_size(u64::from(pages) * 4096))
     }
 
+    /// Pages can differ between healthy replicas, so this reads the rows.
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(Some((contents::ENCODING, self.scans.start(self.files.pin_for_checkpoint()?)?)))
+    }
+
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let writer = self.files.receive(snapshot, position).and_then(|()| open_writer(&self.files));
         let installed = writer.map(|writer| self.writer = writer);
@@ -94,7 +111,7 @@ impl DiskMachine for Sqlite {
 impl Sqlite {
     pub(crate) fn open(directory: PathBuf) -> Result<Sqlite> {
         let files = Arc::new(Files::open(directory)?);
-        Ok(Sqlite { writer: open_writer(&files)?, files })
+        Ok(Sqlite { writer: open_writer(&files)?, files, scans: Scans::default() })
     }
 
     pub(crate) fn files(&self) -> Arc<Files> {
@@ -111,6 +128,9 @@ impl Sqlite {
                 if let Some(reason) = aborted {
                     replies.push(vec![json!({ "error": format!("the request was rolled back: {reason}") })]);
                     continue;
+                }
+                if request.use_revision.is_some() {
+                    store_revision(&transaction, request.revision)?; // `apply` has raised it to the minimum
                 }
                 // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on
                 // how this node has cut its batches.
@@ -172,7 +192,7 @@ fn open_writer(files: &Files) -> Result<Session> {
 }
 
 fn position(connection: &Connection) -> Result<Option<Vec<u8>>> {
-    Ok(connection.query_row("SELECT max(position) FROM _devts", [], |row| row.get(0))?)
+    Ok(connection.query_row("SELECT max(position) FROM _devts WHERE rowid >= 0", [], |row| row.get(0))?)
 }
 
 fn page_count(connection: &Connection) -> Result<u32> {

@@ -3,6 +3,11 @@
 //! Replicas replay stored commands, and two releases share a cluster during an upgrade, so the effect of a
 //! command must never change. A fix therefore belongs in the conversion, which runs once, before the command
 //! is submitted. Where that is not enough, it needs a new [`Revision`].
+//!
+//! A revision takes effect in two ways. The operator submits [`Request::use_revision`] after an upgrade,
+//! which stores the revision in the database as the minimum for all later writes. Only that command waits for
+//! all replicas, so this is how to fix ordinary writes. A request that cannot run correctly under an earlier
+//! revision names its own, and is refused until all replicas know it.
 
 use crate::sql;
 use serde::{Deserialize, Serialize};
@@ -26,25 +31,43 @@ pub(crate) struct Request {
     pub(crate) is_transaction: bool,
     #[serde(default, skip_serializing_if = "Revision::is_first")]
     pub(crate) revision: Revision,
+    /// Raises the revision in the database. This is a field, because stored commands are not an enum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) use_revision: Option<Revision>,
 }
 
 /// The rules under which a request runs. The store refuses a revision while any node does not know it, so a
-/// request gets the first one that can run it correctly.
-#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+/// request gets the first one that can run it correctly. The store recognizes a new revision by the name
+/// of its variant, so a plain number would not do.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Revision {
     #[default]
-    First,
+    First = 1,
     /// Adds scripts, statistics, and the rules for schema changes in `schema.rs`.
-    Second,
+    Second = 2,
 }
 
 impl Revision {
+    pub(crate) fn from_number(number: u8) -> Option<Revision> {
+        [Revision::First, Revision::Second].into_iter().find(|revision| *revision as u8 == number)
+    }
+
     pub(crate) fn is_first(&self) -> bool {
         *self == Revision::First
     }
 }
 
 impl Request {
+    /// Returns the command after which every write runs under this revision or a later one.
+    pub(crate) fn use_revision(revision: Revision) -> Request {
+        Request {
+            statements: "[]".into(),
+            is_transaction: false,
+            revision: Revision::First,
+            use_revision: Some(revision),
+        }
+    }
+
     /// Fails with a message for the client if the body is not an array of statements in rqlite's JSON.
     pub(crate) fn parse(body: &str, is_transaction: bool) -> Result<Request, String> {
         let items: Vec<Value> =
@@ -74,7 +97,8 @@ impl Request {
             let is_plain = matches!(parts[..], [Value::String(_)]);
             converted.push(if is_plain { parts.remove(0) } else { parts.into() });
         }
-        Ok(Request { statements: Value::from(converted).to_string(), is_transaction, revision })
+        let statements = Value::from(converted).to_string();
+        Ok(Request { statements, is_transaction, revision, use_revision: None })
     }
 }
 

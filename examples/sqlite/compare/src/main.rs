@@ -16,6 +16,7 @@ mod table;
 #[path = "../../src"]
 #[expect(dead_code, reason = "the comparison runs no queries")]
 mod example {
+    pub(crate) mod contents;
     pub(crate) mod damage;
     pub(crate) mod files;
     pub(crate) mod functions;
@@ -32,7 +33,9 @@ mod example {
 
 use cluster::Cluster;
 use devts::Result;
-use example::{damage, files, functions, import, request, rules, schema, session, sql, statement, values};
+use example::{
+    contents, damage, files, functions, import, request, rules, schema, session, sql, statement, values,
+};
 use replica::{Load, Outcome};
 use std::path::Path;
 use table::Side;

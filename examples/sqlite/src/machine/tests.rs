@@ -1,5 +1,6 @@
 //! The state machine on real files, without a store.
 
+mod compared;
 mod generator;
 mod imports;
 mod random;
@@ -9,6 +10,7 @@ mod scripts;
 mod stored;
 
 use super::*;
+use crate::request::Revision;
 use std::fs;
 
 const ENDLESS: &str = "WITH RECURSIVE r(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM r)";
@@ -45,6 +47,11 @@ impl Replica {
         let (mut request, at) = command(1, statements);
         request.is_transaction = is_transaction;
         self.machine.apply(vec![(request, at)], b"applied").unwrap().remove(0)
+    }
+
+    fn use_revision(&mut self, revision: Revision) {
+        let command = (Request::use_revision(revision), At::new(1, Duration::ZERO));
+        self.machine.apply(vec![command], b"applied").unwrap();
     }
 
     fn try_run(&mut self, statement: impl Into<Value>) -> Value {

@@ -67,6 +67,12 @@ impl Cluster {
         }
     }
 
+    /// Returns whether the instance has exited with an error.
+    pub(crate) fn has_failed(&mut self, index: usize) -> bool {
+        let status = self.children[index].as_mut().unwrap().try_wait().unwrap();
+        status.is_some_and(|status| !status.success())
+    }
+
     pub(crate) fn wait_until_ready(&mut self) {
         for client in self.clients {
             self.wait_for("readiness", || {

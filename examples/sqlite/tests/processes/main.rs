@@ -4,5 +4,6 @@
 
 mod api;
 mod cluster;
+mod divergence;
 mod import;
 mod kills;

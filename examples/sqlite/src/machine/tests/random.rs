@@ -60,6 +60,7 @@ fn compare_replicas(seed: u64) -> Vec<Value> {
         }
     }
     assert_eq!(contents(&running), contents(&reopened));
+    assert!(running.compared() == reopened.compared());
     assert_eq!(crate::damage::find(&running.machine.writer.connection).unwrap(), None);
     results
 }

@@ -3,7 +3,6 @@
 
 use super::imports::{ANALYZED, DATED};
 use super::*;
-use crate::request::Revision;
 
 impl Replica {
     /// Returns the error of the item, if any.
@@ -76,4 +75,51 @@ fn a_constant_index_that_has_become_a_plain_one_is_not_taken_for_damage() {
     assert_eq!(replica.replay(r#"CREATE INDEX "no index i" ON t ("w")"#), None);
     assert_eq!(replica.replay("ALTER TABLE t ADD COLUMN w"), None);
     assert!(replica.replay("DELETE FROM t WHERE v = 1").unwrap().contains("REINDEX"));
+}
+
+/// The statistics are hidden in the first revision, and nothing in this statement asks for the second.
+const READ_STATISTICS: &str = "INSERT INTO t SELECT count(*) FROM statistics";
+
+fn with_view_of_statistics() -> Replica {
+    Replica::imported(&format!("{ANALYZED}; CREATE VIEW statistics AS SELECT * FROM sqlite_stat1"))
+}
+
+#[test]
+fn requests_keep_their_effect_until_the_revision_is_raised() {
+    let batch = vec![
+        command(1, &json!([READ_STATISTICS])),
+        (Request::use_revision(Revision::Second), At::new(2, Duration::ZERO)),
+        command(3, &json!([READ_STATISTICS])),
+    ];
+    let replies = with_view_of_statistics().machine.apply(batch, b"applied").unwrap();
+    assert!(replies[0][0]["error"].as_str().unwrap().contains("prohibited"));
+    assert_eq!(replies[2][0]["rows_affected"], 1);
+}
+
+#[test]
+fn the_revision_never_falls_and_survives_restarts_and_snapshots() {
+    let mut replica = with_view_of_statistics();
+    replica.use_revision(Revision::Second);
+    replica.use_revision(Revision::First);
+    replica = replica.reopen();
+    assert_eq!(replica.machine.applied().unwrap().unwrap(), b"applied");
+    assert_eq!(replica.replay(READ_STATISTICS), None);
+
+    let mut installed = Replica::new();
+    installed.machine.install(replica.machine.snapshot().unwrap(), b"installed").unwrap();
+    assert_eq!(installed.replay(READ_STATISTICS), None);
+}
+
+#[test]
+fn a_database_with_an_unknown_revision_is_refused() {
+    let mut replica = Replica::new();
+    replica.use_revision(Revision::Second);
+    replica
+        .machine
+        .writer
+        .connection
+        .execute("UPDATE _devts SET position = 3 WHERE position = 2", [])
+        .unwrap();
+    let error = replica.reopen().machine.applied().unwrap_err();
+    assert!(error.to_string().contains("revision 3"), "{error}");
 }
