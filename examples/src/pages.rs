@@ -48,6 +48,9 @@ struct Sessions;
 #[doc = include_str!("../../docs/state.md")]
 struct State;
 
+#[doc = include_str!("../../docs/bugs.md")]
+struct Bugs;
+
 #[doc = include_str!("../../docs/store.md")]
 struct Store;
 

@@ -14,7 +14,8 @@ use std::fmt;
 #[non_exhaustive]
 pub enum StoreError {
     /// No quorum was available before the timeout. The store needs more than half of its voters, and all
-    /// expected nodes for its first start.
+    /// expected nodes for its first start. A call also fails this way on a node that is not receiving or
+    /// persisting the entries of the quorum.
     NoMajority,
     /// The outcome is unknown, because the response was lost. The write may have been applied, or may still
     /// be applied.
@@ -37,7 +38,8 @@ pub enum StoreError {
     /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
     /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.
     Full,
-    /// Too many other calls were in flight until the timeout. The call can be retried.
+    /// Until the timeout, too many other calls were in flight, or the replica of this node or of the leader
+    /// was too far behind. The call can be retried.
     Busy,
     /// The key, value, command or state cannot be stored.
     Invalid {
@@ -89,9 +91,9 @@ impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             StoreError::NoMajority => {
-                "the store has no quorum, so nothing has happened. More than half of its voters must be \
-                 running and connected, and all expected nodes for the first start. The nodes' logs name the \
-                 missing ones: start them again"
+                "the store has no quorum, or this replica is not keeping up with it, so nothing has happened. \
+                 More than half of its voters must be running and connected, and all expected nodes for the \
+                 first start. The nodes' logs name the missing ones, and a replica that is stuck"
             }
             StoreError::Unknown => {
                 "the response was lost, so the write may have been applied or may still be: retry a `put` \
@@ -111,8 +113,9 @@ impl fmt::Display for StoreError {
                  leases, and `MAX_BYTES` for a state machine"
             }
             StoreError::Busy => {
-                "too many writes are in flight, so nothing has happened: retry with fewer concurrent writes, \
-                 or check for a slow disk or network"
+                "the store is overloaded, or this replica is behind the others, so nothing has happened: retry \
+                 with fewer concurrent calls or on another instance. The node's log and its readiness name a \
+                 slow disk or state machine"
             }
             StoreError::Invalid { text } => return write!(f, "{text}; {NOT_APPLIED_PHRASE}"),
             StoreError::NotYet { node } => {

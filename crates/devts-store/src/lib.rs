@@ -89,6 +89,7 @@ mod server;
 mod status;
 mod storage;
 mod support;
+mod triage;
 mod waiters;
 
 pub use api::handle::{Put, StoreHandle};

@@ -48,6 +48,7 @@ pub struct Availability {
     /// How many more voters can fail before the store loses its quorum.
     pub failures_tolerated: u64,
     /// If that is less than `expect` and the number of instances suggest: the cause, and what to do about it.
+    /// It also reports replicas whose states differ or cannot be compared.
     pub problem: Option<String>,
 }
 

@@ -11,6 +11,8 @@ type Result<T = (), E = devts::Error> = std::result::Result<T, E>;
 
 const NOTES: TableDefinition<&str, &str> = TableDefinition::new("notes");
 const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
+/// A later release adds a row here once this one can no longer use the files.
+const VERSION: TableDefinition<(), u32> = TableDefinition::new("version");
 
 /// The store writes through one clone, and your tasks read through others.
 #[derive(Clone)]
@@ -23,6 +25,7 @@ impl Notes {
         let transaction = begin_write(&database)?;
         transaction.open_table(NOTES)?;
         transaction.open_table(POSITION)?;
+        transaction.open_table(VERSION)?;
         transaction.commit()?;
         Ok(Notes(Arc::new(database)))
     }
@@ -52,6 +55,9 @@ impl DiskMachine for Notes {
     type Reply = bool; // whether the note existed
 
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        if let Some(version) = self.0.begin_read()?.open_table(VERSION)?.get_owned(())? {
+            return Err(devts::Error::msg(format!("the files need version {}", version.value())));
+        }
         let position = self.0.begin_read()?.open_table(POSITION)?.get_owned(())?;
         Ok(position.map(|position| position.value().into()))
     }
@@ -78,6 +84,11 @@ impl DiskMachine for Notes {
 
     fn snapshot(&mut self) -> Result<Snapshot> {
         Ok(Snapshot::new(self.all()?.map(|note| Ok(postcard::to_allocvec(&note?)?))))
+    }
+
+    // Healthy replicas have the same records, so the store can compare them.
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(Some((1, self.snapshot()?)))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {

@@ -42,6 +42,11 @@ impl DiskMachine for Words {
         Ok(Snapshot::new(rows.map(|row| Ok(row?.0.value().to_vec()))))
     }
 
+    // Healthy replicas have the same records, so the store can compare them.
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(Some((1, self.snapshot()?)))
+    }
+
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let write = begin_write(&self.0)?;
         write.open_table(WORDS)?.retain(|_, ()| false)?;

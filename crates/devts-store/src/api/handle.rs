@@ -72,7 +72,7 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// - [`StoreError::Changed`] if the condition of [`Put::if_version`] does not hold.
     /// - [`StoreError::NoMajority`] if there was no leader with a quorum before the timeout.
-    /// - [`StoreError::Busy`] if too many writes were in flight until the timeout.
+    /// - [`StoreError::Busy`] if too many writes were in flight, or a replica was behind, until the timeout.
     /// - [`StoreError::Full`] or [`StoreError::StorageFull`] if the map or the leader's disk is full.
     /// - [`StoreError::Invalid`] if the key exceeds 1 KiB or starts with a NUL character, or the value
     ///   exceeds 1 MiB.

@@ -1,20 +1,22 @@
 //! `Engine`: the user's machine and its position. It checks the rules that are cheap to check. Every method
 //! blocks.
 
-use super::erased::{AnyDiskMachine, describe};
+use super::batch::Batch;
+use super::erased::{AnyDiskMachine, Undecodable, describe};
 use super::image::{FRAMING, Image, ImageReader};
 use super::position::FilePosition;
+use super::scan::Scan;
 use super::snapshot::Snapshot;
-use crate::machine::At;
 use crate::machine::erased::AnyReply;
-use crate::machine::format::CommandEnvelope;
+use crate::machine::format::{catch, guard, panicked};
 use crate::storage::record::DiskId;
+use crate::triage::Triage;
 use bytes::Bytes;
 use devts::Error;
-use devts::codecs::Codec;
 use devts::rt::{Lock, is_full};
 use std::io::{self, BufReader, Read};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 const READ_BUFFER: usize = 64 << 10;
 /// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps the
@@ -27,8 +29,15 @@ pub(crate) type Outcome<T> = Result<T, String>;
 /// An operation has failed for this reason, but has left the machine as it was, and can be retried.
 pub(crate) struct Postponed(pub(crate) String);
 
-/// The replies to a batch, each with the id of its call.
-pub(crate) type Replies = Vec<(u64, Box<dyn AnyReply>)>;
+/// The result of a batch.
+pub(crate) struct AppliedBatch {
+    /// Each reply with the id of its call.
+    pub(crate) replies: Vec<(u64, Box<dyn AnyReply>)>,
+    /// The size of the log entries that the batch has covered.
+    pub(crate) bytes: usize,
+    /// Whether the batch has ended with the first command of a period.
+    pub(crate) starts_period: bool,
+}
 
 /// The positions of a machine's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -91,31 +100,34 @@ impl Engine {
         self.sync()
     }
 
-    /// Applies the commands that follow the position. Each is given by its index and its log entry.
-    pub(crate) fn apply(&mut self, entries: Vec<(u64, Bytes)>) -> Outcome<Result<Replies, Postponed>> {
-        let mut position = self.files.applied;
-        let mut ids = Vec::with_capacity(entries.len());
-        let mut batch = Vec::with_capacity(entries.len());
-        for (index, payload) in entries {
-            let Ok(CommandEnvelope::Command { id, time, command }) = Codec::Cbor.decode(&payload) else {
-                return Err(format!("a newer release of devts has written command {index}"));
-            };
-            position.index = index;
-            position.id = id;
-            position.time = position.time.max(time);
-            ids.push(id);
-            batch.push((command, At::without_timers(index, position.time, id)));
-        }
-        let replies = match self.machine.apply(batch, &position.encode()) {
-            Ok(replies) => replies,
-            Err(error) if is_disk_full(&error) => return self.postpone(failed("apply")(error)).map(Err),
-            Err(error) => return Err(failed("apply")(error)),
+    /// Applies a [`Batch`] of the commands that follow the position. Each is given by its index and its log
+    /// entry.
+    pub(crate) fn apply(
+        &mut self,
+        entries: Vec<(u64, Bytes)>,
+        period: Option<Duration>,
+        triage: &Triage,
+    ) -> Outcome<Result<AppliedBatch, Postponed>> {
+        let batch = Batch::cut(entries, self.files.applied, period, triage)?;
+        let apply = || catch(|| self.machine.apply(batch.commands(), &batch.position.encode()));
+        let replies = match batch.traced(triage, apply) {
+            Ok(Ok(replies)) => replies,
+            Ok(Err(error)) if is_disk_full(&error) => return self.postpone(failed("apply")(error)).map(Err),
+            // Other binaries have applied that command, so it must not be skipped.
+            Ok(Err(error)) if error.downcast_ref::<Undecodable>().is_some() => {
+                return Err(failed("apply")(error));
+            }
+            Ok(Err(error)) => return Err(batch.explain_failure(&failed("apply")(error), triage)),
+            Err(message) => return Err(batch.explain_failure(&panicked(&message), triage)),
         };
+        let ids = batch.ids();
         if replies.len() != ids.len() {
-            return Err(format!("`apply` has returned {} replies to {} commands", replies.len(), ids.len()));
+            let why = format!("`apply` has returned {} replies to {} commands", replies.len(), ids.len());
+            return Err(why);
         }
-        self.files.applied = position;
-        Ok(Ok(ids.into_iter().zip(replies).collect()))
+        self.files.applied = batch.position;
+        let Batch { bytes, starts_period, .. } = batch;
+        Ok(Ok(AppliedBatch { replies: ids.zip(replies).collect(), bytes, starts_period }))
     }
 
     /// A failure is never retried, because a second fsync can succeed although the data is lost.
@@ -133,6 +145,13 @@ impl Engine {
     pub(crate) fn image(&mut self) -> Result<Image, Postponed> {
         let snapshot = self.machine.snapshot().map_err(failed("snapshot")).map_err(Postponed)?;
         Ok(Image::new(snapshot, self.files.applied))
+    }
+
+    /// Pins the state for a comparison, if the machine supports that. Not even a panic stops the node, because
+    /// all nodes make this call after the same command.
+    pub(crate) fn scan(&mut self) -> Result<Option<Scan>, String> {
+        let pinned = guard(|| self.machine.snapshot_to_compare().map_err(|error| describe(&error)))?;
+        Ok(pinned.map(Scan::new))
     }
 
     /// Installs an image as a state of the store of `founder`. If `keeps_later_state` is set, files that are

@@ -7,6 +7,7 @@ use crate::machine::erased::AnyReply;
 use crate::machine::format::decode;
 use bytes::Bytes;
 use devts::{Error, Result};
+use std::fmt;
 
 /// The object-safe counterpart of [`DiskMachine`].
 pub(crate) trait AnyDiskMachine: Send {
@@ -15,7 +16,23 @@ pub(crate) trait AnyDiskMachine: Send {
     fn sync(&mut self) -> Result;
     fn snapshot(&mut self) -> Result<Snapshot>;
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>>;
 }
+
+/// The error of a batch that has not reached the machine, because this binary does not know a command in it.
+#[derive(Debug)]
+pub(super) struct Undecodable {
+    index: u64,
+    why: String,
+}
+
+impl fmt::Display for Undecodable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "this binary cannot decode command {}: {}", self.index, self.why)
+    }
+}
+
+impl std::error::Error for Undecodable {}
 
 impl<D: DiskMachine> AnyDiskMachine for D {
     fn applied(&mut self) -> Result<Option<Vec<u8>>> {
@@ -25,7 +42,7 @@ impl<D: DiskMachine> AnyDiskMachine for D {
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>> {
         let batch = batch.into_iter().map(|(command, at)| match decode(&command) {
             Ok(command) => Ok((command, at)),
-            Err(why) => Err(Error::msg(format!("this binary cannot decode command {}: {why}", at.index()))),
+            Err(why) => Err(Undecodable { index: at.index(), why }.into()),
         });
         let replies = DiskMachine::apply(self, batch.collect::<Result<_>>()?, position)?;
         Ok(replies.into_iter().map(|reply| Box::new(reply) as Box<dyn AnyReply>).collect())
@@ -41,6 +58,10 @@ impl<D: DiskMachine> AnyDiskMachine for D {
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         DiskMachine::install(self, snapshot, position)
+    }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        DiskMachine::snapshot_to_compare(self)
     }
 }
 

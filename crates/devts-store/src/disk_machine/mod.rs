@@ -5,11 +5,13 @@
 //! backups carry those commands without knowing the difference. `server::disk_machine` drives the machine.
 
 pub(crate) mod backlog;
+mod batch;
 pub(crate) mod engine;
 pub(crate) mod erased;
 pub(crate) mod image;
 pub(crate) mod on_disk;
 pub(crate) mod position;
+pub(crate) mod scan;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
 #[cfg(test)]
@@ -41,7 +43,8 @@ use std::fmt;
 ///
 /// An error or a panic stops this node, which resumes at the same command after a restart. So return an error
 /// only for a failure of this node, such as an I/O error. A command that is invalid would stop every node:
-/// refuse it in its [`Reply`](DiskMachine::Reply) instead.
+/// refuse it in its [`Reply`](DiskMachine::Reply) instead. If a bug does that anyway, the error says how to
+/// skip the command with `DEVTS_SKIP`.
 ///
 /// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a
 /// [full disk](devts::rt::is_full), the node keeps running and retries. Convert your engine's own error for
@@ -99,6 +102,37 @@ pub trait DiskMachine: Send + 'static {
     ///
     /// Backups consist of these records, so keep accepting those that earlier releases of your program wrote.
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
+
+    /// Pins the current state so that the replicas can compare it, and returns a tag for the encoding of its
+    /// records. With the default, which is `None`, **the replicas are not compared**.
+    ///
+    /// A replica that differs from a majority stops, so healthy replicas must yield the same records after
+    /// the same commands. Keys with their values qualify, and the pages of a file usually do not. Leave out
+    /// the position. The order of the records is ignored, so each must include its table and its key.
+    ///
+    /// Only records with equal tags are compared. Change the tag whenever a release changes the records of an
+    /// unchanged state, or its first instance would stop during a rolling upgrade.
+    ///
+    /// The store calls this about once a minute, and less often if reading the records takes more than 3 s.
+    /// They are read like those of [`snapshot`](DiskMachine::snapshot). An error or a panic fails only this
+    /// comparison.
+    ///
+    /// # Examples
+    ///
+    /// If `snapshot` yields such records already:
+    ///
+    /// ```
+    /// # use devts::Result;
+    /// # use devts_store::{DiskMachine, Snapshot};
+    /// # trait Example: DiskMachine {
+    /// fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+    ///     Ok(Some((1, self.snapshot()?)))
+    /// }
+    /// # }
+    /// ```
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 
     /// Encodes the reply to a command from [`RemoteStore::apply`](crate::RemoteStore::apply). By default,
     /// such a caller receives no bytes.

@@ -4,6 +4,7 @@ use super::DiskMachine;
 use super::engine::Engine;
 use super::image::{Image, ImageReader};
 use super::position::FilePosition;
+use super::scan::Scan;
 use super::snapshot::Snapshot;
 use crate::machine::At;
 use devts::Result;
@@ -58,6 +59,21 @@ fn oversized_record_and_panic_fail_the_image() {
     };
     assert!(error(|| Ok(vec![0; (16 << 20) + 1])).contains("the limit is 16 MiB"));
     assert!(error(|| panic!("bad page")).contains("bad page"));
+}
+
+fn digest(records: &'static [&str]) -> u64 {
+    let records = Snapshot::new(records.iter().map(|record| Ok(record.as_bytes().into())));
+    Scan::new((1, records)).finish().unwrap().digest.content
+}
+
+/// Nodes of different releases compare digests, and a node whose digest differs would stop.
+#[test]
+fn digest_of_records_is_stable_and_ignores_only_their_order() {
+    assert_eq!(digest(&[""]), 0xd1fb_a762_150c_532c);
+    assert_eq!(digest(&["tea", "cake"]), digest(&["cake", "tea"]));
+    for other in [&["tea"][..], &["te", "acake"], &["tea", "cake", ""], &["tea", "cake", "cake", "cake"]] {
+        assert_ne!(digest(other), digest(&["tea", "cake"]), "{other:?}");
+    }
 }
 
 /// Stores only its position, and reads a snapshot with this function.

@@ -1,9 +1,11 @@
 //! Erases the types of the machine under test, so that the rest of the kit is compiled only once.
 
 use super::report::{Rule, contrast};
+use crate::disk_machine::scan::Scan;
 use crate::disk_machine::snapshot::Snapshot;
 use crate::disk_machine::{DiskMachine, erased};
 use crate::machine::At;
+use crate::machine::digest::Digest;
 use crate::machine::format::encode;
 use bytes::Bytes;
 use devts::rt::Disk;
@@ -62,7 +64,14 @@ pub(super) trait Engine: Send {
     fn sync(&mut self) -> Result;
     fn snapshot(&mut self) -> Result<Snapshot>;
     fn install(&mut self, records: Vec<Result<Vec<u8>>>, position: &[u8]) -> Result;
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>>;
     fn state(&mut self) -> Result<Box<dyn State>>;
+
+    /// Returns what the replicas of a store would compare.
+    fn digest(&mut self) -> Result<Option<(u32, Digest)>> {
+        let sample = self.snapshot_to_compare()?.map(|pinned| Scan::new(pinned).finish());
+        Ok(sample.transpose().map_err(Error::msg)?.map(|sample| (sample.tag, sample.digest)))
+    }
 }
 
 struct Typed<D, F> {
@@ -94,6 +103,10 @@ impl<D: DiskMachine, S: State, F: Fn(&mut D) -> Result<S> + Send + Sync> Engine 
 
     fn install(&mut self, records: Vec<Result<Vec<u8>>>, position: &[u8]) -> Result {
         self.machine.install(Snapshot::new(records.into_iter()), position)
+    }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        self.machine.snapshot_to_compare()
     }
 
     fn state(&mut self) -> Result<Box<dyn State>> {

@@ -119,6 +119,10 @@ impl DiskMachine for Checked {
         Ok(Snapshot::new(records.into_iter().map(Ok)))
     }
 
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        self.with("in `snapshot_to_compare`", |replica, _| replica.snapshot_to_compare())
+    }
+
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let mut records: Vec<_> = snapshot.collect::<Result<_>>()?;
         let version = usize::from_be_bytes(records.pop().unwrap_or_default().as_slice().try_into()?);

@@ -6,6 +6,7 @@ use super::disk::FaultyDisk;
 use super::engine::{Engine, Opener, State, Subject};
 use super::report::{Rule, Violation, contrast};
 use crate::machine::At;
+use crate::machine::digest::Digest;
 use bytes::Bytes;
 use devts::Result;
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,8 @@ impl Standalone {
     fn apply(&mut self, command: &Command, at: &At) -> Result<Step> {
         let batch = vec![(command.encoded.clone(), at.clone())];
         let reply = self.engine.apply(batch, &at.index().to_be_bytes())?.remove(0);
-        Ok(Step { command: command.clone(), at: at.clone(), reply, state: self.engine.state()? })
+        let state = self.engine.state()?;
+        Ok(Step { command: command.clone(), at: at.clone(), reply, state, digest: self.engine.digest()? })
     }
 }
 
@@ -42,6 +44,7 @@ struct Step {
     at: At,
     reply: String,
     state: Box<dyn State>,
+    digest: Option<(u32, Digest)>,
 }
 
 pub(super) struct Reference {
@@ -84,6 +87,17 @@ impl Reference {
         let Some(difference) = state.difference(&**expected) else { return Ok(()) };
         self.check_determinism()?;
         Err(rule.broken(format!("the state is not the result of the first {version} commands{difference}")))
+    }
+
+    /// Fails if a store would take a replica with the state of `version` for a diverged one.
+    pub(super) fn check_digest(&self, version: usize, digest: Option<(u32, Digest)>) -> Result {
+        if version == 0 || self.steps[version - 1].digest == digest {
+            return Ok(());
+        }
+        Err(Rule::COMPARABLE.broken(format!(
+            "two instances have the same state after {version} commands, but other records. They must not depend \
+             on the position, on batches or on the layout of the files"
+        )))
     }
 
     /// Blames `rule` unless `replies` are those of the commands that follow `version`.

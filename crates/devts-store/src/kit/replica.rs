@@ -8,6 +8,7 @@ use super::engine::{Engine, Opener};
 use super::pinned::Pinned;
 use super::reference::{Command, Reference};
 use super::report::{Coverage, Rule, Violation};
+use crate::disk_machine::snapshot::Snapshot;
 use crate::machine::At;
 use devts::sim::Shared;
 use devts::sim::host::Rng;
@@ -217,6 +218,13 @@ impl Replica {
         Ok((self.current.version, self.engine()?.snapshot()?.collect::<Result<_>>()?))
     }
 
+    pub(super) fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        let Some((tag, records)) = self.engine()?.snapshot_to_compare()? else { return Ok(None) };
+        // The records must not keep the files open after a simulated crash.
+        let records = records.collect::<Result<Vec<_>>>()?;
+        Ok(Some((tag, Snapshot::new(records.into_iter().map(Ok)))))
+    }
+
     /// Installs a snapshot, usually after some attempts that end in a crash. The store need not know of
     /// those, because the last attempt replaces whatever they leave.
     pub(super) fn install(
@@ -306,6 +314,7 @@ impl Replica {
             );
         }
         reference.check_state(self.current.version, &*self.engine()?.state().map_err(fatal)?, rule)?;
+        reference.check_digest(self.current.version, self.engine()?.digest().map_err(fatal)?)?;
         for mut pinned in std::mem::take(&mut self.pinned) {
             self.coverage.count(format!("snapshot read across {}", call.name()));
             match pinned.advance(&mut self.rng) {

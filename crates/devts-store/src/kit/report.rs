@@ -19,6 +19,8 @@ impl Rule {
     pub(super) const REPLIES: Rule = Rule("`apply` returns one reply for each command");
     pub(super) const DETERMINISTIC: Rule = Rule("the machine is deterministic");
     pub(super) const BATCHES: Rule = Rule("results do not depend on batch boundaries or restarts");
+    pub(super) const COMPARABLE: Rule =
+        Rule("`snapshot_to_compare` yields the same records after the same commands");
     pub(super) const RETRY: Rule = Rule("a call that fails with `StorageFull` has no effect");
     pub(super) const NO_ERROR: Rule = Rule("the machine works while its disk does");
     /// This rule and the next are the duties of the store, not of the machine.
@@ -36,6 +38,7 @@ impl Rule {
         Rule::REPLIES,
         Rule::DETERMINISTIC,
         Rule::BATCHES,
+        Rule::COMPARABLE,
         Rule::RETRY,
         Rule::NO_ERROR,
         Rule::LINEARIZABLE,

@@ -2,11 +2,10 @@
 //!
 //! A compaction also measures the size of the state, and produces the digest that nodes compare.
 
-use super::digest::Sample;
 use super::replay::{DecodedMachine, EncodedState};
+use super::samples::{MIN_INTERVAL, MIN_PERIOD, Sample, Samples, starts_period};
 use crate::error::StoreError;
 use crate::storage::encoded::EncodedMachine;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
@@ -25,15 +24,8 @@ const RESTING_LEN: usize = 16 << 20;
 const ROUTINE_LEN: usize = 2 << 20;
 /// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
-/// All nodes sample the state after the first command of each such period, by the commands' timestamps.
-const PERIOD: Duration = Duration::from_secs(60);
-/// The period doubles when the state reaches twice this size, and again with each further doubling.
+/// The period of the samples doubles when the state reaches twice this size, and again with each further doubling.
 const LARGE_STATE: usize = 16 << 20;
-/// The minimum interval between two samples. After a restart, a node may apply many minutes' worth of
-/// commands at once.
-const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of samples that are kept for comparison with lagging nodes.
-const SAMPLES: usize = 64;
 
 /// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.
 struct Sampling {
@@ -59,12 +51,11 @@ pub(crate) struct Compaction {
     replayed_samples: usize,
     /// The last command, and when to sample the state after it if no other command follows.
     idle: (u64, Option<Duration>),
-    /// The last samples with the indexes of their commands, newest first.
-    samples: VecDeque<(u64, Sample)>,
 }
 
-fn period(encoded: &EncodedMachine) -> Duration {
-    PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
+/// Returns the period of the [samples](super::samples) of this state.
+pub(crate) fn period(encoded: &EncodedMachine) -> Duration {
+    MIN_PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
 }
 
 /// Estimates the encoded size of the running state.
@@ -95,25 +86,24 @@ impl Compaction {
         &mut self,
         running: &DecodedMachine,
         encoded: &EncodedMachine,
+        samples: &Samples,
         now: Duration,
     ) -> Option<NextCompaction> {
-        self.plan_if_idle(running, encoded, now);
+        self.plan_if_idle(running, encoded, samples, now);
+        // Until a skipped command is folded into the state, snapshots and backups contain it.
+        let has_skipped = running.last_skipped > self.last_index.max(encoded.base().index);
         match self.planned.take() {
             Some(Sampling { index, served }) => Some(NextCompaction { index, served, takes_sample: true }),
-            None if self.is_due(encoded, now) => {
+            None if has_skipped || self.is_due(encoded, now) => {
                 Some(NextCompaction { index: encoded.last(), served: None, takes_sample: false })
             }
             None => None,
         }
     }
 
-    pub(super) fn succeeded(&mut self, index: u64, sample: Option<Sample>, started: Duration, now: Duration) {
+    pub(super) fn succeeded(&mut self, index: u64, started: Duration, now: Duration) {
         self.ended(index, started, now);
         self.has_failed = false;
-        if let Some(sample) = sample {
-            self.samples.truncate(SAMPLES - 1);
-            self.samples.push_front((index, sample));
-        }
     }
 
     pub(crate) fn failed(&mut self, index: u64, started: Duration, now: Duration) {
@@ -126,16 +116,6 @@ impl Compaction {
         self.rests_until = now + REST_FACTOR * (now - started);
     }
 
-    /// Returns the index of the command after which the newest sample was taken.
-    pub(crate) fn last_sampled(&self) -> Option<u64> {
-        self.samples.front().map(|(index, _)| *index)
-    }
-
-    /// Returns the sample of the state after this command, if this node has taken one.
-    pub(crate) fn sample(&self, index: u64) -> Option<Sample> {
-        self.samples.iter().find(|(at, _)| *at == index).map(|(_, sample)| *sample)
-    }
-
     /// Plans a sample if the last command has moved the time from `before` into a new period.
     pub(crate) fn applied(
         &mut self,
@@ -145,24 +125,29 @@ impl Compaction {
         has_diverged: bool,
         now: impl Fn() -> Duration,
     ) {
-        let period = period(encoded).as_secs();
-        if running.time.as_secs() / period > before.as_secs() / period && now() >= self.next_sample {
+        if starts_period(before, running.time, period(encoded)) && now() >= self.next_sample {
             let saved_up = ROUTINE_LEN.saturating_mul(self.replayed_samples + 1).min(EXCEPTIONAL_LEN);
             self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { saved_up });
-            self.next_sample = now() + MIN_SAMPLE_INTERVAL;
+            self.next_sample = now() + MIN_INTERVAL;
         }
     }
 
     /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last
     /// commands would stay unnoticed for as long as the store only serves reads.
-    fn plan_if_idle(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, now: Duration) {
+    fn plan_if_idle(
+        &mut self,
+        running: &DecodedMachine,
+        encoded: &EncodedMachine,
+        samples: &Samples,
+        now: Duration,
+    ) {
         let last = encoded.last();
         if self.idle.0 != last {
             self.idle = (last, Some(now + period(encoded)));
         }
         if self.idle.1.take_if(|due| now >= *due).is_some() {
             let cannot_improve = |sample: Sample| sample.is_served || !can_encode_in_turn(encoded);
-            if !self.sample(last).is_some_and(cannot_improve) {
+            if !samples.get(last).is_some_and(cannot_improve) {
                 self.plan(running, encoded, EXCEPTIONAL_LEN);
             }
         }
@@ -242,7 +227,7 @@ mod tests {
     /// Returns how many MiB of commands start a compaction at `millis`, after one from 0 to 100 ms.
     fn due_at(max_mib: usize, state_mib: usize, millis: u64) -> u64 {
         let mut compaction = Compaction::new(max_mib * MIB);
-        compaction.succeeded(0, None, Duration::ZERO, Duration::from_millis(100));
+        compaction.succeeded(0, Duration::ZERO, Duration::from_millis(100));
         let mut encoded = EncodedMachine::default();
         let state = Bytes::from(vec![0; state_mib * MIB]).into();
         encoded.replace_base(BaseState { state, ..BaseState::default() });

@@ -26,14 +26,6 @@ pub(crate) struct Digest {
     pub(crate) order: u64,
 }
 
-/// The digest of a node's state after some command.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sample {
-    pub(crate) digest: Digest,
-    /// Whether it was taken from the state that serves reads, rather than from a replay of the commands.
-    pub(crate) is_served: bool,
-}
-
 impl Digest {
     /// Computes the digest of a value. The input must be well-formed CBOR that this node has encoded.
     pub(crate) fn of(value: &Blob) -> Result<Digest, String> {

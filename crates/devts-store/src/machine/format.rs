@@ -33,14 +33,18 @@ pub(crate) enum CommandEnvelope {
 }
 
 /// Runs user code, and turns a panic into an error with the panic's message.
-pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| panic_message(&*panic).to_owned())
 }
 
 /// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are
 /// unknown.
 pub(crate) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch(run).unwrap_or_else(|message| Err(format!("user code panicked: {message}")))
+    catch(run).unwrap_or_else(|message| Err(panicked(&message)))
+}
+
+pub(crate) fn panicked(message: &str) -> String {
+    format!("user code panicked: {message}")
 }
 
 /// Decodes a user's value. Fails on an unknown field, because dropping it would make this node diverge.

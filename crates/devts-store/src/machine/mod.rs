@@ -6,7 +6,7 @@
 pub(crate) mod callers;
 pub(crate) mod check;
 pub(crate) mod clock;
-mod compaction;
+pub(crate) mod compaction;
 pub(crate) mod digest;
 pub(crate) mod erased;
 pub(crate) mod fields;
@@ -16,6 +16,7 @@ mod head;
 pub(crate) mod observers;
 pub(crate) mod replay;
 pub(crate) mod running;
+pub(crate) mod samples;
 pub(crate) mod served;
 pub(crate) mod state_thread;
 mod state_writer;
@@ -133,8 +134,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// state, the command and `at`: not on clocks, random numbers, files or the iteration order of a
     /// `HashMap`. Every field that it depends on must be serialized.
     ///
-    /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node
-    /// stops only if a majority is known to agree on a different state.
+    /// Nodes compare their states about once a minute, large ones less often, and raise an alarm if they differ. A
+    /// node stops only if a majority is known to agree on a different state.
     ///
     /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
     /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but
@@ -142,8 +143,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// that is not serialized, so test the machine with [`Check`](crate::Check) while its state is
     /// small.
     ///
-    /// It must not panic. If it does, each node stops with an error at this command, and resumes there once
-    /// it runs a corrected binary.
+    /// It must not panic. If it does, each node stops with an error at this command. It resumes there once it
+    /// runs a corrected binary, or after the command once an operator has set `DEVTS_SKIP` as the error says.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
     /// Returns whether a command only removes data. The default is `false`.

@@ -6,7 +6,7 @@ use super::digest::Digest;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{CommandEnvelope, guard};
+use super::format::{CommandEnvelope, catch, guard, panicked};
 use super::head;
 use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
@@ -14,6 +14,7 @@ use crate::compat::head::BaseContents;
 use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
+use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
 use devts::codecs::Codec;
 use std::cell::RefCell;
@@ -27,6 +28,8 @@ pub(crate) struct DecodedMachine {
     pub(crate) timers: PendingTimers,
     /// The time of the last command.
     pub(crate) time: Duration,
+    /// The index of the last command that was skipped since the state was decoded, or 0.
+    pub(super) last_skipped: u64,
 }
 
 impl fmt::Debug for DecodedMachine {
@@ -55,6 +58,7 @@ pub(crate) struct Input {
     time: Duration,
     /// `None` for a tick, which takes its command from a timer.
     command: Option<Bytes>,
+    is_skipped: bool,
 }
 
 impl Input {
@@ -63,7 +67,9 @@ impl Input {
         state: &mut dyn AnyMachine,
         timers: &mut PendingTimers,
     ) -> Result<Effects, String> {
-        let Some(command) = self.command.clone().or_else(|| timers.take_due(self.time)) else {
+        // A skipped tick still removes its timer, or the next tick would fail in the same way.
+        let command = self.command.clone().or_else(|| timers.take_due(self.time));
+        let Some(command) = command.filter(|_| !self.is_skipped) else {
             return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
         };
         let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
@@ -85,7 +91,13 @@ impl DecodedMachine {
     /// Returns the default state, before any command.
     pub(crate) fn initial(machine_type: MachineType) -> DecodedMachine {
         let timers = PendingTimers::default();
-        DecodedMachine { machine_type, state: (machine_type.default)(), timers, time: Duration::ZERO }
+        DecodedMachine {
+            machine_type,
+            state: (machine_type.default)(),
+            timers,
+            time: Duration::ZERO,
+            last_skipped: 0,
+        }
     }
 
     pub(super) fn encode(&self) -> Result<EncodedState, String> {
@@ -97,7 +109,7 @@ impl DecodedMachine {
         machine_type: MachineType,
         encoded: &mut EncodedMachine,
     ) -> Result<DecodedMachine, String> {
-        DecodedMachine::load(machine_type, &Scratch::default(), encoded)
+        DecodedMachine::load(machine_type, &Scratch::default(), &Triage::default(), encoded)
     }
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
@@ -107,6 +119,7 @@ impl DecodedMachine {
     pub(crate) fn load(
         machine_type: MachineType,
         scratch: &Scratch,
+        triage: &Triage,
         encoded: &mut EncodedMachine,
     ) -> Result<DecodedMachine, String> {
         if machine_type.is_none() {
@@ -133,7 +146,10 @@ impl DecodedMachine {
         if let Some(base) = loaded.base_with_new_fields(scratch, encoded.base(), in_use) {
             encoded.replace_base(base);
         }
-        loaded.replay(scratch, encoded, u64::MAX)?;
+        if triage.trace.is_on() {
+            triage.trace.mark_batch(u64::MAX); // all are one batch, so that ordinary turns write no mark
+        }
+        loaded.replay(scratch, triage, encoded, u64::MAX)?;
         Ok(loaded)
     }
 
@@ -166,13 +182,19 @@ impl DecodedMachine {
     }
 
     /// Applies the commands after the base, up to this index.
-    fn replay(&mut self, scratch: &Scratch, encoded: &EncodedMachine, until: u64) -> Result<(), String> {
+    fn replay(
+        &mut self,
+        scratch: &Scratch,
+        triage: &Triage,
+        encoded: &EncodedMachine,
+        until: u64,
+    ) -> Result<(), String> {
         for command in encoded.commands() {
             let (index, value) = command.map_err(|error| error.to_string())?;
             if index > until {
                 break;
             }
-            self.apply(index, &value)?;
+            self.apply(index, &value, triage)?;
             scratch.activity.add(value.len());
         }
         Ok(())
@@ -200,29 +222,48 @@ impl DecodedMachine {
             }
             None => decode_with_fields(machine_type, &bytes, false)?,
         };
-        Ok((DecodedMachine { machine_type, state, timers, time }, in_use))
+        Ok((DecodedMachine { machine_type, state, timers, time, last_skipped: 0 }, in_use))
     }
 
-    /// Applies the command or the tick in the log entry at `index`.
-    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<(Input, Effects), String> {
-        let applied = guard(|| {
-            let (id, time, command) = match Codec::Cbor.decode(value) {
-                Ok(CommandEnvelope::Command { id, time, command }) => (id, time, Some(command)),
-                Ok(CommandEnvelope::Tick { id, time }) => (id, time, None),
-                Err(_) => return Err("it was written by a newer release of devts".into()),
-            };
-            self.time = self.time.max(time);
-            let input = Input { id, index, time: self.time, command };
-            let effects = input.apply_to(&mut *self.state, &mut self.timers)?;
-            Ok((input, effects))
-        });
-        applied.map_err(|why| {
-            format!(
-                "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node \
-                 runs a binary that can apply it",
-                self.machine_type.name
-            )
-        })
+    /// Applies the command or the tick in the log entry at `index`, unless the operator has given it up.
+    pub(crate) fn apply(
+        &mut self,
+        index: u64,
+        value: &[u8],
+        triage: &Triage,
+    ) -> Result<(Input, Effects), String> {
+        const RESUMES: &str =
+            "The store resumes at this command once the node runs a binary that can apply it";
+        let name = self.machine_type.name;
+        let failed =
+            |why: &str, advice: &str| format!("cannot apply command {index} of `{name}`: {why}. {advice}");
+        let input = self.next_input(index, value, triage);
+        let input = input.ok_or_else(|| failed("it was written by a newer release of devts", RESUMES))?;
+        let first_timer = || Some(self.timers.iter().next()?.1.command.clone());
+        let command = input.command.clone().or_else(first_timer).unwrap_or_default();
+        let suspect = Suspect { id: input.id, index, command: &command };
+        let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers));
+        let is_traced = triage.trace.isolates(index) && !input.is_skipped;
+        match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
+            Ok(Ok(effects)) => Ok((input, effects)),
+            // This binary cannot decode a command that others have applied, so it must not be skipped.
+            Ok(Err(why)) => Err(failed(&why, RESUMES)),
+            Err(message) => Err(failed(&panicked(&message), &triage.advice(suspect))),
+        }
+    }
+
+    /// Decodes a log entry, and advances the time to it.
+    fn next_input(&mut self, index: u64, value: &[u8], triage: &Triage) -> Option<Input> {
+        let (id, time, command) = match Codec::Cbor.decode(value).ok()? {
+            CommandEnvelope::Command { id, time, command } => (id, time, Some(command)),
+            CommandEnvelope::Tick { id, time } => (id, time, None),
+        };
+        self.time = self.time.max(time);
+        let is_skipped = triage.skips.skip(id, index);
+        if is_skipped {
+            self.last_skipped = index;
+        }
+        Some(Input { id, index, time: self.time, command, is_skipped })
     }
 }
 
@@ -254,13 +295,14 @@ pub(crate) struct Compacted {
 pub(super) fn compact(
     machine_type: MachineType,
     scratch: &Scratch,
+    triage: &Triage,
     encoded: &EncodedMachine,
     index: u64,
     served: Option<EncodedState>,
 ) -> Result<Compacted, String> {
     let (state, (timers, time, in_use)) = write_state(machine_type, scratch, || {
         let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
-        loaded.replay(scratch, encoded, index)?;
+        loaded.replay(scratch, &triage.untraced(), encoded, index)?;
         Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
     })?;
     let written = EncodedState { state, timers };
@@ -317,7 +359,7 @@ fn decode_with_fields(
 #[cfg(test)]
 mod tests {
     use super::{
-        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, Scratch, compact,
+        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, Scratch, Triage, compact,
     };
     use crate::Machine;
     use crate::machine::erased::downcast_state;
@@ -372,7 +414,9 @@ mod tests {
         for index in 1..=3 {
             let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
             assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
-            encoded.replace_base(compact(stock, &Scratch::default(), &encoded, index, None).unwrap().base);
+            encoded.replace_base(
+                compact(stock, &Scratch::default(), &Triage::default(), &encoded, index, None).unwrap().base,
+            );
         }
         assert_eq!(
             (tea(&DecodedMachine::of(stock, &mut encoded).unwrap()), encoded.commands_len()),
@@ -382,7 +426,15 @@ mod tests {
 
     #[test]
     fn compaction_fails_if_the_state_does_not_round_trip() {
-        let refused = compact(MachineType::of::<Stock>(), &Scratch::default(), &stored(&[0]), 1, None).err();
+        let refused = compact(
+            MachineType::of::<Stock>(),
+            &Scratch::default(),
+            &Triage::default(),
+            &stored(&[0]),
+            1,
+            None,
+        )
+        .err();
         assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));
     }
 }

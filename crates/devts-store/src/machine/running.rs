@@ -3,11 +3,11 @@
 use super::callers::Callers;
 use super::check::Verifier;
 use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
-use super::digest::Sample;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
 use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
+use super::samples::{Sample, Samples};
 use super::served::ServedState;
 use super::state_thread::StateThread;
 use super::timers::PendingTimers;
@@ -20,6 +20,7 @@ use crate::storage::scratch::Scratch;
 use crate::support::busy::{Busy, BusyToken};
 use crate::support::hash::hash_bytes;
 use crate::support::logging::warn_throttled;
+use crate::triage::Triage;
 use devts::Cluster;
 use std::fmt;
 use std::sync::Arc;
@@ -32,11 +33,15 @@ pub(crate) struct RunningMachine {
     machine_type: MachineType,
     running: DecodedMachine,
     pub(crate) scratch: Scratch,
+    pub(crate) triage: Triage,
+    pub(crate) samples: Samples,
     pub(crate) thread: StateThread,
     /// Set while a snapshot is being received, even for a replica that has been closed since.
     pub(crate) receiving: Busy,
     /// Whether this node has seen two different states after the same command.
     has_diverged: bool,
+    /// The first index at which a replay has not reproduced the running state.
+    not_reproduced_at: Option<u64>,
     compaction: Compaction,
     /// Set while a compaction is running, even of a state that has been replaced since.
     compacting: Busy,
@@ -66,14 +71,17 @@ impl fmt::Debug for RunningMachine {
 }
 
 impl RunningMachine {
-    pub(crate) fn new(machine_type: MachineType, scratch: Scratch) -> RunningMachine {
+    pub(crate) fn new(machine_type: MachineType, scratch: Scratch, triage: Triage) -> RunningMachine {
         RunningMachine {
             machine_type,
             running: DecodedMachine::initial(machine_type),
             scratch,
+            triage,
+            samples: Samples::default(),
             thread: StateThread::default(),
             receiving: Busy::default(),
             has_diverged: false,
+            not_reproduced_at: None,
             compaction: Compaction::new(machine_type.max_bytes),
             compacting: Busy::default(),
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
@@ -139,6 +147,7 @@ impl RunningMachine {
         is_needed.then(|| ServedState {
             machine_type: self.machine_type,
             scratch: self.scratch.clone(),
+            triage: self.triage.clone(),
             state: self.running.encode(),
             time: self.running.time,
             has_diverged: self.has_diverged,
@@ -147,6 +156,11 @@ impl RunningMachine {
 
     pub(crate) fn mark_diverged(&mut self) {
         self.has_diverged = true;
+    }
+
+    /// Describes a difference between the running state and a replay of its commands, if there has been one.
+    pub(crate) fn replay_alarm(&self) -> Option<String> {
+        self.not_reproduced_at.map(|index| not_reproduced(self.machine_type, index))
     }
 
     pub(crate) fn observed_index(&self) -> u64 {
@@ -170,7 +184,7 @@ impl RunningMachine {
         let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
         let (input, Effects { reply, refusals, changed }) =
-            self.running.apply(applied.position.index, payload)?;
+            self.running.apply(applied.position.index, payload, &self.triage)?;
         if let Some(check) = &self.check {
             check.applied(&input, &self.running, &*reply);
         }
@@ -190,6 +204,8 @@ impl RunningMachine {
         self.callers.on_state_replaced();
         self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);
+        self.samples = Samples::default();
+        self.not_reproduced_at = None;
         discard(node, std::mem::replace(&mut self.running, loaded));
     }
 
@@ -229,13 +245,16 @@ impl RunningMachine {
             return None;
         }
         let NextCompaction { index, served, takes_sample } =
-            self.compaction.next(&self.running, encoded, now)?;
+            self.compaction.next(&self.running, encoded, &self.samples, now)?;
         let machine_type = self.machine_type;
         let encoded = encoded.clone();
         let scratch = self.scratch.clone();
+        let triage = self.triage.clone();
         let thread = self.thread.clone();
         let work = move || {
-            thread.run(encoded, move |encoded| compact(machine_type, &scratch, &encoded, index, served))
+            thread.run(encoded, move |encoded| {
+                compact(machine_type, &scratch, &triage, &encoded, index, served)
+            })
         };
         Some((RunningCompaction { index, takes_sample, started: now, _busy: self.compacting.set() }, work))
     }
@@ -258,10 +277,13 @@ impl RunningMachine {
                 return None;
             }
         };
-        let sample = running.takes_sample.then_some(Sample { digest, is_served: replayed.is_some() });
-        self.compaction.succeeded(running.index, sample, running.started, node.now());
+        if running.takes_sample {
+            self.samples.add(running.index, Sample { digest, is_served: replayed.is_some(), tag: 0 });
+        }
+        self.compaction.succeeded(running.index, running.started, node.now());
         if replayed.is_some_and(|replayed| replayed.content != digest.content) {
             self.has_diverged = true;
+            self.not_reproduced_at.get_or_insert(base.index);
             let text = not_reproduced(self.machine_type, base.index);
             warn_throttled(node, LOG_TARGET, "replay", &text);
             self.check.iter().for_each(|check| check.fail(&text));

@@ -10,6 +10,7 @@ use crate::error::StoreError;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::scratch::Scratch;
 use crate::support::logging::warn_throttled;
+use crate::triage::Triage;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
 use std::time::Duration;
@@ -20,6 +21,7 @@ const LOG_TARGET: &str = "devts_nodes::store::machine::served";
 pub(crate) struct ServedState {
     pub(super) machine_type: MachineType,
     pub(super) scratch: Scratch,
+    pub(super) triage: Triage,
     pub(super) state: Result<EncodedState, String>,
     /// The time of the last command.
     pub(super) time: Duration,
@@ -35,7 +37,7 @@ impl ServedState {
         encoded: &mut EncodedMachine,
         node: &Cluster,
     ) -> Result<(), StoreError> {
-        let ServedState { machine_type, scratch, state, time, has_diverged } = self;
+        let ServedState { machine_type, scratch, triage, state, time, has_diverged } = self;
         let index = encoded.last();
         if has_diverged {
             let base = unblock_disk(node, move || {
@@ -50,8 +52,10 @@ impl ServedState {
             return Ok(());
         }
         let stored = encoded.clone();
-        let compared =
-            unblock_disk(node, move || compact(machine_type, &scratch, &stored, index, Some(state?))).await;
+        let compared = unblock_disk(node, move || {
+            compact(machine_type, &scratch, &triage, &stored, index, Some(state?))
+        })
+        .await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
         // next compaction reports the reason.
         if let Ok(Compacted { base, digest, replayed: Some(replayed) }) = compared

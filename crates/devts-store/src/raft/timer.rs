@@ -39,6 +39,10 @@ impl ElectionTimer {
         self.heard_at = now;
     }
 
+    pub(crate) fn heard_at(&self) -> Duration {
+        self.heard_at
+    }
+
     /// Returns whether missing entries may still be on their way.
     pub(crate) fn awaits_entries(&self, now: Duration) -> bool {
         now < self.heard_at + MAX_TRANSFER

@@ -1,10 +1,12 @@
-//! The decisions on which the safety of the data depends, as functions of plain values.
+//! The decisions on which the safety of the data and of its callers depends, as functions of plain values.
 //!
 //! The server collects the values and acts on the result. Nothing here has a node, a clock or a disk, so a
 //! unit test can state each case directly.
 
+pub(crate) mod comparison;
 pub(crate) mod disk_id;
 pub(crate) mod files;
 pub(crate) mod founding;
 pub(crate) mod rival;
+pub(crate) mod stuck;
 pub(crate) mod voting;

@@ -35,8 +35,9 @@ impl Member {
         }
         let present = self.present();
         let is_full = self.is_journal_full() || common.host.is_disk_full();
+        let can_work = !is_full && !self.stuck.is_stuck() && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
-            let is_broken = *disk == self.known.me && (is_full || !common.host.has_state(&self.replica));
+            let is_broken = *disk == self.known.me && !can_work;
             present.contains(disk) && !is_broken && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);

@@ -15,6 +15,7 @@ use crate::machine::running::RunningMachine;
 use crate::raft::lateness::Lateness;
 use crate::storage::scratch::Scratch;
 use crate::storage::temporary::TemporaryFiles;
+use crate::triage::Triage;
 use crate::waiters::readers::Readers;
 use crate::waiters::watchers::Watchers;
 use devts::rt::Disk;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 /// the rest is reserved for lease renewals and elections.
 const MAX_CALLS: usize = 192;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Directory {
     /// For error messages. Empty on a simulated disk.
     pub(super) path: PathBuf,
@@ -70,11 +71,13 @@ impl Common {
     pub(super) fn new(path: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Common {
         let scratch = Scratch::new(disk.clone());
         let temporary = TemporaryFiles::new(scratch.activity.watch(disk.clone()));
+        let triage = Triage::new(path.clone(), disk.clone());
+        let note_writer = NoteWriter::new(triage.skips.clone());
         Common {
             machine_type,
             directory: Directory { path, neighbours: Vec::new(), disk, temporary },
             is_bootstrap_allowed: false,
-            machine: RunningMachine::new(machine_type, scratch),
+            machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
             readers: Readers::default(),
             watchers: Watchers::default(),
@@ -83,7 +86,7 @@ impl Common {
             calls: Arc::default(),
             replacement: Replacement::default(),
             downloads: Downloads::default(),
-            note_writer: NoteWriter::default(),
+            note_writer,
             departure: Departure::default(),
             lateness: Lateness::default(),
             clocks: Clocks::default(),

@@ -14,6 +14,7 @@ impl Server {
         if let Some(member) = self.phase.member_mut() {
             member.latency.observe(cx.now());
             member.check_timer(&self.common, cx);
+            member.observe_progress(&self.common, cx);
         }
         self.review_membership(cx);
         if self.phase.known_mut().members.take_newcomer() {
@@ -31,6 +32,7 @@ impl Server {
             member.review_progress(&self.common, cx);
             self.common.note_writer.save_if_due(member, &self.common.directory, cx);
         }
+        self.review_triage(cx);
         self.review_replacement(cx);
     }
 

@@ -4,6 +4,7 @@
 //! with it replaces all of this at once.
 
 use super::context::Cx;
+use super::machine::divergence::Comparisons;
 use super::machine::upgrades::Upgrade;
 use super::notes::Notes;
 use super::rollback::Rollback;
@@ -24,6 +25,7 @@ pub(super) struct Known {
     pub(super) rollback: Rollback,
     pub(super) vocabulary: Vocabulary,
     pub(super) upgrade: Upgrade,
+    pub(super) comparisons: Comparisons,
 }
 
 impl Known {
@@ -35,6 +37,7 @@ impl Known {
             rollback: Rollback::default(),
             vocabulary: Vocabulary::new(machine_type, notes.map(|notes| notes.established.clone())),
             upgrade: Upgrade::default(),
+            comparisons: Comparisons::default(),
         }
     }
 

@@ -12,6 +12,7 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
+use super::diverged;
 use super::epoch::Epoch;
 use super::founding::Founding;
 use super::known::Known;
@@ -40,6 +41,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The delay before the journal is reopened after an error.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
+/// How long a diverged node waits for its disk before it stops.
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Server {
     /// Opens the disk, and resumes from its contents.
@@ -53,6 +56,7 @@ impl Server {
             }
             // The id of a new disk depends on the machine's files, so they are opened first.
             let Common { host, directory, machine, .. } = &mut self.common;
+            machine.triage.skips.request(cx.skipped_commands());
             let activity = machine.scratch.activity.clone();
             host.open(directory, &activity, cx).await?;
             let opened = open_when_unlocked(&self.common, cx);
@@ -165,7 +169,26 @@ impl Server {
                 self.close(Closure::Halted, cx);
                 cx.stop_with_error(with_store_name(cx, why));
             }
+            Fault::Diverged(why) => {
+                self.close(Closure::Halted, cx);
+                self.stop_for_good(why, cx);
+            }
         }
+    }
+
+    /// Marks the directory as diverged, and then stops.
+    fn stop_for_good(&self, why: String, cx: &Cx) {
+        let node = cx.handle();
+        let disk = self.common.directory.disk.clone();
+        let text = why.clone();
+        let mark = unblock_disk(cx, move || diverged::mark(&*disk, &text));
+        cx.then(async move { node.with_timeout(MARK_TIMEOUT, mark).await }, move |_, cx, marked| {
+            let warning = match marked {
+                Ok(Ok(())) => "",
+                _ => ". Do not restart the node before, because it could not record this on its disk",
+            };
+            cx.stop_with_error(with_store_name(cx, why + warning));
+        });
     }
 
     /// Replaces the data of an open disk with an uploaded backup, and responds once that is durable. In a
@@ -175,7 +198,7 @@ impl Server {
     /// [starts over](Server::start_over). The backup is durable first, so after a crash at any point the disk
     /// has either its replica or the backup.
     ///
-    /// The node loses its phase, all that is [`Known`], its leases and its pending calls. It keeps the rest
+    /// The node loses its phase, all that is [`Known`], its leases and its pending commands. It keeps the rest
     /// of [`Common`], so watchers and schedules continue in the restored store. The state machine is replaced
     /// only when the node founds or joins that store.
     pub(super) fn restore(
@@ -193,7 +216,10 @@ impl Server {
         self.common.machine.callers().expire_all();
         let stored = unblock_disk(cx, move || {
             file.keep(lost.as_ref())?;
-            lock(&journal).set_aside()
+            // The reopening completes the step if only the fsync of its marker has failed.
+            let doubt =
+                |error| std::io::Error::other(format!("{error}. The restore may take effect nevertheless"));
+            lock(&journal).set_aside().map_err(doubt)
         });
         let reopen = self.phase.epoch().guard(|server, cx, stored| {
             server.reopen_after(Duration::ZERO, cx);

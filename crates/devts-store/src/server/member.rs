@@ -13,6 +13,7 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::voters::Reconfiguration;
+use crate::rules::stuck::StuckDetector;
 use crate::storage::journal::{JournalState, SharedJournal};
 use crate::storage::progress::PeerProgress;
 use crate::storage::retained::RetainedLog;
@@ -45,6 +46,7 @@ pub(super) struct Member {
     pub(super) reconfiguration: Reconfiguration,
     pub(super) writers: Writers,
     pub(super) ticker: Ticker,
+    pub(super) stuck: StuckDetector,
 }
 
 /// Where the replica of a member comes from.
@@ -85,6 +87,7 @@ impl Member {
             reconfiguration: Reconfiguration::default(),
             writers: Writers::default(),
             ticker: Ticker::default(),
+            stuck: StuckDetector::default(),
         }
     }
 

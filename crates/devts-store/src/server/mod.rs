@@ -16,6 +16,7 @@ mod common;
 pub(crate) mod consistency;
 pub(crate) mod context;
 pub(crate) mod disk_machine;
+mod diverged;
 mod election;
 mod epoch;
 mod founding;
@@ -43,6 +44,7 @@ mod second_store;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
+mod stuck;
 mod usage;
 
 use crate::disk_machine::erased::AnyDiskMachine;

@@ -1,8 +1,8 @@
 //! Persists what a node has learned about its store outside of the Raft log.
 //!
 //! The file has format 1: that number in one byte, the CRC-32C of the rest (4 bytes), and [`Notes`] in
-//! CBOR. It is replaced atomically. Peers exchange its contents, so a node whose file is missing or damaged
-//! learns them again.
+//! CBOR. It is replaced atomically. A node whose file is missing or damaged learns its contents again from
+//! its peers, except for the skipped commands.
 
 use super::common::Directory;
 use super::context::Cx;
@@ -13,6 +13,7 @@ use crate::machine::vocabulary::Established;
 use crate::rules::rival::Rival;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
+use crate::triage::skips::{Skipped, Skips};
 use devts::codecs::Codec;
 use devts::data::DataError;
 use devts::rt::Disk;
@@ -35,6 +36,8 @@ pub(super) struct Notes {
     disk: DiskId,
     pub(super) established: Established,
     pub(super) rival: Option<Rival>,
+    #[serde(default, skip_serializing_if = "Skipped::is_empty")]
+    pub(super) skipped: Skipped,
 }
 
 impl Notes {
@@ -69,49 +72,59 @@ impl Notes {
 }
 
 /// Identifies the contents of the notes, and is cheap to compare on every tick.
-type Revision = (DiskId, u32, Option<Rival>);
-
-fn revision(known: &Known) -> Revision {
-    (known.me, known.vocabulary.checksum(), known.rival.clone())
-}
+type Revision = (DiskId, u32, Option<Rival>, Skipped);
 
 /// Outlasts the phases, so that two writes of the file never overlap.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct NoteWriter {
+    skips: Skips,
     saved: Option<Revision>,
     /// `Duration::MAX` during a write.
     next_write: Duration,
 }
 
 impl NoteWriter {
+    pub(super) fn new(skips: Skips) -> NoteWriter {
+        NoteWriter { skips, saved: None, next_write: Duration::ZERO }
+    }
+
+    fn revision(&self, known: &Known) -> Revision {
+        (known.me, known.vocabulary.checksum(), known.rival.clone(), self.skips.skipped())
+    }
+
+    pub(super) fn is_saved(&self, known: &Known) -> bool {
+        self.saved == Some(self.revision(known))
+    }
+
     /// Starts over with a disk that this process has not opened before, and the notes that it has.
     pub(super) fn start_over(&mut self, known: &Known, stored: Option<Notes>) {
-        let is_saved =
-            *known.vocabulary.established() == stored.map(|notes| notes.established).unwrap_or_default();
-        self.saved = is_saved.then(|| revision(known));
+        let (established, skipped) =
+            stored.map(|notes| (notes.established, notes.skipped)).unwrap_or_default();
+        let is_saved = *known.vocabulary.established() == established && self.skips.skipped() == skipped;
+        self.saved = is_saved.then(|| self.revision(known));
     }
 
     /// Writes the notes in the background if they have changed.
     pub(super) fn save_if_due(&mut self, member: &Member, directory: &Directory, cx: &Cx) {
         let known = &member.known;
-        let revision = revision(known);
+        let revision = self.revision(known);
         let is_due = self.saved.as_ref() != Some(&revision) && cx.now() >= self.next_write;
         if !is_due || member.replica.applied() == 0 || member.is_journal_full() {
             return;
         }
         self.next_write = Duration::MAX;
         let established = known.vocabulary.established().clone();
-        let notes = Notes { disk: known.me, established, rival: known.rival.clone() };
+        let notes =
+            Notes { disk: known.me, established, rival: known.rival.clone(), skipped: self.skips.skipped() };
         let disk = directory.disk.clone();
         cx.then(unblock_disk(cx, move || notes.save(&*disk)), move |server, cx, saved| {
-            server.common.note_writer = match saved {
-                Ok(()) => NoteWriter { saved: Some(revision), next_write: cx.now() },
-                Err(error) => {
-                    let text = format!("cannot write `{FILE}`, retrying: {error}");
-                    warn_throttled(cx, LOG_TARGET, "notes", text);
-                    NoteWriter { saved: None, next_write: cx.now() + RETRY }
-                }
-            };
+            let writer = &mut server.common.note_writer;
+            writer.saved = saved.is_ok().then_some(revision);
+            writer.next_write = cx.now();
+            if let Err(error) = saved {
+                writer.next_write += RETRY;
+                warn_throttled(cx, LOG_TARGET, "notes", format!("cannot write `{FILE}`, retrying: {error}"));
+            }
         });
     }
 }
@@ -128,5 +141,15 @@ mod tests {
     fn notes_format_1_is_stable_and_a_damaged_file_is_ignored() {
         assert_eq!(Notes::decode(FORMAT_1).unwrap().encode(), FORMAT_1);
         assert!(Notes::decode(&[&FORMAT_1[..FORMAT_1.len() - 1], b"\x06"].concat()).is_none());
+    }
+
+    /// All future releases must be able to read these bytes.
+    #[test]
+    fn skipped_commands_keep_their_format() {
+        let body = [b"\xa4", &FORMAT_1[6..], b"\x67skipped\xa1\x18\x2a\x07"].concat();
+        let file = [&[1][..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat();
+        let notes = Notes::decode(&file).unwrap();
+        assert_eq!(notes.skipped, [(42, 7)].into());
+        assert_eq!(notes.encode(), file);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::common::{Common, Directory};
 use super::context::Cx;
+use super::diverged;
 use super::notes::Notes;
 use super::phase::Backup;
 use super::restore::replace::{FoundBackup, Source};
@@ -19,8 +20,9 @@ use crate::storage::progress::{self, PeerProgress};
 use crate::storage::record::{RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::Scratch;
-use crate::storage::temporary::{Purpose, TemporaryFiles};
+use crate::storage::temporary::Purpose;
 use crate::support::logging::log_line;
+use crate::triage::Triage;
 use bytes::Bytes;
 use devts::NodeId;
 use devts::data::{DataError, Identity, Journal, Owner};
@@ -66,8 +68,10 @@ pub(super) fn open_when_unlocked(
     let opener = Opener {
         machine_type: common.machine_type,
         disk: scratch.activity.watch(common.directory.disk.clone()),
-        temporary: common.directory.temporary.clone(),
+        directory: common.directory.clone(),
         scratch,
+        triage: common.machine.triage.clone(),
+        has_new_files: common.host.initial_size().is_some(),
         node: cx.id(),
         new_id: NewDiskId::new(cx.wall(), cx.random(), common.host.initial_size()),
         wall: cx.wall(),
@@ -80,8 +84,11 @@ pub(super) fn open_when_unlocked(
 struct Opener {
     machine_type: MachineType,
     disk: Arc<dyn Disk>,
-    temporary: TemporaryFiles,
+    directory: Directory,
     scratch: Scratch,
+    triage: Triage,
+    /// Whether the state machine has files of its own, and they contain no command.
+    has_new_files: bool,
     node: NodeId,
     new_id: NewDiskId,
     wall: Duration,
@@ -91,15 +98,15 @@ impl Opener {
     /// Opens the journal and decodes its contents. The data is not tied to a cluster name or a node id, only
     /// to the node kind.
     fn open(&self) -> Result<Opened, DataError> {
-        let Opener { machine_type, disk, scratch, .. } = self;
+        let Opener { machine_type, disk, .. } = self;
         let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
-        let mut file = backup::find(&**disk);
+        let mut file = backup::find(&**disk)?;
         let name = file.as_ref().map(|file| file.name);
         let new_id = if file.is_some() { self.new_id.with_backup() } else { self.new_id };
         let identity = Identity { node: self.node, disk: new_id.id };
         let (mut journal, (stored, logged, archive)) =
             Journal::open_in_pieces(disk.clone(), &owner, identity, |found, checkpoint| {
-                self.temporary.sweep(&[Purpose::Upload, Purpose::Scratch]);
+                self.directory.temporary.sweep(&[Purpose::Upload, Purpose::Scratch]);
                 let logged = found.commits.iter().map(Bytes::len).sum();
                 let stored = read(found, checkpoint.map(|(file, range)| Blob::File(file.into(), range)))?;
                 let archive = file.take_if(|_| stored.is_none()).map(BackupFile::decode).transpose()?;
@@ -121,16 +128,21 @@ impl Opener {
             Some(RECEIVED) => lost_store::load(&**disk)?.map_or(Source::Restore, Source::Recovery),
             _ => Source::Copy,
         };
-        let contents = match (stored, archive.zip(name)) {
-            (Some(mut stored), _) => {
-                load(*machine_type, scratch, &mut journal, &mut stored).map(|loaded| Contents::Replica {
+        let notes = Notes::load(&**disk, me)?;
+        notes.iter().for_each(|notes| self.triage.skips.remember(&notes.skipped));
+        self.triage.trace.start(if stored.is_some() { last_index } else { u64::MAX }); // a backup has no log
+        let refusal = diverged::check(&self.directory, stored.is_some() && !self.has_new_files)?;
+        let contents = match (refusal, stored, archive.zip(name)) {
+            (Some(why), ..) => Err(why),
+            (None, Some(mut stored), _) => {
+                self.load(&mut journal, &mut stored).map(|loaded| Contents::Replica {
                     replica: Box::new(Replica::restart(me, stored, logged)),
                     loaded: Box::new(loaded),
                     retained,
                 })
             }
-            (None, Some((archive, name))) => self.load_backup(&archive, name),
-            (None, None) => Ok(Contents::Nothing),
+            (None, None, Some((archive, name))) => self.load_backup(&archive, name),
+            (None, None, None) => Ok(Contents::Nothing),
         };
         let found_backup = match (&contents, file) {
             (Ok(Contents::Backup { index, .. }), _) => Some(FoundBackup { source, index: Some(*index) }),
@@ -140,18 +152,40 @@ impl Opener {
             }
             _ => None,
         };
-        let notes = Notes::load(&**disk, me)?;
         Ok(Opened { journal, contents, peer_progress: progress::load(&**disk), notes, found_backup })
     }
 
     fn load_backup(&self, archive: &Archive, name: &str) -> Result<Contents, String> {
         let mut data =
             backup::select(archive, self.machine_type.kind).map_err(|why| format!("`{name}` {why}"))?;
-        let loaded = decode(self.machine_type, &self.scratch, &mut data.map.machine)?;
+        let loaded = self.decode(&mut data.map.machine)?;
         let index = data.index;
         let other_kinds = std::mem::take(&mut data.other_kinds);
         let backup = Backup { image: data.image.take(), saved: data.restore(self.wall), loaded };
         Ok(Contents::Backup { backup: Box::new(backup), index, other_kinds })
+    }
+
+    /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so
+    /// that they cannot change later.
+    fn load(&self, journal: &mut Journal, stored: &mut RecoveredState) -> Result<DecodedMachine, String> {
+        let head = stored.saved.map.machine.base().head.clone();
+        let loaded = self.decode(&mut stored.saved.map.machine)?;
+        if stored.saved.map.machine.base().head != head {
+            // On a full disk the records stay buffered, and the next commit retries them.
+            if let Err(error) = rewrite(journal, stored)
+                && !is_full(&error)
+            {
+                return Err(format!("cannot store the state of `{}`: {error}", self.machine_type.name));
+            }
+        }
+        Ok(loaded)
+    }
+
+    /// Decodes a state machine, and detaches it from the checkpoint or backup that it was found in. That file
+    /// may be replaced, and its checksum cannot verify later reads of a part.
+    fn decode(&self, encoded: &mut EncodedMachine) -> Result<DecodedMachine, String> {
+        encoded.move_to(&self.scratch).map_err(|error| format!("cannot read the stored state: {error}"))?;
+        DecodedMachine::load(self.machine_type, &self.scratch, &self.triage, encoded)
     }
 }
 
@@ -196,36 +230,4 @@ pub(super) fn explain(source: DataError, Directory { path, .. }: &Directory) -> 
          nodes",
         path.display()
     ))
-}
-
-/// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that
-/// they cannot change later.
-fn load(
-    machine_type: MachineType,
-    scratch: &Scratch,
-    journal: &mut Journal,
-    stored: &mut RecoveredState,
-) -> Result<DecodedMachine, String> {
-    let head = stored.saved.map.machine.base().head.clone();
-    let loaded = decode(machine_type, scratch, &mut stored.saved.map.machine)?;
-    if stored.saved.map.machine.base().head != head {
-        // On a full disk the records stay buffered, and the next commit retries them.
-        if let Err(error) = rewrite(journal, stored)
-            && !is_full(&error)
-        {
-            return Err(format!("cannot store the state of `{}`: {error}", machine_type.name));
-        }
-    }
-    Ok(loaded)
-}
-
-/// Decodes a state machine, and detaches it from the checkpoint or backup that it was found in. That file may
-/// be replaced, and its checksum cannot verify later reads of a part.
-fn decode(
-    machine_type: MachineType,
-    scratch: &Scratch,
-    encoded: &mut EncodedMachine,
-) -> Result<DecodedMachine, String> {
-    encoded.move_to(scratch).map_err(|error| format!("cannot read the stored state: {error}"))?;
-    DecodedMachine::load(machine_type, scratch, encoded)
 }

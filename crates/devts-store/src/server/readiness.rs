@@ -42,6 +42,12 @@ pub(super) struct Readiness {
     join_step: Option<(JoinStep, Duration)>,
 }
 
+impl Readiness {
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.has_caught_up
+    }
+}
+
 impl Member {
     fn join_step(&self, cx: &Cx) -> Option<JoinStep> {
         let voters = self.replica.voters().voters;
@@ -74,6 +80,9 @@ impl Server {
         }
         if let Some(problem) = self.common.host.problem(self.phase.replica()) {
             return cx.mark_not_ready(problem);
+        }
+        if let Some(why) = self.phase.member().and_then(|member| member.why_stuck(&self.common, cx)) {
+            return cx.mark_not_ready(why);
         }
         match self.unavailability(cx) {
             None => cx.mark_ready(),

@@ -172,10 +172,11 @@ impl Member {
         let machine_type = common.machine_type;
         let scratch = common.machine.scratch.clone();
         let read_errors = scratch.read_errors();
+        let triage = common.machine.triage.untraced();
         let thread = common.machine.thread.clone();
         let encoded = std::mem::take(&mut received.encoded);
         let decode = move |mut encoded| {
-            let loaded = DecodedMachine::load(machine_type, &scratch, &mut encoded);
+            let loaded = DecodedMachine::load(machine_type, &scratch, &triage, &mut encoded);
             (loaded, ReceivedSnapshot { encoded, ..received })
         };
         let decoded = unblock_disk(cx, move || thread.run(encoded, decode));

@@ -9,7 +9,7 @@ use crate::lease_state::ledger;
 use crate::lease_state::runs::Runs;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
-use crate::status::{LeaseInfo, Status};
+use crate::status::{Availability, LeaseInfo, Status};
 use crate::storage::map::LEASES;
 use crate::support::logging::warn_throttled;
 use crate::support::stamp::Stamp;
@@ -61,7 +61,15 @@ impl Server {
                 runs: None,
             })
         });
-        let availability = self.phase.member().map(|member| member.availability(&self.common, cx));
+        let availability = self.phase.member().map(|member| {
+            let availability = member.availability(&self.common, cx);
+            let problems = [member.known.comparison_alarm(&self.common), availability.problem];
+            let problem = problems
+                .into_iter()
+                .flatten()
+                .reduce(|alarm, shortfall| format!("{alarm}. Also, {shortfall}"));
+            Availability { problem, ..availability }
+        });
         Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
     }
 
@@ -99,6 +107,7 @@ impl Server {
             self.phase.member().map_or(0, |member| member.retention.bytes()),
         );
         self.publish_availability(cx);
+        self.publish_comparison_gauges(cx);
         if let Some(map) = self.map_at(0) {
             report_map_usage(map, cx);
         }

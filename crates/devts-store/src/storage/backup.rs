@@ -116,15 +116,18 @@ pub(crate) struct BackupFile {
 }
 
 /// Looks for a backup to restore. An uploaded one takes precedence over one that was copied there.
-pub(crate) fn find(disk: &dyn Disk) -> Option<BackupFile> {
+///
+/// Fails if the directory cannot be listed, because a node that overlooked its backup would start empty.
+pub(crate) fn find(disk: &dyn Disk) -> Result<Option<BackupFile>, DataError> {
+    let names = disk.list().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
     // A dangling symbolic link is listed but not found. The user meant to restore from it.
-    let is_listed = |name| disk.list().is_ok_and(|names| names.iter().any(|listed| listed == name));
+    let is_listed = |name| names.iter().any(|listed| listed == name);
     let open = |name| match disk.open_read_only(name) {
         Err(error) if error.kind() == ErrorKind::IsADirectory => None,
         Err(error) if error.kind() == ErrorKind::NotFound && !is_listed(name) => None,
         file => Some(BackupFile { name, file }),
     };
-    is_listed(RECEIVED).then_some(RECEIVED).and_then(open).or_else(|| open(FILE))
+    Ok(is_listed(RECEIVED).then_some(RECEIVED).and_then(open).or_else(|| open(FILE)))
 }
 
 impl BackupFile {

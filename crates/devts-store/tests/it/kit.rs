@@ -22,6 +22,7 @@ enum Mistake {
     UnsyncedInstall,
     EffectBeforeWrite,
     RefusedCommand,
+    ComparedPosition,
 }
 
 type Sums = BTreeMap<u8, u64>;
@@ -127,6 +128,12 @@ impl DiskMachine for Counters {
         self.store(sums, position)?;
         if self.mistake == Mistake::UnsyncedInstall { Ok(()) } else { self.sync() }
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        let position = self.position.as_ref().filter(|_| self.mistake == Mistake::ComparedPosition);
+        let record = postcard::to_allocvec(&(self.sums.lock().unwrap().clone(), position))?;
+        Ok(Some((1, Snapshot::new([Ok(record)].into_iter()))))
+    }
 }
 
 const KEYS: u8 = 12;
@@ -181,6 +188,7 @@ fn each_mistake_is_reported_with_its_rule_and_seed() {
         (Mistake::EffectBeforeWrite, "`StorageFull` has no effect"),
         (Mistake::RefusedCommand, "works while its disk does"),
         (Mistake::MergingInstall, "replace the whole state"),
+        (Mistake::ComparedPosition, "yields the same records"),
     ] {
         let outcome = kit::check(20, move |disk| Counters::open(disk, mistake), command, Counters::state);
         let report = outcome.expect_err(rule).to_string();

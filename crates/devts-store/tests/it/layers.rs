@@ -29,6 +29,7 @@ const LAYERS: &[&str] = &[
     "waiters",
     "error",
     "compat::error_code",
+    "triage",
     "machine",
     "disk_machine",
     "rules",

@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod bootstrap;
+mod bugs;
 mod catch_up;
 mod data_loss;
 mod disk_machine;
 mod disks;
 mod error_codes;
 mod events;
+mod failed_listing;
 mod faults;
 mod files;
 #[path = "../../src/from_seeds.rs"]

@@ -321,6 +321,15 @@ impl Cluster {
         self.core.joining.may_bootstrap
     }
 
+    /// Returns the ids of the commands that an operator has listed in `DEVTS_SKIP`.
+    ///
+    /// A store skips these commands instead of applying them, which gets it past one that fails on every
+    /// replica. Unlike the other variables, this one is also read by a node that has no
+    /// [`Process`](crate::Process).
+    pub fn skipped_commands(&self) -> &[u64] {
+        &self.core.joining.skip
+    }
+
     /// Returns whether this node is known to be behind, because it is still receiving the events or the
     /// snapshot that it missed during a partition.
     ///

@@ -19,6 +19,8 @@ type Caller = Sender<Result<(), JoinError>>;
 pub(crate) struct JoinState {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_start_alone: bool,
+    /// The ids in `DEVTS_SKIP`.
+    pub(crate) skip: Vec<u64>,
     /// For each seed address, why its last dial failed.
     pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
     /// The other nodes that are waiting to found a cluster with this node.
@@ -39,12 +41,14 @@ impl JoinState {
     pub(crate) fn new(
         may_bootstrap: bool,
         may_start_alone: bool,
+        skip: Vec<u64>,
         result: Caller,
         dialled_back: Caller,
     ) -> JoinState {
         JoinState {
             may_bootstrap,
             may_start_alone,
+            skip,
             seed_faults: Mutex::default(),
             joiners: Mutex::default(),
             duplicate: Mutex::new(None),

@@ -129,6 +129,7 @@ impl Process {
     /// | `DEVTS_DATA` | the directory for [`Process::path`] | `devts-data` without seeds, otherwise none |
     /// | `DEVTS_BOOTSTRAP` | `never` forbids a new, empty store; see [`Builder::bootstrap`] | `auto` |
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
+    /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Cluster::skipped_commands`](crate::Cluster::skipped_commands) | none |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
     /// port means port 2233, and a leading `~` in a path means the home directory. An unknown `DEVTS_*`

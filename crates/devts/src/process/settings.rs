@@ -10,6 +10,7 @@ use crate::driver::auto_address;
 use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
 use crate::start::options::Options;
+use crate::start::skip::{self, SKIP};
 use crate::text::address;
 use devts_proto::config::MAX_NAME;
 use devts_rt::Runtime;
@@ -31,6 +32,8 @@ pub(crate) struct Settings {
     pub(super) expect: Option<usize>,
     pub(super) bootstrap: Option<bool>,
     pub(super) start_alone: Option<bool>,
+    /// `None` unless the settings were read from variables.
+    pub(super) skip: Option<Vec<u64>>,
     pub(super) cluster: Option<String>,
     pub(super) bind: Option<String>,
     pub(super) advertise: Option<String>,
@@ -84,6 +87,7 @@ impl Settings {
             expect,
             bootstrap: variables.get(BOOTSTRAP)?.map(|text| parse_bootstrap(&text)).transpose()?,
             start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
+            skip: Some(parse_skip(&variables.get(SKIP)?.unwrap_or_default())?),
             cluster,
             bind,
             advertise: advertise.transpose()?,
@@ -129,6 +133,7 @@ impl Settings {
         }
         options.bootstrap = options.bootstrap.or(self.bootstrap);
         options.start_alone = options.start_alone.or(self.start_alone);
+        options.skip.clone_from(&self.skip);
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
         if !self.has_variables {
@@ -262,6 +267,11 @@ fn parse_bootstrap(text: &str) -> Result<bool, EnvError> {
         "never" => Ok(false),
         _ => Err(EnvError::new(BOOTSTRAP, format!("is {text:?}: set it to `auto` or `never`"))),
     }
+}
+
+fn parse_skip(list: &str) -> Result<Vec<u64>, EnvError> {
+    skip::parse(list)
+        .map_err(|text| EnvError::new(SKIP, format!("contains {text:?}: set it to {}", skip::FORMAT)))
 }
 
 fn parse_start_alone(text: &str) -> Result<bool, EnvError> {

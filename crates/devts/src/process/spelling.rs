@@ -4,6 +4,7 @@ use super::env::{
     ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, KEYS, SEEDS,
     START_ALONE, Variables,
 };
+use crate::start::skip::SKIP;
 
 const PREFIX: &str = "DEVTS_";
 
@@ -37,7 +38,7 @@ pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
 }
 
 fn settings() -> impl Iterator<Item = &'static str> {
-    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
+    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, SKIP, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
         .into_iter()
         .chain(CERTIFICATE_FILES)
 }

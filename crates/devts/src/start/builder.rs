@@ -118,6 +118,7 @@ impl Options {
             cluster: None,
             expect: None,
             bootstrap: None,
+            skip: None,
             start_alone: None,
             remove_after: None,
             timeout: None,

@@ -18,6 +18,7 @@ pub(crate) struct Inherited {
     config: Config,
     may_bootstrap: bool,
     may_start_alone: bool,
+    skip: Vec<u64>,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
     security: Option<Protection>,
@@ -31,6 +32,7 @@ impl Inherited {
             config: core.config.clone(),
             may_bootstrap: core.joining.may_bootstrap,
             may_start_alone: core.joining.may_start_alone,
+            skip: core.joining.skip.clone(),
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
             security,
@@ -80,6 +82,7 @@ impl Inherited {
         }
         options.bootstrap.get_or_insert(self.may_bootstrap);
         options.start_alone.get_or_insert(self.may_start_alone);
+        options.skip = Some(self.skip);
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

@@ -71,7 +71,13 @@ pub(super) fn launch(
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
-        joining: JoinState::new(may_bootstrap, may_start_alone, join, dialled_back),
+        joining: JoinState::new(
+            may_bootstrap,
+            may_start_alone,
+            options.skip.unwrap_or_default(),
+            join,
+            dialled_back,
+        ),
         kind: options.kind,
         origins,
         config,

@@ -18,6 +18,7 @@ mod launch;
 pub(crate) mod options;
 mod recovery;
 pub(crate) mod seeds;
+pub(crate) mod skip;
 pub(crate) mod state_slot;
 mod supervise;
 
@@ -42,6 +43,9 @@ use std::sync::Arc;
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
     options::apply_overrides(&mut options).map_err(JoinError::Config)?;
     options::check(&options, &node.state_hooks)?;
+    if options.skip.is_none() {
+        options.skip = Some(skip::from_env().map_err(JoinError::Config)?);
+    }
     if options.kind == GUEST {
         (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }

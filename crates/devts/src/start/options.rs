@@ -33,6 +33,8 @@ pub(crate) struct Options {
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: Option<bool>,
     pub(crate) start_alone: Option<bool>,
+    /// The value of `DEVTS_SKIP`, if a `Process` has read it.
+    pub(crate) skip: Option<Vec<u64>>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,

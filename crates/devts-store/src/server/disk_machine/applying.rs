@@ -2,7 +2,7 @@
 
 use super::Worker;
 use crate::disk_machine::backlog::Backlog;
-use crate::disk_machine::engine::{Engine, Postponed, Replies};
+use crate::disk_machine::engine::{AppliedBatch, Engine, Postponed};
 use crate::error::StoreError;
 use crate::machine::running::RunningMachine;
 use crate::raft::replica::{Applied, Effect, Replica};
@@ -13,6 +13,7 @@ use crate::server::phase::Fault;
 use crate::storage::encoded::BaseState;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
+use crate::triage::Triage;
 use futures_channel::oneshot::{Receiver, channel};
 use log::Level;
 use std::time::Duration;
@@ -37,6 +38,7 @@ impl Worker {
     /// Called when the disk was replaced. The indexes that callers wait for belong to the previous history.
     pub(in crate::server) fn forget_history(&mut self) {
         self.is_verified = false;
+        self.sampler.cancel();
         for waiter in std::mem::take(&mut self.waiters).into_values().flatten() {
             _ = waiter
                 .send(Err(StoreError::Invalid { text: "the store is being restored, and gets another id" }));
@@ -87,12 +89,12 @@ impl Worker {
         }
         machine.set_time(applied.time);
         if self.jobs.is_idle() && self.full_disk_retry.is_none_or(|retry| cx.now() >= retry) {
-            self.sync_or_apply(cx);
+            self.start_next_job(&machine.triage, cx);
         }
         Ok(())
     }
 
-    fn sync_or_apply(&mut self, cx: &Cx) {
+    fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
         // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
         let may_sync = self.files.synced != self.files.applied && self.full_disk_retry.is_none();
         if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= SYNC_BYTES) {
@@ -103,11 +105,15 @@ impl Worker {
             });
         } else if self.backlog.first().is_some() {
             let batch = self.backlog.batch();
-            let bytes = batch.iter().map(|(_, payload)| payload.len()).sum();
-            let apply = |engine: &mut Engine| engine.apply(batch);
-            self.jobs.run(cx, apply, move |server, cx, applied| server.on_batch_applied(applied, bytes, cx));
+            let period = self.sampler.next_period(cx.now());
+            let triage = triage.clone();
+            let apply = move |engine: &mut Engine| engine.apply(batch, period, &triage);
+            self.jobs.run(cx, apply, |server, cx, applied| server.on_batch_applied(applied, cx));
         } else {
             self.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
+            if self.is_verified {
+                self.sample_if_idle(cx);
+            }
         }
     }
 }
@@ -126,15 +132,17 @@ impl Server {
         receiver
     }
 
-    fn on_batch_applied(&mut self, applied: Result<Replies, Postponed>, bytes: usize, cx: &Cx) {
+    fn on_batch_applied(&mut self, applied: Result<AppliedBatch, Postponed>, cx: &Cx) {
         let worker = self.common.host.worker();
         match applied {
-            Ok(replies) => {
+            Ok(AppliedBatch { replies, bytes, starts_period }) => {
                 worker.full_disk_retry = None;
                 worker.unsynced_bytes += bytes;
+                worker.sample_after_batch(bytes, starts_period, cx);
                 replies.into_iter().for_each(|(id, reply)| self.common.machine.callers().end(id, Ok(reply)));
             }
             Err(Postponed(why)) => {
+                worker.sampler.on_disk_full(cx);
                 if worker.full_disk_retry.replace(cx.now() + FULL_RETRY).is_none() {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
                     log_line(cx, Level::Error, LOG_TARGET, text);

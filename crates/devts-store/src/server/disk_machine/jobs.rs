@@ -140,6 +140,7 @@ impl Worker {
         self.jobs.is_busy = true;
         self.waiters.clear();
         self.transfer.upgrade().inspect(|transfer| transfer.cancel());
+        self.sampler.close(cx).await;
         let engine = self.jobs.engine.clone();
         let close = move || guard(|| lock(&engine).take().map_or(Ok(()), |mut engine| engine.sync()));
         let Ok(closed) = cx.with_timeout(CLOSE_TIMEOUT, unblock_disk(cx, close)).await else {
@@ -158,7 +159,8 @@ impl Server {
             Ok(finished) => finished,
             Err(why) => {
                 let index = worker.files.applied.index;
-                let advice = "Fix the cause and restart this node, which resumes from its files";
+                let advice =
+                    "If only this node fails, fix the cause and restart it. It resumes from its files";
                 let text = format!("the state machine has stopped after command {index}: {why}. {advice}");
                 return self.on_fault(Fault::Halt(text), cx);
             }

@@ -57,8 +57,10 @@ impl Worker {
         !self.is_broken(&member.replica, now) && self.delay(Some(member), now).is_none()
     }
 
-    pub(super) fn request_successor(&self, replica: &Replica, peer: NodeId, cx: &Cx) {
-        let hangs = self.backlog_refusal().is_some() && self.backlog.lag(cx.now()) >= STUCK_LAG;
+    pub(super) fn request_successor(&self, member: &Member, peer: NodeId, cx: &Cx) {
+        let replica = &member.replica;
+        let is_clogged = self.backlog_refusal().is_some() && self.backlog.lag(cx.now()) >= STUCK_LAG;
+        let hangs = is_clogged || member.stuck.is_stuck();
         if replica.is_ready() && (hangs || self.is_broken(replica, cx.now())) {
             let request = CampaignRequest { term: replica.term() };
             let node = cx.handle();

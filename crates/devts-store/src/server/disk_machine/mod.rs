@@ -27,6 +27,7 @@ pub(crate) mod leadership;
 pub(crate) mod repair;
 mod reports;
 mod review;
+mod sampling;
 mod transfers;
 
 use crate::disk_machine::backlog::Backlog;
@@ -40,6 +41,7 @@ use crate::support::busy::Busy;
 use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
+use sampling::Sampler;
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
@@ -67,6 +69,7 @@ pub(super) struct Worker {
     /// The size of the machine's snapshot when the node started, if the files contained no command.
     initial_size: Option<u64>,
     snapshot_failures: SnapshotFailures,
+    sampler: Sampler,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].
     is_verified: bool,
     /// When the periodic requests of [`review`] are due, and a counter that selects their peer.

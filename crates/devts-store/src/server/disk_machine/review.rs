@@ -42,7 +42,7 @@ impl Worker {
             self.request_repair(&member.replica, peer, cx);
         }
         if let Some(peer) = peer {
-            self.request_successor(&member.replica, peer, cx);
+            self.request_successor(member, peer, cx);
         }
         self.request_commit_index(member, cx);
     }

@@ -8,6 +8,7 @@ use crate::disk_machine::image::{Image, ImageReader};
 use crate::disk_machine::spool::Spool;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
+use crate::machine::samples::Samples;
 use crate::server::Server;
 use crate::server::common::Directory;
 use crate::server::context::Cx;
@@ -153,6 +154,8 @@ impl Server {
         log_line(cx, Level::Info, LOG_TARGET, text);
         // The image can contain commands of local callers even if the replica does not need its map.
         self.common.machine.callers().on_state_replaced();
+        self.common.machine.samples = Samples::default();
+        worker.sampler.cancel();
         worker.is_verified = false; // until the replica has applied the image's last command
         if let Some(replica) = self.phase.replica() {
             worker.rebuild_backlog(replica, cx.now());

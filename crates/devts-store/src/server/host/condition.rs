@@ -2,6 +2,7 @@
 
 use super::{Host, Kind};
 use crate::error::StoreError;
+use crate::machine::compaction;
 use crate::machine::erased::MachineType;
 use crate::machine::running::RunningMachine;
 use crate::raft::message::Refusal;
@@ -20,7 +21,41 @@ pub(in crate::server) enum Hold {
     Refuse(StoreError),
 }
 
+/// How a host takes the [samples](crate::machine::samples) of its state.
+pub(in crate::server) struct Sampling {
+    pub(in crate::server) period: Duration,
+    /// The period that this node would choose without its peers.
+    pub(in crate::server) needed_period: Duration,
+    pub(in crate::server) is_in_progress: bool,
+    /// Why the last sample could not be taken.
+    pub(in crate::server) failure: Option<String>,
+}
+
 impl Host {
+    /// Returns `None` if the host has no state that can be compared.
+    pub(in crate::server) fn sampling(
+        &self,
+        replica: &Replica,
+        machine: &RunningMachine,
+    ) -> Option<Sampling> {
+        match &self.0 {
+            Kind::None => None,
+            Kind::Memory => {
+                let period = compaction::period(&replica.map().machine);
+                let is_in_progress = machine.is_compacting();
+                Some(Sampling { period, needed_period: period, is_in_progress, failure: None })
+            }
+            Kind::Disk(worker) => worker.sampling(),
+        }
+    }
+
+    /// Takes the longest period that a peer needs, or `None` if there is no peer to compare with.
+    pub(in crate::server) fn set_period_of_peers(&mut self, period: Option<Duration>) {
+        if let Some(worker) = self.disk_mut() {
+            worker.set_period_of_peers(period);
+        }
+    }
+
     /// `makes_room` says that the command only removes data.
     pub(in crate::server) fn hold(
         &self,

@@ -168,6 +168,14 @@ impl Host {
         self.disk().is_some()
     }
 
+    /// Names what an operator must remove so that this node fetches the state from its peers.
+    pub(in crate::server) fn location_of_state(&self) -> &'static str {
+        match self.0 {
+            Kind::None | Kind::Memory => "the store's directory",
+            Kind::Disk(_) => "the files of the state machine",
+        }
+    }
+
     /// Describes what a restore does with the present data.
     pub(in crate::server) fn effect_of_restore(&self) -> &'static str {
         match self.0 {

@@ -1,67 +1,171 @@
-//! Detects and handles a state machine that has diverged from those of other nodes.
+//! Compares the samples of the replicas, and raises an alarm if they differ or cannot be compared.
 //!
-//! A node stops only on evidence about the states that are being served: its own, and that of a majority. The
-//! digest of a large state comes from a replay instead. If `apply` is not deterministic, a replay says
-//! nothing about the served state, so a difference there is reported and stops no node.
+//! [`rules::comparison`](crate::rules::comparison) decides whether this node stops.
 
-use crate::machine::digest::{Digest, Sample};
+use crate::machine::samples::Sample;
+use crate::rules::comparison::{Verdict, judge};
+use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::host::condition::Sampling;
+use crate::server::known::Known;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
 
+/// A comparison is overdue after this many periods, but not before [`MIN_OVERDUE`].
+const OVERDUE_PERIODS: u32 = 3;
+const MIN_OVERDUE: Duration = Duration::from_secs(600);
+
+/// The results of the comparisons of this replica with its peers.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Comparisons {
+    /// The command after which the states were last compared with any peer.
+    last_index: u64,
+    /// The running peers whose state has differed in their last comparison, with the command of that.
+    differing: BTreeMap<DiskId, u64>,
+    /// Since when this node has had commands that no comparison covers, and a peer to compare with.
+    waiting_since: Option<Duration>,
+    /// The longest period during that wait. It shrinks whenever the slowest peer misses a poll.
+    longest_period: Duration,
+    /// The alarm, once that wait has lasted too long.
+    overdue: Option<String>,
+}
+
+impl Comparisons {
+    fn end_wait(&mut self) {
+        self.waiting_since = None;
+        self.longest_period = Duration::ZERO;
+        self.overdue = None;
+    }
+}
+
 impl Member {
-    /// Compares the samples that the nodes took after the same command. `samples` includes that of this node.
+    /// Compares the sample that this node took after a command with those of its `peers`.
     pub(super) fn compare_states(
-        &self,
+        &mut self,
         index: u64,
         local: Sample,
-        samples: &[(DiskId, Sample)],
+        peers: Vec<(DiskId, Sample)>,
         common: &mut Common,
         cx: &Cx,
     ) -> Result<(), Fault> {
-        let is_same = |digest: Digest| digest.content == local.digest.content;
-        if samples.iter().any(|(_, other)| is_same(other.digest) && other.digest.order != local.digest.order)
-        {
+        let name = common.machine_type.name;
+        self.record_comparison(index, local, &peers);
+        let is_reordered =
+            |other: &Sample| other.digest.content == local.digest.content && other.digest != local.digest;
+        if peers.iter().any(|(_, other)| is_reordered(other)) {
             let text = format!(
-                "the nodes have the state of `{}` in different orders. If it contains a `HashSet`, use a \
-                 `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ",
-                common.machine_type.name
+                "the nodes have the state of `{name}` in different orders. If it contains a `HashSet`, use a \
+                 `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ"
             );
             warn_throttled(cx, LOG_TARGET, "order", text);
         }
-        if samples.iter().all(|(_, other)| is_same(other.digest)) {
-            return Ok(());
-        }
-        common.machine.mark_diverged();
-        let serves = |disk: DiskId, digest: Digest| {
-            let sample = samples.iter().find(|(owner, _)| *owner == disk);
-            sample.is_some_and(|(_, sample)| sample.is_served && sample.digest.content == digest.content)
-        };
-        let mut digests = samples.iter().map(|(_, sample)| sample.digest);
-        let majority = digests.find(|digest| self.replica.is_quorum(|disk| serves(disk, *digest)));
         let problem = format!(
-            "the nodes have different states of `{}` after command {index}: either `apply` is not \
-             deterministic, or an upgrade has changed what it does with a stored command",
-            common.machine_type.name
+            "the nodes have different states of `{name}` after command {index}: `apply` is not deterministic, \
+             an upgrade has changed what it does with a stored command, or files were changed or damaged"
         );
-        let advice = match majority {
-            Some(digest) if is_same(digest) => "This node serves the same state as a majority",
-            Some(_) if local.is_served => {
-                let advice = "A majority serves another state. Fix the program and start this node with an empty \
-                              directory. Keep the old directory until you know that the majority is right";
-                return Err(Fault::Halt(format!("{problem}. {advice}")));
+        let is_complete = peers.len() == self.present_peers().len();
+        let samples = [peers, vec![(self.known.me, local)]].concat();
+        let advice = match judge(local, &samples, |has| self.replica.is_quorum(has)) {
+            Verdict::AllAgree => return Ok(()),
+            Verdict::InMajority => "This node serves the same state as a majority",
+            Verdict::Outvoted => {
+                let state = common.host.location_of_state();
+                return Err(Fault::Diverged(format!(
+                    "{problem}. A majority serves another state. Fix the cause, move {state} away, and restart \
+                     this node. Keep that data until you know that the majority is right"
+                )));
             }
-            _ => {
+            Verdict::Undecided if !is_complete => {
+                "Not all nodes have a sample yet, and they may form a majority"
+            }
+            Verdict::Undecided => {
                 "No node is stopped, and their replies can differ. Before restarting any node, run `devts backup` \
                  on the one whose state is right. Then fix the program and start a new store from that file"
             }
         };
-        warn_throttled(cx, LOG_TARGET, "divergence", format_args!("{problem}. {advice}"));
+        common.machine.mark_diverged();
+        warn_throttled(cx, LOG_TARGET, advice, format_args!("{problem}. {advice}"));
         Ok(())
+    }
+
+    fn record_comparison(&mut self, index: u64, local: Sample, peers: &[(DiskId, Sample)]) {
+        let comparisons = &mut self.known.comparisons;
+        for (disk, sample) in peers {
+            match sample.digest.content == local.digest.content {
+                true => comparisons.differing.remove(disk),
+                false => comparisons.differing.insert(*disk, index),
+            };
+        }
+        if !peers.is_empty() && std::mem::replace(&mut comparisons.last_index, index) != index {
+            comparisons.end_wait();
+        }
+    }
+
+    /// Forgets the peers that are gone, and raises the alarm if no comparison completes.
+    pub(super) fn review_comparisons(&mut self, common: &Common, cx: &Cx) {
+        let peers = self.present_peers();
+        let comparisons = &mut self.known.comparisons;
+        comparisons.differing.retain(|disk, _| peers.contains(disk));
+        let has_news = self.replica.map().machine.last() > comparisons.last_index;
+        let sampling = common.host.sampling(&self.replica, &common.machine);
+        let Some(Sampling { period, is_in_progress, failure, .. }) =
+            sampling.filter(|_| has_news && !peers.is_empty())
+        else {
+            comparisons.end_wait();
+            return;
+        };
+        let now = cx.now();
+        let waited = now - *comparisons.waiting_since.get_or_insert(now);
+        comparisons.longest_period = comparisons.longest_period.max(period);
+        let may_complete = is_in_progress && failure.is_none() && comparisons.overdue.is_none();
+        if waited >= MIN_OVERDUE.max(comparisons.longest_period * OVERDUE_PERIODS) && !may_complete {
+            let cause = failure.as_deref().unwrap_or(
+                "no peer has a comparable sample. Check the logs of the peers, whether they run another release, \
+                 and whether the clocks were set back",
+            );
+            let text = format!(
+                "no comparison of the replicas has completed for {} min: {cause}",
+                waited.as_secs() / 60
+            );
+            warn_throttled(cx, LOG_TARGET, "overdue", &text);
+            comparisons.overdue = Some(text);
+        }
+    }
+}
+
+impl Known {
+    /// Describes a difference that has not stopped this node.
+    fn difference(&self, common: &Common) -> Option<String> {
+        let differs = self.comparisons.differing.first_key_value().map(|(disk, index)| {
+            let peer = self.members.name(*disk);
+            format!("its replicas differ after command {index}: see the log of {peer}")
+        });
+        differs.or_else(|| common.machine.replay_alarm())
+    }
+
+    /// Returns why the replicas are not known to be equal, for the status.
+    pub(in crate::server) fn comparison_alarm(&self, common: &Common) -> Option<String> {
+        self.difference(common).or_else(|| self.comparisons.overdue.clone())
+    }
+}
+
+impl Server {
+    pub(in crate::server) fn publish_comparison_gauges(&self, cx: &Cx) {
+        let known = self.phase.known();
+        let comparisons = &known.comparisons;
+        let text = "index of the command after which this replica was last compared with a peer";
+        cx.set_gauge("devts_store_compared_index", text, comparisons.last_index);
+        let text =
+            "1 if the state of this replica differs from that of a running peer, or from its own replay";
+        cx.set_gauge("devts_store_states_differ", text, known.difference(&self.common).is_some().into());
+        let text = "1 if the comparisons of this replica do not complete";
+        cx.set_gauge("devts_store_comparison_overdue", text, comparisons.overdue.is_some().into());
     }
 }

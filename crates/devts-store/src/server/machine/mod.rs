@@ -4,9 +4,10 @@
 pub(crate) mod admission;
 pub(crate) mod commands;
 mod compaction;
-mod divergence;
+pub(super) mod divergence;
 pub(crate) mod polling;
 mod scratch;
+mod skips;
 mod time;
 pub(super) mod timers;
 pub(crate) mod upgrades;

@@ -1,12 +1,12 @@
-//! Each node polls the others for their commands, their clock and a sample of their state.
+//! Each node polls the others for their commands, their clock, their progress and a sample of their state.
 
 use crate::machine::clock::Reading;
-use crate::machine::digest::{Digest, Sample};
+use crate::machine::digest::Digest;
+use crate::machine::samples::Sample;
 use crate::machine::vocabulary::Established;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
-use crate::server::known::Known;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
@@ -48,6 +48,12 @@ pub(crate) struct MachineInfo {
     digest: Option<Digest>,
     /// See [`Sample::is_served`].
     is_served: bool,
+    /// See [`Sample::tag`].
+    tag: u32,
+    /// The period of the samples that the node needs.
+    period: Duration,
+    /// The index that the node has applied, unless it is waiting. See [`crate::rules::stuck`].
+    progress: Option<u64>,
     /// The node's wall clock.
     wall: Duration,
     /// Whether the node can decode all due commands of the request.
@@ -62,7 +68,7 @@ pub(crate) struct MachineInfo {
 
 impl MachineInfo {
     fn sample(&self) -> Option<Sample> {
-        Some(Sample { digest: self.digest?, is_served: self.is_served })
+        Some(Sample { digest: self.digest?, is_served: self.is_served, tag: self.tag })
     }
 }
 
@@ -76,23 +82,22 @@ struct Response {
 }
 
 impl MachineInfoRequest {
-    fn for_sample(index: u64) -> MachineInfoRequest {
-        MachineInfoRequest { index, due_commands: Vec::new(), established: None }
-    }
-
     pub(crate) fn respond(&self, server: &Server, cx: &Cx) -> MachineInfo {
-        self.info(server.phase.known(), &server.common, cx)
-    }
-
-    fn info(&self, known: &Known, common: &Common, cx: &Cx) -> MachineInfo {
+        let common = &server.common;
+        let known = server.phase.known();
+        let member = server.phase.member();
+        let sampling = member.and_then(|member| common.host.sampling(&member.replica, &common.machine));
         let [command_schema, state_schema] = common.machine.fingerprints();
-        let sample = common.machine.compaction().sample(self.index);
+        let sample = common.machine.samples.get(self.index);
         let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
         MachineInfo {
             command_schema,
             state_schema,
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
+            tag: sample.map_or(0, |sample| sample.tag),
+            period: sampling.map_or(Duration::ZERO, |sampling| sampling.needed_period),
+            progress: member.and_then(|member| member.reported_progress(common, cx)),
             wall: cx.wall(),
             established: differs.then(|| known.vocabulary.established().clone()),
             expected_back: known.upgrade.expected_back(cx.now()).collect(),
@@ -132,9 +137,12 @@ impl Server {
         self.review_upgrade(cx);
         let common = &mut self.common;
         let needs_clocks = !common.machine_type.is_none() || common.jobs.has_schedules();
-        let Some(member) = self.phase.member().filter(|_| needs_clocks) else { return };
+        let needs_progress = |member: &Member| member.may_disk_hang(cx.now()) || member.stuck.is_stuck();
+        let Some(member) = self.phase.member().filter(|member| needs_clocks || needs_progress(member)) else {
+            return;
+        };
         let node = cx.handle();
-        let index = common.machine.compaction().last_sampled().unwrap_or_default();
+        let index = common.machine.samples.last_index().unwrap_or_default();
         let disks = member.present_peers();
         let voters = member.replica.voters();
         common.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
@@ -143,14 +151,14 @@ impl Server {
         let responses = async move {
             let query = async |(disk, life): (DiskId, Life)| {
                 let requested = node.now();
-                let request = MachineInfoRequest { established, ..MachineInfoRequest::for_sample(index) };
+                let request = MachineInfoRequest { index, due_commands: Vec::new(), established };
                 let info = node.request(life.node, request).timeout(TIMEOUT).await.ok()?;
                 Some(Response { disk, life, info, requested, received: node.now() })
             };
             join_all(others.into_iter().map(query)).await
         };
         member.then(cx, responses, move |member, common, cx, responses| {
-            member.on_responses(index, responses.into_iter().flatten(), common, cx)
+            member.on_responses(index, responses.into_iter().flatten().collect(), common, cx)
         });
     }
 }
@@ -159,36 +167,48 @@ impl Member {
     fn on_responses(
         &mut self,
         index: u64,
-        responses: impl Iterator<Item = Response>,
+        mut responses: Vec<Response>,
         common: &mut Common,
         cx: &Cx,
     ) -> Result<(), Fault> {
-        let known = &mut self.known;
-        let local = MachineInfoRequest::for_sample(index).info(known, common, cx);
-        let mut samples = Vec::new();
-        for Response { disk, life, mut info, requested, received } in responses {
-            // The node may have restarted with another binary since it responded.
-            let is_running = cx.view().member(life.node).is_some_and(|peer| peer.life() == life);
-            let has_other_commands = info.command_schema != local.command_schema;
-            if is_running && !has_other_commands {
-                known.members.mark_verified(life);
-            }
-            if let Some(established) = info.established.take() {
-                known.vocabulary.merge(established, has_other_commands);
-            }
-            // Counting from the request keeps the nodes from extending each other's deadlines.
-            for (failed, remaining) in &info.expected_back {
-                known.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
-            }
-            common.clocks.record(disk, Reading { wall: info.wall, requested, received });
-            if info.state_schema == local.state_schema {
-                samples.extend(info.sample().map(|sample| (disk, sample)));
-            }
-        }
+        responses.iter_mut().for_each(|response| self.learn_from(response, common, cx));
         common.check_clock(cx);
         common.check_majority_of_clocks(cx);
-        let Some(sample) = local.sample() else { return Ok(()) };
-        samples.push((known.me, sample));
-        self.compare_states(index, sample, &samples, common, cx)
+        if let Some(progress) = responses.iter().filter_map(|response| response.info.progress).max() {
+            self.on_progress_of_peer(progress, common, cx);
+        }
+        let longest_period = responses.iter().map(|response| response.info.period).max().unwrap_or_default();
+        common.host.set_period_of_peers((!self.present_peers().is_empty()).then_some(longest_period));
+        if let Some(local) = common.machine.samples.get(index) {
+            let [_, state_schema] = common.machine.fingerprints();
+            let comparable = |Response { disk, info, .. }: &Response| {
+                let is_comparable = info.state_schema == state_schema && info.tag == local.tag;
+                Some((*disk, info.sample().filter(|_| is_comparable)?))
+            };
+            self.compare_states(index, local, responses.iter().filter_map(comparable).collect(), common, cx)?;
+        }
+        self.review_comparisons(common, cx);
+        Ok(())
+    }
+
+    /// Records the commands, the failed nodes and the clock that a peer has reported.
+    fn learn_from(&mut self, response: &mut Response, common: &mut Common, cx: &Cx) {
+        let Response { disk, life, requested, received, ref mut info } = *response;
+        let known = &mut self.known;
+        let [command_schema, _] = common.machine.fingerprints();
+        // The node may have restarted with another binary since it responded.
+        let is_running = cx.view().member(life.node).is_some_and(|peer| peer.life() == life);
+        let has_other_commands = info.command_schema != command_schema;
+        if is_running && !has_other_commands {
+            known.members.mark_verified(life);
+        }
+        if let Some(established) = info.established.take() {
+            known.vocabulary.merge(established, has_other_commands);
+        }
+        // Counting from the request keeps the nodes from extending each other's deadlines.
+        for (failed, remaining) in &info.expected_back {
+            known.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
+        }
+        common.clocks.record(disk, Reading { wall: info.wall, requested, received });
     }
 }

@@ -37,7 +37,7 @@ impl Server {
         let disk = self.common.directory.disk.clone();
         let kind = self.common.machine_type.kind;
         Box::pin(unblock_disk(cx, move || {
-            Ok(backup::find(&*disk).ok_or_else(|| Error::msg(NO_REPLICA))?.extract(kind)?)
+            Ok(backup::find(&*disk)?.ok_or_else(|| Error::msg(NO_REPLICA))?.extract(kind)?)
         }))
     }
 

@@ -14,6 +14,7 @@ use crate::storage::backup::{self, IDLE_TIMEOUT};
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
 use crate::storage::scratch::Scratch;
+use crate::triage::Triage;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -105,9 +106,10 @@ impl Common {
         let machine_type = self.machine_type;
         let needs_image = self.host.needs_image();
         let scratch = self.machine.scratch.clone();
+        let triage = self.machine.triage.untraced();
         let checked = unblock_disk(cx, move || {
             if !std::mem::replace(&mut file.is_checked, true) {
-                check(&file, machine_type, needs_image, &scratch)
+                check(&file, machine_type, needs_image, &scratch, &triage)
                     .map_err(|why| Error::msg(format!("cannot restore this backup: {why}")))?;
             }
             Ok(file)
@@ -163,10 +165,11 @@ fn check(
     machine_type: MachineType,
     needs_image: bool,
     scratch: &Scratch,
+    triage: &Triage,
 ) -> Result<(), String> {
     let archive = file.finish().map_err(|error| error.to_string())?;
     let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
-    DecodedMachine::load(machine_type, scratch, &mut data.map.machine)?;
+    DecodedMachine::load(machine_type, scratch, triage, &mut data.map.machine)?;
     if needs_image {
         let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
         ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;

@@ -31,6 +31,7 @@ impl Server {
         Box::pin(async move {
             self.common.departure.report(self.phase.member(), cx);
             self.release_leases(cx).await;
+            self.remove_trace_if_idle(cx).await;
             if let Err(fault) = self.common.host.close(cx).await {
                 self.on_fault(fault, cx);
             }

@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 pub(crate) const FILE: &str = "ledger";
 
+/// The entry for which `apply` also calls the hook with this name.
+pub(crate) const POISON: &str = "poison";
+
 /// Runs at the start of each method with the method's name, and can make it fail.
 pub(crate) type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
 
@@ -18,6 +21,8 @@ pub(crate) struct Ledger {
     position: Option<Vec<u8>>,
     pub(crate) entries: Shared<Vec<Bytes>>,
     pub(crate) hook: Shared<Option<Hook>>,
+    /// The tag of its records for comparisons, or `None` if it has none.
+    pub(crate) tag: Option<u32>,
 }
 
 impl Ledger {
@@ -28,7 +33,7 @@ impl Ledger {
         };
         let entries = Shared::<Vec<Bytes>>::default();
         entries.with(|entries| *entries = stored);
-        Ok(Ledger { disk, position, entries, hook: Shared::default() })
+        Ok(Ledger { disk, position, entries, hook: Shared::default(), tag: Some(1) })
     }
 
     fn enter(&self, method: &str) -> Result {
@@ -59,6 +64,9 @@ impl DiskMachine for Ledger {
 
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<usize>> {
         self.enter("apply")?;
+        if batch.iter().any(|(entry, _)| entry == POISON) {
+            self.enter(POISON)?;
+        }
         self.position = Some(position.into());
         Ok(self.entries.with(|entries| {
             let before = entries.len();
@@ -89,6 +97,14 @@ impl DiskMachine for Ledger {
         self.position = Some(position.into());
         self.entries.with(|entries| *entries = received);
         self.enter("installed")
+    }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        self.enter("compare")?;
+        let entries = self.entries.with(|entries| entries.clone());
+        let records =
+            (0_u32..).zip(entries).map(|(number, entry)| Ok([&number.to_le_bytes(), &*entry].concat()));
+        Ok(self.tag.map(|tag| (tag, Snapshot::new(records))))
     }
 
     fn encode_reply(count: usize) -> Vec<u8> {

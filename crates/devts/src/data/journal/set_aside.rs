@@ -18,8 +18,8 @@ pub(super) fn request(disk: &dyn Disk, disk_id: u64) -> io::Result<()> {
 
 /// Performs the renames if the marker exists. The caller must hold the directory lock.
 pub(super) fn finish(disk: &dyn Disk) -> io::Result<()> {
-    // `Chain::find` reports a directory that cannot be listed.
-    let names = disk.list().unwrap_or_default();
+    // A marker that was overlooked would set a later journal aside, which no backup replaces.
+    let names = disk.list()?;
     if !names.iter().any(|name| name == MARKER) {
         return Ok(());
     }

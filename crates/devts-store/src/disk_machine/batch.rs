@@ -1,0 +1,92 @@
+//! `Batch`: the commands of one call of `apply`.
+
+use super::position::FilePosition;
+use crate::machine::At;
+use crate::machine::format::CommandEnvelope;
+use crate::machine::samples::starts_period;
+use crate::triage::{Suspect, Triage};
+use bytes::Bytes;
+use devts::codecs::Codec;
+use std::time::Duration;
+
+pub(super) struct Batch {
+    /// Each command with the id of its call. Skipped commands are left out.
+    commands: Vec<(u64, Bytes, At)>,
+    /// The position of the files after the batch.
+    pub(super) position: FilePosition,
+    /// The size of the log entries that the batch covers.
+    pub(super) bytes: usize,
+    /// Whether the last command is the first of its period, so that the state after it should be sampled.
+    pub(super) starts_period: bool,
+}
+
+impl Batch {
+    /// Takes the first of the log entries that follow `position`. The batch ends early at a command that
+    /// starts a `period`, and at one that must be applied by itself.
+    pub(super) fn cut(
+        entries: Vec<(u64, Bytes)>,
+        position: FilePosition,
+        period: Option<Duration>,
+        triage: &Triage,
+    ) -> Result<Batch, String> {
+        let commands = Vec::with_capacity(entries.len());
+        let mut batch = Batch { commands, position, bytes: 0, starts_period: false };
+        for (index, payload) in entries {
+            let Ok(CommandEnvelope::Command { id, time, command }) = Codec::Cbor.decode(&payload) else {
+                return Err(format!("a newer release of devts has written command {index}"));
+            };
+            let before = batch.position.time;
+            let time = before.max(time);
+            batch.position = FilePosition { index, id, time, ..position };
+            batch.bytes += payload.len();
+            batch.starts_period = period.is_some_and(|period| starts_period(before, time, period));
+            if !triage.skips.skip(id, index) {
+                batch.commands.push((id, command, At::without_timers(index, time, id)));
+            }
+            if batch.starts_period || triage.trace.isolates(index) {
+                break;
+            }
+        }
+        Ok(batch)
+    }
+
+    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.commands.iter().map(|(id, ..)| *id)
+    }
+
+    pub(super) fn commands(&self) -> Vec<(Bytes, At)> {
+        self.commands.iter().map(|(_, command, at)| (command.clone(), at.clone())).collect()
+    }
+
+    fn only_command(&self) -> Option<Suspect<'_>> {
+        let [(id, command, at)] = &self.commands[..] else { return None };
+        Some(Suspect { id: *id, index: at.index(), command })
+    }
+
+    /// Runs `apply`, so that the next process knows about this batch if this one ends meanwhile.
+    pub(super) fn traced<T>(&self, triage: &Triage, apply: impl FnOnce() -> T) -> T {
+        if !triage.trace.is_on() {
+            return apply();
+        }
+        if let Some(suspect) = self.only_command() {
+            return triage.apply_traced(suspect, apply);
+        }
+        triage.trace.mark_batch(self.position.index);
+        apply()
+    }
+
+    /// Adds to the reason of a failure which commands have failed, and what to do if all nodes fail there.
+    pub(super) fn explain_failure(&self, why: &str, triage: &Triage) -> String {
+        if let Some(suspect) = self.only_command() {
+            return format!("{why}. That was command {}. {}", suspect.index, triage.advice(suspect));
+        }
+        let Some((_, _, first)) = self.commands.first() else { return why.into() };
+        triage.trace.mark_batch(self.position.index);
+        format!(
+            "{why}. The batch had the commands {} to {}. The next start applies them one at a time, and names \
+             the one that fails",
+            first.index(),
+            self.position.index
+        )
+    }
+}

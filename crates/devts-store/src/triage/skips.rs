@@ -1,0 +1,69 @@
+//! The commands that an operator has given up with `DEVTS_SKIP`.
+//!
+//! A node remembers each command that it has skipped, and the server persists that in its notes. Otherwise a
+//! restart with a corrected binary and without the variable would replay the command, and change a history
+//! that callers have already seen.
+
+use crate::support::sync::lock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+/// The indexes of the skipped commands, by their ids.
+pub(crate) type Skipped = BTreeMap<u64, u64>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Skips(Arc<Mutex<Lists>>);
+
+#[derive(Debug, Default)]
+struct Lists {
+    /// The ids in `DEVTS_SKIP`.
+    requested: BTreeSet<u64>,
+    /// Those of them that were reported as no longer needed.
+    fulfilled: BTreeSet<u64>,
+    skipped: Skipped,
+    /// The commands that this process was the first to skip, until they are reported.
+    unreported: Skipped,
+}
+
+impl Skips {
+    pub(crate) fn request(&self, ids: &[u64]) {
+        lock(&self.0).requested.extend(ids);
+    }
+
+    /// Returns the value of `DEVTS_SKIP` that also skips this command. It keeps the present ids, because a node
+    /// can fail again before it has persisted that it has skipped them.
+    pub(super) fn setting_with(&self, id: u64) -> String {
+        let lists = lock(&self.0);
+        Vec::from_iter(lists.requested.iter().chain([&id]).map(|id| format!("{id:016x}"))).join(",")
+    }
+
+    /// Adds the commands that an earlier process has skipped.
+    pub(crate) fn remember(&self, skipped: &Skipped) {
+        lock(&self.0).skipped.extend(skipped);
+    }
+
+    /// Returns whether a command must be skipped, and if so remembers that it was.
+    pub(crate) fn skip(&self, id: u64, index: u64) -> bool {
+        let mut lists = lock(&self.0);
+        let is_skipped = lists.requested.contains(&id) || lists.skipped.contains_key(&id);
+        if is_skipped && lists.skipped.insert(id, index).is_none() {
+            lists.unreported.insert(id, index);
+        }
+        is_skipped
+    }
+
+    pub(crate) fn skipped(&self) -> Skipped {
+        lock(&self.0).skipped.clone()
+    }
+
+    pub(crate) fn take_unreported(&self) -> Skipped {
+        std::mem::take(&mut lock(&self.0).unreported)
+    }
+
+    /// Returns the requested ids whose commands were skipped at or before this index, each only once.
+    pub(crate) fn take_fulfilled(&self, until: u64) -> Vec<u64> {
+        let Lists { requested, fulfilled, skipped, .. } = &mut *lock(&self.0);
+        let is_due = |id: &u64| skipped.get(id).is_some_and(|index| *index <= until) && fulfilled.insert(*id);
+        requested.iter().copied().filter(is_due).collect()
+    }
+}
