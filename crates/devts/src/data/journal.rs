@@ -139,7 +139,8 @@ impl Journal {
             ErrorKind::WouldBlock => in_use(&*disk, owner, &names),
             _ => DataError::io("`lock`")(error),
         })?;
-        set_aside::finish(&*disk).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
+        let listed = disk.list().map_err(DataError::io("the directory"))?;
+        set_aside::finish(&*disk, &listed).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
         let Chain { mut found, state_file, header, last, end, unused } =
             Chain::find(&*disk, owner, new, leaves_state)?;
         let position = end.map(|end| Position { disk: header.identity.disk, segment: last, end: end as u64 });

@@ -21,6 +21,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
 /// A comparison is overdue after this many periods, but not before [`MIN_OVERDUE`].
 const OVERDUE_PERIODS: u32 = 3;
 const MIN_OVERDUE: Duration = Duration::from_secs(600);
+/// How long a sample that is still being taken delays the alarm. The first one shows how long a period must be.
+const MAX_FIRST_SAMPLE: Duration = Duration::from_secs(3600);
 
 /// The results of the comparisons of this replica with its peers.
 #[derive(Debug, Default)]
@@ -29,7 +31,7 @@ pub(in crate::server) struct Comparisons {
     last_index: u64,
     /// The running peers whose state has differed in their last comparison, with the command of that.
     differing: BTreeMap<DiskId, u64>,
-    /// Since when this node has had commands that no comparison covers, and a peer to compare with.
+    /// Since when this node has had a peer, and either commands that no comparison covers or a failed sample.
     waiting_since: Option<Duration>,
     /// The longest period during that wait. It shrinks whenever the slowest peer misses a poll.
     longest_period: Duration,
@@ -116,7 +118,7 @@ impl Member {
         let has_news = self.replica.map().machine.last() > comparisons.last_index;
         let sampling = common.host.sampling(&self.replica, &common.machine);
         let Some(Sampling { period, is_in_progress, failure, .. }) =
-            sampling.filter(|_| has_news && !peers.is_empty())
+            sampling.filter(|sampling| (has_news || sampling.failure.is_some()) && !peers.is_empty())
         else {
             comparisons.end_wait();
             return;
@@ -124,7 +126,8 @@ impl Member {
         let now = cx.now();
         let waited = now - *comparisons.waiting_since.get_or_insert(now);
         comparisons.longest_period = comparisons.longest_period.max(period);
-        let may_complete = is_in_progress && failure.is_none() && comparisons.overdue.is_none();
+        let may_complete =
+            is_in_progress && failure.is_none() && waited < MAX_FIRST_SAMPLE && comparisons.overdue.is_none();
         if waited >= MIN_OVERDUE.max(comparisons.longest_period * OVERDUE_PERIODS) && !may_complete {
             let cause = failure.as_deref().unwrap_or(
                 "no peer has a comparable sample. Check the logs of the peers, whether they run another release, \

@@ -6,6 +6,7 @@ use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
 use devts::sim::{Machine, World};
 use devts::{Error, Result};
+use devts_nodes::backup::Backups;
 use futures_util::future::{select, try_join};
 use std::pin::pin;
 
@@ -104,6 +105,29 @@ fn replicas_that_all_differ_keep_serving_under_an_alarm() {
 }
 
 #[test]
+fn stopped_replica_that_is_right_restores_the_others() {
+    with_hosts(7, async |world, hosts| {
+        let correct = Setup::new(Kind::Memory, Bug::None);
+        let buggy = Setup::new(Kind::Memory, Bug::Differs);
+        let (_wrong, right) = try_join(buggy.start_all(&hosts[..2]), correct.start(&hosts[2])).await?;
+        right.add(UNLUCKY).await?;
+        assert_outvoted_within(world, &right, 70).await;
+
+        let hosts: Vec<_> = hosts[..3].iter().map(|host| power_cycle(world, host)).collect();
+        directory(&hosts[2], "store").remove("diverged")?;
+        hosts[..2].iter().for_each(|host| wipe(host, "store"));
+        let instances = correct.start_all(&hosts).await?;
+        world.sleep(5 * SECOND).await;
+        let backups = Backups::new(instances[2].node());
+        backups.recover(&backups.plan_recovery().await?[0]).await?;
+        for instance in &instances {
+            assert_eq!(instance.read().await?, [UNLUCKY]);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn replica_with_another_tag_is_not_compared() {
     with_hosts(4, async |world, hosts| {
         let upgraded = Setup { tag: Some(2), ..on_disk() };
@@ -132,7 +156,7 @@ fn machine_without_records_says_once_that_it_is_not_compared() {
 #[test]
 #[ignore = "slow"]
 fn comparisons_that_keep_failing_raise_an_alarm_and_stop_no_node() {
-    let world = World::new(6);
+    let world = World::new(6); // `with_hosts` ends after ten minutes
     let hosts = ["n1", "n2", "n3"].map(|name| world.machine(name));
     let test = async {
         logs::capture();

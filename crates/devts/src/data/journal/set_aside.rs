@@ -16,15 +16,14 @@ pub(super) fn request(disk: &dyn Disk, disk_id: u64) -> io::Result<()> {
     create(disk, MARKER, format!("replaced-{disk_id:016x}-").as_bytes()).map(drop)
 }
 
-/// Performs the renames if the marker exists. The caller must hold the directory lock.
-pub(super) fn finish(disk: &dyn Disk) -> io::Result<()> {
-    // A marker that was overlooked would set a later journal aside, which no backup replaces.
-    let names = disk.list()?;
+/// Performs the renames if the marker exists. The caller must have listed the `names` of all files while it
+/// held the directory lock, because an overlooked marker would set a later journal aside.
+pub(super) fn finish(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
     if !names.iter().any(|name| name == MARKER) {
         return Ok(());
     }
     let prefix = String::from_utf8_lossy(&disk.read(MARKER)?).into_owned();
-    for name in &names {
+    for name in names {
         let is_our_readme = name == README && disk.read(name)?.starts_with(README_TITLE.as_bytes());
         if number(name).is_some() || name == MANIFEST || name == TAIL {
             disk.rename(name, &format!("{prefix}{name}"))?;
