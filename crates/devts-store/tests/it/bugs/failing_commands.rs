@@ -82,11 +82,10 @@ fn advice_for_a_second_failing_command_keeps_the_first() {
         }
         let mut setup = Setup::new(Kind::Memory, Bug::Fails);
         for _ in 0..2 {
-            let error = match setup.start_all(&reboot(world, &hosts[..3])).await {
-                Ok(instances) => first_error(&instances).await,
-                Err(error) => error.to_string(),
-            };
-            setup.skip = id_in(&error).unwrap();
+            let run = async |host: Machine| Result::Ok(setup.start(&host).await?.stopped().await?);
+            let runs = reboot(world, &hosts[..3]).into_iter().map(|host| Box::pin(run(host)));
+            let error = select_all(runs).await.0.unwrap_err().to_string();
+            setup.skip = id_in(&error).expect(&error);
         }
         assert_all_have(&setup.start_all(&reboot(world, &hosts[..3])).await?, &["before", "after"]).await
     });
