@@ -649,11 +649,12 @@ TESTED = [
     ("skip-is-forgotten", f"{STORE}/triage/skips.rs",
      " || lists.skipped.contains_key(&id)", "",
      "a restart without `DEVTS_SKIP` applies a command that the node has skipped",
-     "-p devts-store --test it skipped_command_stays_skipped"),
+     "-p devts-store --test it "
+     "skipped_command_stays_skipped_without_the_variable_and_with_a_corrected_binary"),
     ("diverged-replica-restarts", f"{STORE}/server/diverged.rs",
      "    if !has_state {", "    if has_state {",
      "a replica that differs from a majority serves again after a restart",
-     "-p devts-store --test it machine_that_differs_serves_again"),
+     "-p devts-store --test it machine_that_differs_serves_again_only_with_an_empty_directory"),
     # ---- streams
     ("stream-trim-is-not-told", f"{STREAMS}/mirror.rs",
      "                followed.lose_up_to(message.trimmed);\n", "",
