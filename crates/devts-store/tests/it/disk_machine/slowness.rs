@@ -58,15 +58,21 @@ fn command_that_waits_for_the_machine_is_not_resent_to_the_next_leader() {
 
 #[test]
 #[ignore = "slow"]
-fn backlog_of_a_slow_leader_is_bounded() {
+fn backlog_of_a_slow_leader_is_bounded_until_it_hands_over() {
     with_hosts(3, async |world, hosts| {
         let nodes = Instance::start_all(&hosts[..3]).await?;
         let leader = leader(world, &nodes).await;
         slow_down(&nodes[leader], &hosts[leader], 15);
         let writer = &nodes[(leader + 1) % 3];
-        let replies = join_all((0..24).map(|_| writer.store.apply(vec![0; 1_000_000].into()))).await;
-        assert!(replies.contains(&Err(StoreError::Busy)), "{replies:?}");
-        assert!(nodes[leader].gauge("devts_disk_machine_backlog_bytes").await <= 17 << 20);
+        let writes = join_all((0..24).map(|_| writer.store.apply(vec![0; 1_000_000].into())));
+        let backlog = async {
+            world.sleep(4 * SECOND).await;
+            nodes[leader].gauge("devts_disk_machine_backlog_bytes").await
+        };
+        let (replies, backlog) = join(writes, backlog).await;
+        assert!((8 << 20..=17 << 20).contains(&backlog), "{backlog}");
+        world.sleep(2 * SECOND).await; // gauges are published once a second
+        assert_eq!(nodes[leader].gauge("devts_store_leads").await, 0);
         nodes[leader].before("apply", || Ok(()));
         assert_eq!(nodes[leader].read().await?.len(), replies.iter().flatten().count());
         Ok(())
