@@ -147,8 +147,8 @@ impl Engine {
         Ok(Image::new(snapshot, self.files.applied))
     }
 
-    /// Pins the state for a comparison, if the machine supports that. Not even a panic stops the node, because
-    /// all nodes make this call after the same command.
+    /// Pins the state for a comparison, if the machine supports that. Not even a panic stops the node,
+    /// because all nodes make this call after the same command.
     pub(crate) fn scan(&mut self) -> Result<Option<Scan>, String> {
         let pinned = guard(|| self.machine.snapshot_to_compare().map_err(|error| describe(&error)))?;
         Ok(pinned.map(Scan::new))

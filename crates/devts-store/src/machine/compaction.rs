@@ -24,7 +24,8 @@ const RESTING_LEN: usize = 16 << 20;
 const ROUTINE_LEN: usize = 2 << 20;
 /// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
-/// The period of the samples doubles when the state reaches twice this size, and again with each further doubling.
+/// The period of the samples doubles when the state reaches twice this size, and again with each further
+/// doubling.
 const LARGE_STATE: usize = 16 << 20;
 
 /// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.

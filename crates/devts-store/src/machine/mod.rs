@@ -134,8 +134,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// state, the command and `at`: not on clocks, random numbers, files or the iteration order of a
     /// `HashMap`. Every field that it depends on must be serialized.
     ///
-    /// Nodes compare their states about once a minute, large ones less often, and raise an alarm if they differ. A
-    /// node stops only if a majority is known to agree on a different state.
+    /// Nodes compare their states about once a minute, large ones less often, and raise an alarm if they
+    /// differ. A node stops only if a majority is known to agree on a different state.
     ///
     /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
     /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but

@@ -1,8 +1,9 @@
 //! Whether a replica is stuck: it makes no progress while a peer does.
 //!
 //! A node cannot tell by itself whether its disk hangs or a command is slow everywhere, and only the first
-//! may take it out of the load balancer. So it looks at its peers. A peer *reports* its progress only while it
-//! is not waiting itself, because replicas that wait for the same slow command can be at different indexes.
+//! may take it out of the load balancer. So it looks at its peers. A peer *reports* its progress only while
+//! it is not waiting itself, because replicas that wait for the same slow command can be at different
+//! indexes.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl StuckDetector {
         let has_advanced = std::mem::replace(&mut self.index, index) != index;
         self.waiting_since = has_work.then(|| self.waiting_since.filter(|_| !has_advanced).unwrap_or(now));
         self.is_lead_stale = self.lead.is_some_and(|lead| now >= lead.reported_at + REPORT_TTL);
-        // An overdue lead outlasts a gap in the reports. A new one would grant the whole hang as its grace.
+        // An overdue lead outlasts a gap in the reports. Otherwise the next report would start a grace period
+        // as long as the hang so far.
         let has_ended = |lead: &mut Lead| match lead.is_overdue {
             true => has_advanced && self.is_lead_stale,
             false => has_advanced || self.is_lead_stale,

@@ -198,9 +198,9 @@ impl Server {
     /// [starts over](Server::start_over). The backup is durable first, so after a crash at any point the disk
     /// has either its replica or the backup.
     ///
-    /// The node loses its phase, all that is [`Known`], its leases and its pending commands. It keeps the rest
-    /// of [`Common`], so watchers and schedules continue in the restored store. The state machine is replaced
-    /// only when the node founds or joins that store.
+    /// The node loses its phase, all that is [`Known`], its leases and its pending commands. It keeps the
+    /// rest of [`Common`], so watchers and schedules continue in the restored store. The state machine is
+    /// replaced only when the node founds or joins that store.
     pub(super) fn restore(
         &mut self,
         file: IncomingBackup,

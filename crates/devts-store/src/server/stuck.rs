@@ -23,7 +23,7 @@ impl Member {
         }
     }
 
-    /// Returns the index that shows peers how far they could be. Without a leader they could not get there,
+    /// Returns the applied index to report to peers. Without a leader they could not catch up with it,
     /// and a lost quorum must take no instance out of the load balancer.
     pub(super) fn reported_progress(&self, common: &Common, cx: &Cx) -> Option<u64> {
         let has_leader = match self.leader(cx.id()) {

@@ -18,7 +18,7 @@ pub(crate) struct Skips(Arc<Mutex<Lists>>);
 struct Lists {
     /// The ids in `DEVTS_SKIP`.
     requested: BTreeSet<u64>,
-    /// Those of them that were reported as no longer needed.
+    /// The requested ids that [`Skips::take_fulfilled`] has returned.
     fulfilled: BTreeSet<u64>,
     skipped: Skipped,
     /// The commands that this process was the first to skip, until they are reported.
@@ -30,8 +30,8 @@ impl Skips {
         lock(&self.0).requested.extend(ids);
     }
 
-    /// Returns the value of `DEVTS_SKIP` that also skips this command. It keeps the present ids, because a node
-    /// can fail again before it has persisted that it has skipped them.
+    /// Returns the value of `DEVTS_SKIP` that also skips this command. It keeps the present ids, because a
+    /// node can fail again before it has persisted that it has skipped them.
     pub(super) fn setting_with(&self, id: u64) -> String {
         let lists = lock(&self.0);
         Vec::from_iter(lists.requested.iter().chain([&id]).map(|id| format!("{id:016x}"))).join(",")

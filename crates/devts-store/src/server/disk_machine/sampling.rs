@@ -36,7 +36,8 @@ fn period_for(scan: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
     scan: Option<RunningScan>,
-    /// Set while a state is pinned. That outlasts a scan whose thread hangs, so no second thread follows it.
+    /// Set while a state is pinned. That outlasts a scan whose thread hangs, so that scans cannot exhaust the
+    /// pool of blocking threads.
     pinned: Busy,
     /// How long the last scan took, and why it failed, if it did.
     last_duration: Duration,

@@ -21,7 +21,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
 /// A comparison is overdue after this many periods, but not before [`MIN_OVERDUE`].
 const OVERDUE_PERIODS: u32 = 3;
 const MIN_OVERDUE: Duration = Duration::from_secs(600);
-/// How long a sample that is still being taken delays the alarm. The first one shows how long a period must be.
+/// How long a sample in progress delays the alarm. Until the first scan ends, the period may be far too
+/// short.
 const MAX_FIRST_SAMPLE: Duration = Duration::from_secs(3600);
 
 /// The results of the comparisons of this replica with its peers.

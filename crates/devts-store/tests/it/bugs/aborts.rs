@@ -37,7 +37,8 @@ impl Machine for Entries {
     }
 }
 
-/// Writes an entry, and in a new store also the poison. A store that has lost its data therefore aborts again.
+/// Writes an entry, and in a new store also the poison. A store that has lost its data therefore aborts
+/// again.
 async fn serve<M: Machine<Command = Bytes, Reply = usize>>(store: Store<M>) -> Result {
     let store = StoreHandle::from(devts::join((), store).expect(1).await?);
     if store.apply("tea".into()).await? == 1 {

@@ -34,7 +34,8 @@ async fn assert_outvoted_within(world: &World, instance: &Instance, seconds: u32
     select(pin!(stopped), pin!(late)).await;
 }
 
-/// Checks that the replica of a host starts only without the directory `name`, and then has the majority's state.
+/// Checks that the replica of a host starts only without the directory `name`, and then has the majority's
+/// state.
 async fn assert_needs_repair(
     world: &World,
     host: &Machine,
