@@ -6,13 +6,19 @@
 
 use crate::support::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex};
 
 /// The indexes of the skipped commands, by their ids.
 pub(crate) type Skipped = BTreeMap<u64, u64>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Skips(Arc<Mutex<Lists>>);
+pub(crate) struct Skips {
+    lists: Arc<Mutex<Lists>>,
+    /// Whether any id is listed. Usually none is, and commands then take no lock.
+    has_ids: Arc<AtomicBool>,
+}
 
 #[derive(Debug, Default)]
 struct Lists {
@@ -27,24 +33,29 @@ struct Lists {
 
 impl Skips {
     pub(crate) fn request(&self, ids: &[u64]) {
-        lock(&self.0).requested.extend(ids);
+        lock(&self.lists).requested.extend(ids);
+        self.has_ids.fetch_or(!ids.is_empty(), Release);
     }
 
     /// Returns the value of `DEVTS_SKIP` that also skips this command. It keeps the present ids, because a
     /// node can fail again before it has persisted that it has skipped them.
     pub(super) fn setting_with(&self, id: u64) -> String {
-        let lists = lock(&self.0);
+        let lists = lock(&self.lists);
         Vec::from_iter(lists.requested.iter().chain([&id]).map(|id| format!("{id:016x}"))).join(",")
     }
 
     /// Adds the commands that an earlier process has skipped.
     pub(crate) fn remember(&self, skipped: &Skipped) {
-        lock(&self.0).skipped.extend(skipped);
+        lock(&self.lists).skipped.extend(skipped);
+        self.has_ids.fetch_or(!skipped.is_empty(), Release);
     }
 
     /// Returns whether a command must be skipped, and if so remembers that it was.
     pub(crate) fn skip(&self, id: u64, index: u64) -> bool {
-        let mut lists = lock(&self.0);
+        if !self.has_ids.load(Acquire) {
+            return false;
+        }
+        let mut lists = lock(&self.lists);
         let is_skipped = lists.requested.contains(&id) || lists.skipped.contains_key(&id);
         if is_skipped && lists.skipped.insert(id, index).is_none() {
             lists.unreported.insert(id, index);
@@ -53,16 +64,16 @@ impl Skips {
     }
 
     pub(crate) fn skipped(&self) -> Skipped {
-        lock(&self.0).skipped.clone()
+        lock(&self.lists).skipped.clone()
     }
 
     pub(crate) fn take_unreported(&self) -> Skipped {
-        std::mem::take(&mut lock(&self.0).unreported)
+        std::mem::take(&mut lock(&self.lists).unreported)
     }
 
     /// Returns the requested ids whose commands were skipped at or before this index, each only once.
     pub(crate) fn take_fulfilled(&self, until: u64) -> Vec<u64> {
-        let Lists { requested, fulfilled, skipped, .. } = &mut *lock(&self.0);
+        let Lists { requested, fulfilled, skipped, .. } = &mut *lock(&self.lists);
         let is_due = |id: &u64| skipped.get(id).is_some_and(|index| *index <= until) && fulfilled.insert(*id);
         requested.iter().copied().filter(is_due).collect()
     }

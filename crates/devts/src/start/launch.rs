@@ -68,16 +68,11 @@ pub(super) fn launch(
     }
     // A node that may be on the smaller side of a partition cannot know that no store exists.
     let may_bootstrap = options.bootstrap.unwrap_or(true) && !may_start_alone;
+    let skip = options.skip.unwrap_or_default();
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
-        joining: JoinState::new(
-            may_bootstrap,
-            may_start_alone,
-            options.skip.unwrap_or_default(),
-            join,
-            dialled_back,
-        ),
+        joining: JoinState::new(may_bootstrap, may_start_alone, skip, join, dialled_back),
         kind: options.kind,
         origins,
         config,
