@@ -27,7 +27,15 @@ INSTANCES = range(3)
 ROW_BYTES = 1000
 ROWS_PER_REQUEST = 250
 TIMEOUT = 1800
-DEFAULT_SIZES = {"recovery": [500, 5000], "changed-row": [100], "comparison": [5000], "churn": [10], "hung-disk": [10]}
+DEFAULT_SIZES = {
+    "recovery": [500, 5000],
+    "changed-row": [100],
+    "comparison": [5000],
+    "unreadable": [50],
+    "churn": [10],
+    "hung-disk": [10],
+    "hung-engine": [10],
+}
 FAILURES = (OSError, http.client.HTTPException)
 # Settings for a real cluster must not reach the processes of the benchmark.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("DEVTS_")}
@@ -71,14 +79,14 @@ class Cluster:
         self.rows = 0
         self.peak = 0
 
-    def start(self, index, **variables):
+    def start(self, index, programs=None, **variables):
         variables |= ENVIRONMENT | {
             "DEVTS_BIND": self.seeds[index],
             "DEVTS_SEEDS": ",".join(self.seeds),
             "DEVTS_EXPECT": "3",
             "DEVTS_DATA": self.directory / str(index),
         }
-        command = [self.programs / "devts-sqlite", "serve", f"127.0.0.1:{self.port + index}"]
+        command = [(programs or self.programs) / "devts-sqlite", "serve", f"127.0.0.1:{self.port + index}"]
         with open(self.directory / f"{index}.log", "a") as log:
             self.processes[index] = subprocess.Popen(command, env=variables, stderr=log)
 
@@ -330,11 +338,42 @@ def compare_under_writes(cluster, megabytes):
     report_alarms(cluster)
 
 
-def churn(cluster, kills):
+def damage_file(cluster):
+    """Overwrites pages of one replica that no write touches, so that only its comparisons fail."""
+    damaged = (cluster.wait_for(cluster.leader) + 1) % 3
+    cluster.kill(damaged)
+    [path] = (cluster.directory / str(damaged) / "sqlite").glob("*.db")
+    with open(path, "r+b") as file:
+        file.seek(2**20)
+        file.write(bytes(2**16))
+    cluster.start(damaged)
+    started = time.monotonic()
+
+    def find_alarm():
+        time.sleep(1)
+        if not (alarm := re.search("no comparison of the replicas has completed.*", cluster.log(damaged))):
+            raise OSError("there is no alarm")
+        return alarm[0]
+
+    with light_writes(cluster):
+        print("      ", cluster.wait_for(find_alarm))
+    report("the alarm is raised after", time.monotonic() - started, " s", 900)
+
+
+def churn(cluster, kills, previous):
+    """With the programs of a `previous` release, each instance restarts with either release."""
+
     def check_voters(index):
         if cluster.request(index, "/page/live").count('"votes":true,"voters":3') != 3:
             raise OSError("not all instances vote")
 
+    def restart_with(index, programs):
+        (outdated.add if programs else outdated.discard)(index)
+        cluster.start(index, programs)
+        cluster.wait_until_ready(*INSTANCES)
+        cluster.wait_for(lambda: check_voters(index))  # until then, no other disk may be lost
+
+    outdated = set()
     with light_writes(cluster):
         for number in range(1, kills + 1):
             victim = random.choice(INSTANCES)
@@ -342,11 +381,12 @@ def churn(cluster, kills):
             cluster.kill(victim)
             if lost := random.choice([None, None, data / "sqlite", data]):
                 shutil.rmtree(lost)
-            cluster.start(victim)
-            cluster.wait_until_ready(*INSTANCES)
-            cluster.wait_for(lambda: check_voters(victim))  # until then, no other disk may be lost
+            restart_with(victim, random.choice([None, previous]))
             time.sleep(random.random())
             if number % 20 == 0 or number == kills:
+                for index in sorted(outdated):
+                    cluster.kill(index)
+                    restart_with(index, None)
                 cluster.wait_for_comparison()
                 print(f"       compared after {number} kills", flush=True)
     cluster.wait_until_ready(*INSTANCES)
@@ -358,11 +398,11 @@ def report_alarms(cluster):
 
 
 @contextlib.contextmanager
-def own_disk(cluster, index, megabytes):
-    """Mounts a new file system as the data directory of an instance."""
+def own_disk(cluster, index, megabytes, subdirectory):
+    """Mounts a new file system in the data directory of an instance."""
     image = cluster.directory / "disk.img"
-    directory = cluster.directory / str(index)
-    directory.mkdir()
+    directory = cluster.directory / str(index) / subdirectory
+    directory.mkdir(parents=True)
     with open(image, "wb") as file:
         file.truncate((8 * megabytes + 1000) * 10**6)
     with contextlib.ExitStack() as cleanup:
@@ -374,7 +414,7 @@ def own_disk(cluster, index, megabytes):
         yield directory
 
 
-def hang_disk(cluster, megabytes):
+def hang_disk(cluster, megabytes, subdirectory):
     hung = 2
 
     def check_not_ready():
@@ -384,7 +424,7 @@ def hang_disk(cluster, megabytes):
             return reason
         raise OSError("the instance with the hung disk is still ready")
 
-    with own_disk(cluster, hung, megabytes) as directory:
+    with own_disk(cluster, hung, megabytes, subdirectory) as directory:
         fill(cluster, megabytes)
         with light_writes(cluster):
             assert directory.is_mount()
@@ -410,10 +450,14 @@ def steps_of(cluster, megabytes, arguments):
             return filling | {"one row of the leader is changed by hand": lambda: change_row(cluster)}
         case "comparison":
             return filling | {"a comparison under writes": lambda: compare_under_writes(cluster, megabytes)}
+        case "unreadable":
+            return filling | {"the comparisons of one replica fail": lambda: damage_file(cluster)}
         case "churn":
-            return filling | {f"{kills} kills of healthy replicas": lambda: churn(cluster, kills)}
+            return filling | {f"{kills} kills of healthy replicas": lambda: churn(cluster, kills, arguments.previous)}
         case "hung-disk":
-            return {"one disk hangs": lambda: hang_disk(cluster, megabytes)}
+            return {"one disk hangs": lambda: hang_disk(cluster, megabytes, ".")}
+        case "hung-engine":
+            return {"one engine hangs, but not its Raft log": lambda: hang_disk(cluster, megabytes, "sqlite")}
     return filling | {
         "restarts after kill -9": lambda: restart(cluster),
         f"a follower misses {missed} MB": lambda: catch_up(cluster, missed),
@@ -450,9 +494,10 @@ def main():
     parser.add_argument("--missed", type=int, default=100, help="the MB that a follower misses (default: 100)")
     parser.add_argument("--port", type=int, default=4101, help="the first of six ports (default: 4101)")
     parser.add_argument("--programs", type=pathlib.Path, help="use devts and devts-sqlite from this directory")
+    parser.add_argument("--previous", type=pathlib.Path, help="in churn, also run devts-sqlite from this directory")
     arguments = parser.parse_args()
 
-    if arguments.scenario == "hung-disk":
+    if arguments.scenario.startswith("hung-"):
         if os.geteuid() != 0 or not os.path.exists("/dev/loop-control") or not all(map(shutil.which, HUNG_DISK_TOOLS)):
             return print(f"SKIPPED: a hung disk needs root, loop devices, and {', '.join(HUNG_DISK_TOOLS)}")
     programs = arguments.programs
