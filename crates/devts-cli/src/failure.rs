@@ -14,7 +14,9 @@ Exit codes:
   3  cannot join the cluster: the address does not respond, or the node there refused the command
   4  node or key not found
   5  lost the connection to all members
-  6  the key's version does not match --if-version";
+  6  the key's version does not match --if-version
+  7  `store status`: a store works, but needs attention
+  8  `store status`: a store has no leader, so its writes fail";
 
 /// The exit codes for failures. Clap uses the same code for invalid arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,8 @@ enum Code {
     NotFound = 4,
     Lost = 5,
     Changed = 6,
+    Degraded = 7,
+    Unavailable = 8,
 }
 
 /// An error message together with the exit code to return.
@@ -59,6 +63,14 @@ impl Failure {
 
     pub(crate) fn changed(text: impl Display) -> Failure {
         Failure::new(Code::Changed, text)
+    }
+
+    pub(crate) fn degraded(text: impl Display) -> Failure {
+        Failure::new(Code::Degraded, text)
+    }
+
+    pub(crate) fn unavailable(text: impl Display) -> Failure {
+        Failure::new(Code::Unavailable, text)
     }
 
     /// Returns the failure that ends a command silently because stdout was closed.

@@ -6,6 +6,7 @@ use crate::failure::Failure;
 use crate::files;
 use crate::output::{json, line, note};
 use devts_nodes::backup::{Backup, RestoredMap};
+use devts_nodes::store::Store;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -13,6 +14,9 @@ use std::path::{Path, PathBuf};
 
 /// The size of the pieces in which a pipe is buffered.
 const PIECE: u64 = 1 << 20;
+
+const COPY_WARNING: &str = "if this is a copy of a store that still runs, give it its own cluster name or key. \
+    Otherwise one wrong seed address lets the copy supersede the original";
 
 /// Restore a file of `devts backup` into a running cluster
 ///
@@ -85,6 +89,9 @@ impl Restore {
         let restored = restored.map_err(|error| explain(error).context("cannot restore the backup"))?;
         for omitted in backup.omitted() {
             note(format!("the backup omits {}: {}", omitted.kind, omitted.reason));
+        }
+        if restored.kinds.iter().any(|kind| Store::is_kind(kind)) {
+            note(COPY_WARNING);
         }
         if !self.access.json {
             return restored.to_string().lines().try_for_each(line);

@@ -1,13 +1,14 @@
-//! `devts store`: recovers a store that has lost most of its voters.
+//! `devts store`: shows the status of the stores, and puts one back into service.
 
 use crate::access::{Access, Guest};
 use crate::backup::{backups, explain};
 use crate::failure::Failure;
 use crate::output::{json, line, note};
+use crate::store_status::StoreStatus;
 use clap::Subcommand;
 use serde_json::json;
 
-/// Recover a `Store` that has lost its quorum
+/// Show whether each `Store` is well, or put one back into service
 #[derive(clap::Args, Debug)]
 pub(crate) struct Store {
     #[command(subcommand)]
@@ -16,6 +17,11 @@ pub(crate) struct Store {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
+    /// Show the leader and the replicas of every store, and what is wrong with them
+    ///
+    /// The exit code is 0 if all stores are healthy, 7 if one works but needs attention, and 8 if one has no
+    /// leader. `--via` selects one store.
+    Status(StoreStatus),
     /// Start a new store from the most recent surviving replica
     ///
     /// First replace the lost instances by new ones with empty data directories, and keep the survivors
@@ -27,12 +33,36 @@ enum Verb {
         #[arg(long)]
         yes: bool,
     },
+    /// Let a store that a second one has superseded serve its own data again
+    ///
+    /// First stop all instances of the other store. The command refuses while it can reach one of them.
+    Reinstate {
+        #[command(flatten)]
+        access: Access,
+    },
 }
 
 impl Store {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let Verb::Recover { access, yes } = &self.verb;
-        access.run_as_guest(async |guest| recover(guest, access, *yes).await).await
+        match &self.verb {
+            Verb::Status(status) => status.run().await,
+            Verb::Recover { access, yes } => {
+                access.run_as_guest(async |guest| recover(guest, access, *yes).await).await
+            }
+            Verb::Reinstate { access } => {
+                access.run_as_guest(async |guest| reinstate(guest, access).await).await
+            }
+        }
+    }
+}
+
+async fn reinstate(guest: &Guest, access: &Access) -> Result<(), Failure> {
+    let kinds = backups(guest, access).reinstate().await;
+    let kinds = kinds.map_err(|error| explain(error).context("cannot reinstate"))?;
+    match access.json {
+        _ if kinds.is_empty() => Err(Failure::other("nothing to reinstate: no store is superseded")),
+        true => json(&kinds),
+        false => kinds.iter().try_for_each(|kind| line(format!("reinstated {kind}"))),
     }
 }
 

@@ -4,12 +4,15 @@
 
 pub use crate::api::handle::applied_index;
 pub use crate::api::node::store_in_process;
+pub use crate::disk_machine::engine::Trial;
 pub use crate::remote::download::Download;
 pub use crate::server::restore::replace::{Condition, Replace};
 pub use crate::server::restore::survey::{Survey, SurveyRequest};
 pub use crate::server::restore::upload::{CheckUpload, Upload};
+pub use crate::server::second_store::Reinstate;
+pub use crate::status::overview::{Health, ReplicaOverview, Role, StoreOverview};
 pub use crate::status::{status_rank, status_within};
 pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
 pub use crate::storage::backup::SKIPPED_VERSIONS;
 pub use crate::support::logging::escape_controls;
-pub use crate::support::{attempt, feed, hash, limits, network, remote, stall, stamp, sync};
+pub use crate::support::{attempt, feed, hash, limits, network, remote, resume, stall, stamp, sync};

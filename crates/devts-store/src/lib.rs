@@ -113,7 +113,7 @@ pub use machine::{At, Machine};
 pub use remote::RemoteStore;
 #[doc(hidden)]
 pub use status::leases_of;
-pub use status::{Availability, LeaseInfo, Leases, Status, leases, status};
+pub use status::{Availability, LeaseInfo, Leases, ReplicaStatus, Status, leases, status};
 pub use storage::map::Versioned;
 pub use support::attempt::retry::Retry;
 pub use support::remote::{Change as RemoteChange, RemoteChanges};

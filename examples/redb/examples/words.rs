@@ -74,6 +74,7 @@ fn open(directory: &std::path::Path) -> Result<Words> {
 }
 
 fn main() -> Result {
+    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     devts::block_on(async {
         let process = Process::from_env()?;
         let store = Store::on(process.disk("raft")?).disk_machine(open(&process.path("words")?)?);

@@ -71,7 +71,8 @@ impl Backups {
 
     /// Sets the timeout of each request, and of the wait for a ready node. Default: 10 s.
     ///
-    /// A transfer makes one request per MiB, and has no time limit as a whole.
+    /// A transfer makes one request per MiB, and has no time limit as a whole. It continues after an
+    /// outage of up to 20 s.
     #[must_use]
     pub fn within(mut self, timeout: Duration) -> Backups {
         self.timeout = timeout;

@@ -41,7 +41,7 @@ impl Progress<'_> {
         match estimated_total.filter(|total| *total >= done) {
             _ if done == 0 => report(&self.step),
             Some(total) => report(&format!("{}: {} of about {}", self.step, size(done), size(total))),
-            None => report(&format!("{}: {} processed", self.step, size(done))),
+            None => report(&format!("{}: {}", self.step, size(done))),
         }
     }
 }

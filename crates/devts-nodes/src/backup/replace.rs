@@ -1,16 +1,19 @@
 //! Starts a new store from a backup on the running nodes of a store. Restores and recoveries both end here.
 //!
 //! A node gives up its replica only in exchange for the backup. So whichever nodes crash, none that had data
-//! can help to start an empty store, and the operation can be repeated.
+//! can help to start an empty store, and the operation can be repeated. Before any does, all have checked the
+//! backup, and one has tried to install it.
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::progress::Progress;
 use super::survey::SurveyedNode;
 use super::upload::Source;
+use devts::errors::RequestError;
 use devts::{Event, NodeId};
+use devts_store::internal::resume::{is_outage, through_outage};
 use devts_store::internal::stall::StallWatch;
-use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
+use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest, Trial};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
@@ -80,10 +83,16 @@ impl<'a> Coordinator<'a> {
     /// Fails unless all nodes can read their upload of `len` bytes. During an upgrade only some may, and a
     /// replacement that stopped half-way would leave neither store with a quorum.
     async fn check_all(&self, nodes: &[&SurveyedNode], len: u64) -> Result<(), BackupError> {
+        let (tester, trial) = choose_trial(nodes);
+        let mut nodes = nodes.to_vec();
+        // A complete trial costs the follower its state, so nothing that can still fail comes after it.
+        nodes.sort_by_key(|node| Some(node.member.id) == tester);
         for (index, node) in nodes.iter().enumerate() {
             let others = [&nodes[..index], &nodes[index + 1..]].concat();
             let mut wait = self.start_check(node);
-            let check = self.request_with_progress(node.member.id, CheckUpload {}, &mut wait);
+            let trial = (Some(node.member.id) == tester).then_some(trial);
+            let check =
+                self.request_with_progress(node.member.id, || CheckUpload { trial }, |_| false, &mut wait);
             keep_uploads(self.client, self.kind, &others, len, check).await?;
         }
         Ok(())
@@ -107,20 +116,30 @@ impl<'a> Coordinator<'a> {
         Wait::start(self.client, self.kind, format!("checking {} at {}", self.kind, node.member.address))
     }
 
-    /// Sends a request for which the node may have to decode its upload.
-    async fn request_with_progress(
+    /// Sends a request for which the node may have to decode its upload. After an outage it is sent again,
+    /// unless the node shows that it `has_run`.
+    async fn request_with_progress<E: Event<Reply = ()>>(
         &self,
         node: NodeId,
-        request: impl Event<Reply = ()>,
+        request: impl Fn() -> E,
+        has_run: impl Fn(&Survey) -> bool,
         wait: &mut Wait<'_>,
     ) -> Result<(), BackupError> {
         let cluster = &self.client.cluster;
-        let mut request = cluster.request(node, request).timeout(CHECK_TIMEOUT);
+        let mut pending = cluster.request(node, request()).timeout(CHECK_TIMEOUT);
         loop {
-            if let Ok(response) = cluster.with_timeout(POLL, &mut request).await {
-                return response.map_err(BackupError::request(self.kind));
+            let is_lost = match cluster.with_timeout(POLL, &mut pending).await {
+                Ok(Err(error)) if is_outage(&error) && !matches!(error, RequestError::Timeout { .. }) => true,
+                Ok(response) => return response.map_err(BackupError::request(self.kind)),
+                Err(_) => false,
+            };
+            let survey = self.survey(node).await?;
+            if is_lost && has_run(&survey) {
+                return Ok(());
+            } else if is_lost {
+                pending = cluster.request(node, request()).timeout(CHECK_TIMEOUT);
             }
-            wait.observe(node, &self.survey(node).await?);
+            wait.observe(node, &survey);
             wait.pause().await?;
         }
     }
@@ -128,9 +147,10 @@ impl<'a> Coordinator<'a> {
     /// Replaces the replica of one node, and waits until the node has reopened its directory.
     async fn replace(&mut self, node: &SurveyedNode, condition: Condition) -> Result<(), BackupError> {
         let disk = node.survey.disk.expect("only nodes with an open disk are replaced");
-        let replace = Replace { disk, condition, abandoned: self.abandoned.clone() };
+        let replace = || Replace { disk, condition, abandoned: self.abandoned.clone() };
         let mut wait = self.start_check(node);
-        self.request_with_progress(node.member.id, replace, &mut wait).await?;
+        self.request_with_progress(node.member.id, replace, |survey| survey.disk != Some(disk), &mut wait)
+            .await?;
         wait.watch.restart(self.client.cluster.now());
         loop {
             let survey = self.survey(node.member.id).await?;
@@ -144,8 +164,9 @@ impl<'a> Coordinator<'a> {
     }
 
     async fn survey(&self, node: NodeId) -> Result<Survey, BackupError> {
-        let request = self.client.cluster.request(node, SurveyRequest {}).timeout(self.client.timeout);
-        request.await.map_err(BackupError::request(self.kind))
+        let cluster = &self.client.cluster;
+        let request = || cluster.request(node, SurveyRequest {}).timeout(self.client.timeout);
+        through_outage(cluster, request).await.map_err(BackupError::request(self.kind))
     }
 
     /// Waits until the restored store has a leader.
@@ -188,6 +209,21 @@ impl<'a> Coordinator<'a> {
     }
 }
 
+/// Returns the node that tries to install the backup, and how far it may go. Only a follower can lose its state
+/// without harm, and only if its leader can send it another.
+fn choose_trial(nodes: &[&SurveyedNode]) -> (Option<NodeId>, Trial) {
+    let is_idle = |node: &&&SurveyedNode| node.survey.transfer.is_none();
+    let has_donor = |node: &&&SurveyedNode| {
+        let mut peers =
+            nodes.iter().map(|peer| &peer.survey).filter(|peer| peer.founders == node.survey.founders);
+        !node.survey.leads && peers.any(|peer| peer.leads && !peer.is_missing_machine_files)
+    };
+    match nodes.iter().filter(is_idle).rfind(has_donor) {
+        Some(follower) => (Some(follower.member.id), Trial::Complete),
+        None => (nodes.iter().find(is_idle).map(|node| node.member.id), Trial::Partial),
+    }
+}
+
 /// Runs `step`, and meanwhile keeps the uploads of `len` bytes on the `waiting` nodes from expiring.
 async fn keep_uploads(
     client: &Backups,
@@ -213,8 +249,8 @@ struct Wait<'a> {
     progress: Progress<'a>,
     /// The last [`Survey::progress`] of each node.
     seen: BTreeMap<NodeId, Option<u64>>,
-    /// The one among them that has changed last.
-    latest: u64,
+    /// The [`Survey::transfer`] of the node that has made progress last.
+    latest: (u64, Option<u64>),
     watch: StallWatch,
 }
 
@@ -225,14 +261,14 @@ impl<'a> Wait<'a> {
             kind,
             progress: Progress::start(client, step),
             seen: BTreeMap::new(),
-            latest: 0,
+            latest: (0, None),
             watch: StallWatch::start(client.timeout.saturating_add(STEP_TIMEOUT), 0, client.cluster.now()),
         }
     }
 
     fn observe(&mut self, node: NodeId, survey: &Survey) {
         if self.seen.insert(node, survey.progress).is_some_and(|before| before != survey.progress) {
-            self.latest = survey.progress.unwrap_or(self.latest);
+            self.latest = survey.transfer.unwrap_or(self.latest);
             self.watch.restart(self.client.cluster.now());
         }
     }
@@ -242,7 +278,8 @@ impl<'a> Wait<'a> {
         if self.watch.has_stalled(self.client.cluster.now()) {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
-        self.progress.report(self.latest, None);
+        let (done, size) = self.latest;
+        self.progress.report(done, size);
         self.client.cluster.sleep(POLL).await;
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::survey::SurveyedNode;
 use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::unblock_disk;
+use devts_store::internal::resume::through_outage;
 use devts_store::internal::{Download, Section, StoreFile, Upload};
 use futures_util::future::try_join_all;
 
@@ -82,7 +83,8 @@ impl Backups {
     ) -> Result<(), BackupError> {
         let mut requests = Vec::new();
         for node in nodes {
-            requests.push(self.cluster.request(node.member.id, piece.clone()).timeout(self.timeout));
+            let request = || self.cluster.request(node.member.id, piece.clone()).timeout(self.timeout);
+            requests.push(through_outage(&self.cluster, request));
         }
         try_join_all(requests).await.map(drop).map_err(BackupError::request(kind))
     }

@@ -18,7 +18,7 @@ use devts::remote::{KnownNode, NodeState};
 use devts::stats::{PeerStats, Way};
 use devts::{Cluster, Member, NodeId};
 use devts_store::internal::sync::lock;
-use devts_store::internal::{status_rank, status_within};
+use devts_store::internal::{StoreOverview, status_rank, status_within};
 use devts_store::{LeaseInfo, RunOutcome, Runs, Status};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
@@ -259,6 +259,7 @@ async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, HttpEr
 
 #[derive(Hash, Serialize)]
 struct StoreJson {
+    stores: Vec<StoreOverview>,
     nodes: Vec<Replica>,
     leases: Vec<LeaseJson>,
 }
@@ -357,6 +358,7 @@ impl StoreJson {
 
     /// Combines the responses. The leases of each store are taken from its most up-to-date node.
     fn of(mut responses: Vec<(Member, Result<Status, RequestError>)>) -> StoreJson {
+        let stores = StoreOverview::of_all(&responses);
         let mut known: Vec<(String, &mut Status)> = responses
             .iter_mut()
             .filter_map(|(node, response)| Some((node.kind.clone(), response.as_mut().ok()?)))
@@ -372,6 +374,7 @@ impl StoreJson {
         };
         let leases = leases.iter().flat_map(|(store, leases)| leases.iter().map(move |lease| (store, lease)));
         StoreJson {
+            stores,
             nodes: responses.into_iter().map(shown).collect(),
             leases: leases.map(|(store, lease)| LeaseJson::new(store, lease.clone(), &members)).collect(),
         }

@@ -401,32 +401,36 @@ function plot(values) {
 // ---- a `Store`: its nodes and leases --------------------------------------------------------------
 
 /** Shows one block for each store. A store has its own leader, voters and log. */
-function onStore({ nodes, leases }) {
-  $("#raft").hidden = !nodes.length;
-  const stores = [...new Set(nodes.map(({ store }) => store))].sort(), blocks = $("#raft div");
-  $("#raft h2").textContent = stores.length > 1 ? "Stores" : "Store";
-  if (blocks.dataset.stores !== stores.join()) {
-    blocks.dataset.stores = stores.join();
-    const block = (store) => make("article", {}, make("h3", { hidden: stores.length < 2 && "" }, store), make("p", { role: "status" }),
-      ...Array.from({ length: 4 }, () => make("table")));
-    blocks.replaceChildren(...stores.map(block));
+function onStore({ stores, leases }) {
+  $("#raft").hidden = !stores.length;
+  const kinds = stores.map(({ kind }) => kind), blocks = $("#raft div");
+  $("#raft h2").textContent = kinds.length > 1 ? "Stores" : "Store";
+  if (blocks.dataset.stores !== kinds.join()) {
+    blocks.dataset.stores = kinds.join();
+    const block = (kind) => make("article", {}, make("h3", { hidden: kinds.length < 2 && "" }, kind), make("p", { role: "status" }),
+      make("div"), ...Array.from({ length: 4 }, () => make("table")));
+    blocks.replaceChildren(...kinds.map(block));
   }
-  const of = (store, all) => all.filter((item) => item.store === store);
-  stores.forEach((store, at) => showStore(blocks.children[at], of(store, nodes), of(store, leases)));
+  stores.forEach((store, at) => showStore(blocks.children[at], store, leases.filter((lease) => lease.store === store.kind)));
 }
 
-function showStore(block, nodes, leases) {
-  const known = nodes.map((node) => node.knows).filter((knows) => knows);
-  const newest = Math.max(0, ...known.map((knows) => knows.applied));
-  const term = Math.max(0, ...known.map((knows) => knows.leads && knows.term));
-  const leads = (knows) => knows?.leads && knows.term === term; // a partitioned leader may not know that it was deposed
-  const role = (knows) => !knows ? "not responding" : leads(knows) ? "leader" : knows.votes ? "voter" : knows.voters ? "learner" : "has no data yet";
-  const leader = nodes.find((node) => leads(node.knows)), text = block.querySelector("p");
-  const voters = Math.max(0, ...known.map((knows) => knows.voters)), there = known.filter((knows) => knows.votes).length;
-  const state = leader ? `${located(leader.id)} is the leader.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
-  text.textContent = voters ? `${state} ${there} of ${voters} voters are responding.` : state;
-  text.className = leader ? "" : "bad";
-  const rows = nodes.map(({ id, knows }) => [located(id), role(knows), ...(knows ? [knows.applied, newest - knows.applied, knows.waiting] : ["", "", ""])]);
+const size = (bytes) => bytes < 2 ** 20 ? `${(bytes / 1024).toFixed(1)} KiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+
+/** Returns the cells for a replica. A figure that the replica has not reported stays empty. */
+function replicaRow({ node, address, role, state, can_serve, problem, applied, behind, log_bytes, transfer_bytes, transfer_size, compared_at, differs }) {
+  const marked = (text) => make("span", { class: !problem ? "" : can_serve ? "stale" : "bad" }, String(text));
+  const transfer = transfer_bytes === null ? "" : size(transfer_bytes) + (transfer_size ? ` of ${size(transfer_size)}` : "");
+  const compared = differs ? make("span", { class: "bad" }, "differs") : compared_at ? `equal at ${new Date(compared_at).toLocaleTimeString()}` : "";
+  return [node ? located(node) : address ?? "unknown", role === "none" ? "" : role, marked(state), applied ?? "", marked(behind ?? ""),
+    log_bytes === null ? "" : size(log_bytes), transfer, compared];
+}
+
+function showStore(block, { health, leader, summary, problems, replicas }, leases) {
+  const text = block.querySelector("p"), style = { healthy: "", degraded: "stale", unavailable: "bad" }[health];
+  text.textContent = `The store is ${health}: ${summary}.`;
+  text.className = style;
+  const reasons = make("div", {}, ...problems.map((problem) => make("p", { class: style }, problem)));
+  if (!reasons.isEqualNode(text.nextSibling)) text.nextSibling.replaceWith(reasons);
   const date = (time) => time ? new Date(time).toLocaleString() : "";
   const held = leases.map(({ lease, node, since, until, last_run, next_run }) => [
     lease, ...(node ? [located(node), date(since), new Date(until).toLocaleTimeString()] : ["none", "", ""]), date(last_run), date(next_run)]);
@@ -435,7 +439,7 @@ function showStore(block, nodes, leases) {
   const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
     lease, date(due), count > 1 ? `${state} ${count} times` : state, attempts || "", node ? short(node) : "", cause]));
   const [first, second, third, fourth] = block.querySelectorAll("table");
-  fill(first, ["node", "role", "applied index", "behind", "writes waiting"], rows);
+  fill(first, ["node", "role", "state", "applied index", "behind", "log", "transfer", "compared"], replicas.map(replicaRow));
   fill(second, ["lease", leader ? "node" : "last known node", "since", "until, if not renewed", "last run", "next run"], held);
   fill(third, ["schedule", "completed", "failed", "interrupted", "skipped"], totals);
   fill(fourth, ["not completed", "due", "outcome", "attempts", "node", "cause"], notable);
@@ -443,7 +447,7 @@ function showStore(block, nodes, leases) {
 
 /** Renders the rows, and replaces the table only if it has changed. */
 function fill(table, heads, rows) {
-  const cells = ([first, ...rest]) => labelled(heads, make("tr", {}, make("th", { scope: "row" }, first), ...rest.map((text) => make("td", {}, String(text)))));
+  const cells = ([first, ...rest]) => labelled(heads, make("tr", {}, make("th", { scope: "row" }, first), ...rest.map((text) => make("td", {}, text instanceof Node ? text : String(text)))));
   const head = make("thead", {}, make("tr", {}, ...heads.map((text) => make("th", { scope: "col" }, text))));
   const fresh = make("table", { hidden: !rows.length && "" }, head, make("tbody", {}, ...rows.map(cells)));
   if (!table.isEqualNode(fresh)) table.replaceWith(fresh);

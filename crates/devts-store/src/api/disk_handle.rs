@@ -47,21 +47,34 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     /// # Examples
     ///
     /// ```no_run
-    /// # use devts_store::{DiskMachine, OnDisk, StoreHandle};
+    /// # use devts_store::{DiskMachine, OnDisk, StoreError, StoreHandle};
     /// # fn publish_changes(_: std::ops::RangeInclusive<u64>) {}
+    /// # fn publish_reset() {}
     /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>) -> devts::Result {
     /// let mut seen = 0;
     /// loop {
-    ///     let last = db.applied_after(seen).await?;
-    ///     publish_changes(seen + 1..=last);
-    ///     seen = last;
+    ///     match db.applied_after(seen).await {
+    ///         Ok(last) => {
+    ///             publish_changes(seen + 1..=last);
+    ///             seen = last;
+    ///         }
+    ///         // Some of what was published may have been undone.
+    ///         Err(StoreError::Invalid { .. }) => {
+    ///             publish_reset();
+    ///             seen = 0;
+    ///         }
+    ///         Err(error) => return Err(error.into()),
+    ///     }
     /// }
     /// # }
     /// ```
     ///
     /// # Errors
     ///
-    /// - [`StoreError::Invalid`] if a restore or a recovery replaces the store meanwhile.
+    /// - [`StoreError::Invalid`] if a restore or a recovery has undone the command with this index, however long
+    ///   ago, or replaces the store during the call. An index of an unrelated store is not recognized, so a
+    ///   reader that persists its index should also persist the [`id`](StoreHandle::id).
+    /// - [`StoreError::NoMajority`] if another store has superseded this one.
     /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
     ///
     /// # Cancel safety

@@ -157,7 +157,8 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
     /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is
-    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
+    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed. The
+    /// same happens after a restore or a recovery, where a value can go back.
     ///
     /// # Examples
     ///
@@ -165,14 +166,15 @@ impl<M: Machine> StoreHandle<M> {
     /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
     /// use devts::FeedItem;
     ///
-    /// let (limits, mut changes) = store.watch("limits/").await?;
-    /// println!("{} limits are set", limits.len());
-    /// while let Some(next) = changes.next().await {
-    ///     if let FeedItem::Item(change) = next {
+    /// loop {
+    ///     let (limits, mut changes) = store.watch("limits/").await?;
+    ///     println!("{} limits are set", limits.len());
+    ///     // After `Lagged`, start over with the current entries.
+    ///     while let Some(FeedItem::Item(change)) = changes.next().await {
     ///         println!("{} is now {:?}", change.key, change.value);
     ///     }
     /// }
-    /// # Ok(()) }
+    /// # }
     /// ```
     ///
     /// # Errors
@@ -336,13 +338,13 @@ impl<M: Machine> StoreHandle<M> {
 
     /// Runs a closure on this node's replica of the state machine, without contacting the leader.
     ///
-    /// The state includes every command that has returned a reply on this node, and never goes backwards. It
-    /// may be missing recent commands from other nodes.
+    /// The state includes every command that has returned a reply on this node, and goes backwards only
+    /// through a restore or a recovery. It may be missing recent commands from other nodes.
     ///
     /// # Errors
     ///
     /// - [`StoreError::NoMajority`] if this node has no state before the timeout, such as before the store is
-    ///   bootstrapped.
+    ///   bootstrapped, or if another store has superseded this one.
     /// - [`StoreError::StorageFull`] if it has none because its disk is full.
     /// - [`StoreError::Panicked`] if the closure panics.
     /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
@@ -365,6 +367,9 @@ impl<M: Machine> StoreHandle<M> {
     /// Intermediate values may be skipped when commands arrive quickly, but the latest value is always
     /// delivered. The closure runs after every batch of commands and blocks the node, so keep it short. If it
     /// panics later, the stream ends. For many observers, use [`StoreHandle::observe_key`].
+    ///
+    /// After a restore or a recovery, the stream yields [`Lagged`](devts::FeedItem::Lagged), and then the value
+    /// of the restored state, even if that is unchanged.
     ///
     /// # Errors
     ///

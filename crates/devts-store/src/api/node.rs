@@ -19,12 +19,15 @@ use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
 use crate::server::context::Cx;
 use crate::server::disk_machine::leadership::CampaignRequest;
 use crate::server::disk_machine::repair::SnapshotRequest;
+use crate::server::diverged::DivergenceNotice;
 use crate::server::machine::commands::{BatchResponse, CommandBatch};
 use crate::server::machine::polling::{MachineInfo, MachineInfoRequest};
+use crate::server::pieces::ResumeSnapshot;
 use crate::server::restore::replace::Replace;
 use crate::server::restore::survey::{Survey, SurveyRequest};
 use crate::server::restore::upload::{CheckUpload, Upload};
 use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
+use crate::server::second_store::Reinstate;
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
 use crate::server::shutdown::standby::{Activity, ActivityRequest};
 use crate::server::snapshot::SnapshotOffer;
@@ -240,6 +243,22 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
+    fn resume_snapshot(&mut self, _: ResumeSnapshot, cx: &mut Context<Self>) -> Result {
+        self.server().on_snapshot_resumed(cx.accept()?);
+        Ok(())
+    }
+
+    #[on]
+    fn divergence_notice(&mut self, notice: DivergenceNotice) {
+        self.server().on_divergence_notice(notice);
+    }
+
+    #[on]
+    fn reinstate(&mut self, reinstate: Reinstate, cx: &mut Context<Self>) {
+        self.server().on_reinstate(reinstate, cx);
+    }
+
+    #[on]
     fn campaign_request(&mut self, request: CampaignRequest, cx: &mut Context<Self>) {
         self.server().on_campaign_request(request, cx);
     }
@@ -361,9 +380,9 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn check_upload(&mut self, _: CheckUpload, cx: &mut Context<Self>) -> Deferred<()> {
+    fn check_upload(&mut self, check: CheckUpload, cx: &mut Context<Self>) -> Deferred<()> {
         let (reply, deferred) = cx.defer();
-        self.server().on_check_upload(reply, cx);
+        self.server().on_check_upload(check, reply, cx);
         deferred
     }
 

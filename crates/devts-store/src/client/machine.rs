@@ -5,6 +5,7 @@ use crate::error::StoreError;
 use crate::machine::erased::{AnyMachine, AnyReply};
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
+use crate::server::context::Cx;
 use crate::server::machine::admission::{Admission, Call};
 use crate::server::machine::polling::confirm;
 use crate::support::limits::VALUE_MAX;
@@ -26,7 +27,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Sends the distinct values that a closure derives from the state.
 struct Projection<T, F> {
     closure: F,
-    last: T,
+    /// `None` after a restore, until the restored state has been observed.
+    last: Option<T>,
     values: FeedSender<T>,
 }
 
@@ -37,9 +39,15 @@ where
 {
     fn observe(&mut self, state: &dyn AnyMachine) {
         let new = (self.closure)(state);
-        if new != self.last {
-            self.last = new;
-            self.values.send(self.last.clone());
+        if self.last.as_ref() != Some(&new) {
+            self.values.send(new.clone());
+            self.last = Some(new);
+        }
+    }
+
+    fn on_history_replaced(&mut self) {
+        if self.last.take().is_some() {
+            self.values.skip(1);
         }
     }
 
@@ -166,21 +174,31 @@ impl Client {
                 values.send(first.clone());
                 first
             })?;
-            server.machine().add_observer(scope, Box::new(Projection { closure, last, values }));
+            server.machine().add_observer(scope, Box::new(Projection { closure, last: Some(last), values }));
             Ok(feed)
         };
         self.read_monotonic(observe).await?
     }
 
     /// Reads the local state, once it is at least as recent as any state that was read before. After a disk
-    /// error, the replica restarts from its last checkpoint and is behind for a while.
+    /// error, the replica restarts from its last checkpoint and is behind for a while. The state of a
+    /// superseded store is never read.
     async fn read_monotonic<T, F>(&self, closure: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce(&mut Server) -> T + Send + 'static,
     {
         let deadline = self.node().now() + self.call_timeout;
-        let observed_index = self.node().with(|server, _| server.machine().observed_index()).await?;
-        self.read_at(observed_index.max(1), deadline, closure).await
+        loop {
+            let inspect =
+                |server: &mut Server, _: &mut Cx| (server.is_superseded(), server.machine().observed_index());
+            match self.node().with(inspect).await? {
+                (false, observed_index) => {
+                    return self.read_at(observed_index.max(1), deadline, closure).await;
+                }
+                (true, _) if self.node().now() >= deadline => return Err(StoreError::NoMajority),
+                (true, _) => self.node().sleep(RETRY).await, // a follower that only lags recovers by itself
+            }
+        }
     }
 }

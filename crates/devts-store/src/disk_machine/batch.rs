@@ -78,7 +78,7 @@ impl Batch {
     /// Adds to the reason of a failure which commands have failed, and what to do if all nodes fail there.
     pub(super) fn explain_failure(&self, why: &str, triage: &Triage) -> String {
         if let Some(suspect) = self.only_command() {
-            return format!("{why}. That was command {}. {}", suspect.index, triage.advice(suspect));
+            return format!("{why}. The command that fails is {}. {}", suspect.index, triage.advice(suspect));
         }
         let Some((_, _, first)) = self.commands.first() else { return why.into() };
         triage.trace.mark_batch(self.position.index);

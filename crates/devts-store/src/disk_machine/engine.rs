@@ -14,6 +14,7 @@ use crate::triage::Triage;
 use bytes::Bytes;
 use devts::Error;
 use devts::rt::{Lock, is_full};
+use serde::{Deserialize, Serialize};
 use std::io::{self, BufReader, Read};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,12 +23,28 @@ const READ_BUFFER: usize = 64 << 10;
 /// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps the
 /// start quick.
 const MEASURED_BYTES: u64 = 4 << 20;
+/// The founder in the position of files that a trial has installed. No disk has this id.
+const TRIAL: DiskId = 0;
+
+const INCOMPLETE_INSTALL: &str = "`install` has returned `Ok` although it has not received the whole snapshot. It \
+    must iterate to the end, and return any error";
 
 /// The result of an operation. An error means that the machine is unusable, and stops the node.
 pub(crate) type Outcome<T> = Result<T, String>;
 
 /// An operation has failed for this reason, but has left the machine as it was, and can be retried.
 pub(crate) struct Postponed(pub(crate) String);
+
+/// How far a machine may go when it tries the image of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Trial {
+    /// The last record is replaced by an error, so the machine keeps its state. This misses a refusal of that
+    /// record, and one that comes after it.
+    Partial,
+    /// The image is installed, but belongs to no store. Unless the restore goes on, the node then fetches its
+    /// state from its peers, as if it had lost its files.
+    Complete,
+}
 
 /// The result of a batch.
 pub(crate) struct AppliedBatch {
@@ -53,11 +70,13 @@ pub(crate) struct Engine {
     /// Held until the machine is dropped, which a slow batch can delay beyond the end of the node. A
     /// successor that read the position earlier would apply that batch again.
     lock: Option<Lock>,
+    /// Whether a snapshot has yielded a record since this process opened the files.
+    has_records: bool,
 }
 
 impl Engine {
     pub(crate) fn new(machine: Box<dyn AnyDiskMachine>) -> Engine {
-        Engine { machine, files: Files::default(), lock: None }
+        Engine { machine, files: Files::default(), lock: None, has_records: false }
     }
 
     pub(crate) fn files(&self) -> Files {
@@ -83,7 +102,10 @@ impl Engine {
         let mut size = 0;
         while size < MEASURED_BYTES {
             match snapshot.next().transpose().map_err(failed("snapshot")) {
-                Ok(Some(record)) => size += (record.len() + FRAMING) as u64,
+                Ok(Some(record)) => {
+                    self.has_records = true;
+                    size += (record.len() + FRAMING) as u64;
+                }
                 Ok(None) => return Ok(Ok(size)),
                 Err(why) if size == 0 => return Ok(Err(Postponed(why))),
                 Err(why) => return Err(why),
@@ -147,6 +169,26 @@ impl Engine {
         Ok(Image::new(snapshot, self.files.applied))
     }
 
+    /// Returns an image of the files if they have data, and no command has touched them.
+    ///
+    /// A machine may create its tables only in its first `apply`, so files that have never yielded a record
+    /// count as empty if they cannot be read.
+    pub(crate) fn untouched_image(&mut self) -> Result<Option<Image>, Postponed> {
+        if self.files.applied.index > 0 || self.files.applied.founder == Some(TRIAL) {
+            return Ok(None);
+        }
+        let pinned = self.machine.snapshot().and_then(|mut rest| Ok((rest.next().transpose()?, rest)));
+        match pinned {
+            Ok((Some(first), rest)) => {
+                self.has_records = true;
+                let snapshot = Snapshot::new(std::iter::once(Ok(first)).chain(rest));
+                Ok(Some(Image::new(snapshot, FilePosition::default())))
+            }
+            Err(error) if self.has_records => Err(Postponed(failed("snapshot")(error))),
+            Ok((None, _)) | Err(_) => Ok(None),
+        }
+    }
+
     /// Pins the state for a comparison, if the machine supports that. Not even a panic stops the node,
     /// because all nodes make this call after the same command.
     pub(crate) fn scan(&mut self) -> Result<Option<Scan>, String> {
@@ -179,14 +221,42 @@ impl Engine {
             }
             (Ok(()), _) => {
                 self.assign_to(None)?; // the next process must not trust these files
-                Err("`install` has returned `Ok` although it has not received the whole snapshot. It must \
-                     iterate to the end, and return any error"
-                    .into())
+                Err(INCOMPLETE_INSTALL.into())
             }
             (Err(error), end) if end == Some(&End::Failed) || is_disk_full(&error) => {
                 self.postpone(failed("install")(error)).map(Err)
             }
             (Err(error), _) => Err(failed("install")(error)),
+        }
+    }
+
+    /// Returns why the machine refuses an image, if it does. Unlike in [`install`](Engine::install), that is
+    /// never the fault of this node.
+    pub(crate) fn try_install(
+        &mut self,
+        image: impl Read + Send + 'static,
+        trial: Trial,
+    ) -> Outcome<Result<(), Postponed>> {
+        let reader = match ImageReader::open(BufReader::with_capacity(READ_BUFFER, image)) {
+            Ok((_, reader)) => reader,
+            Err(error) => return Ok(Err(Postponed(error.to_string()))),
+        };
+        let (mut snapshot, _) = watched_snapshot(reader);
+        let was_stopped = Arc::new(OnceLock::new());
+        if trial == Trial::Partial {
+            snapshot = without_last_record(snapshot, was_stopped.clone());
+        }
+        let position = FilePosition { founder: Some(TRIAL), ..FilePosition::default() };
+        match self.machine.install(snapshot, &position.encode()) {
+            Ok(()) if trial == Trial::Partial => Err(INCOMPLETE_INSTALL.into()),
+            Ok(()) => {
+                self.files = Files { applied: position, synced: position };
+                self.check_position("install").map(Ok)
+            }
+            Err(error) => {
+                let refusal = self.postpone(failed("install")(error))?;
+                Ok(if was_stopped.get().is_some() { Ok(()) } else { Err(refusal) })
+            }
         }
     }
 
@@ -235,6 +305,16 @@ fn watched_snapshot(mut reader: ImageReader<impl Read + Send + 'static>) -> (Sna
     let records =
         std::iter::successors(read_ahead(), move |last| if last.is_ok() { read_ahead() } else { None });
     (Snapshot::new(records), watched)
+}
+
+/// Yields an error instead of the last record, and then sets `was_stopped`. An error after that record would
+/// not reach a machine that counts its records.
+fn without_last_record(snapshot: Snapshot, was_stopped: Arc<OnceLock<()>>) -> Snapshot {
+    let mut records = snapshot.peekable();
+    Snapshot::new(std::iter::from_fn(move || match records.next() {
+        Some(record) if record.is_err() || records.peek().is_some() => Some(record),
+        _ => was_stopped.set(()).ok().map(|()| Err(Error::msg("this was only a trial of a backup"))),
+    }))
 }
 
 fn failed(method: &str) -> impl Fn(Error) -> String {

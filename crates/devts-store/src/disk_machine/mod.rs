@@ -9,6 +9,7 @@ mod batch;
 pub(crate) mod engine;
 pub(crate) mod erased;
 pub(crate) mod image;
+pub(crate) mod import;
 pub(crate) mod on_disk;
 pub(crate) mod position;
 pub(crate) mod scan;
@@ -101,6 +102,7 @@ pub trait DiskMachine: Send + 'static {
     /// the new one. If the snapshot yields an error, keep the old state and return that error.
     ///
     /// Backups consist of these records, so keep accepting those that earlier releases of your program wrote.
+    /// A restore first tries its backup on one node, where an error only refuses the restore.
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
 
     /// Pins the current state so that the replicas can compare it, and returns a tag for the encoding of its

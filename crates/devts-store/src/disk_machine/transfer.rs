@@ -1,4 +1,4 @@
-//! The progress of an image that a node receives and installs.
+//! The progress of a state that a node receives and installs.
 
 use crate::storage::activity::Activity;
 use devts::toolkit::format_size;
@@ -14,6 +14,8 @@ pub(crate) struct Transfer {
     /// The sender's estimate of the size, or 0 if it has none.
     expected: AtomicU64,
     received: Activity,
+    /// The bytes that were [saved](super::import) before the installation.
+    pub(crate) saved: Activity,
     installed: Activity,
     is_cancelled: AtomicBool,
 }
@@ -27,9 +29,27 @@ impl Transfer {
         self.received.add(bytes as usize);
     }
 
-    /// Returns the bytes received plus the bytes installed.
-    pub(crate) fn progress(&self) -> u64 {
+    /// Returns the size of the state, once all of it has been received.
+    pub(crate) fn size(&self) -> u64 {
+        self.received.bytes()
+    }
+
+    pub(crate) fn received_and_installed(&self) -> u64 {
         self.received.bytes() + self.installed.bytes()
+    }
+
+    /// Returns a number that grows for as long as the transfer makes progress.
+    pub(crate) fn activity(&self) -> u64 {
+        self.received_and_installed() + self.saved.bytes()
+    }
+
+    /// Returns how many bytes have been received, or later installed, and how many there are, if that is
+    /// known.
+    pub(crate) fn progress(&self) -> (u64, Option<u64>) {
+        match (self.installed.bytes(), self.expected.load(Relaxed)) {
+            (0, expected) => (self.received.bytes(), (expected > 0).then_some(expected)),
+            (installed, _) => (installed, Some(self.received.bytes())),
+        }
     }
 
     /// Makes the installation fail at its next read.

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) trait Observer: Send {
     fn observe(&mut self, state: &dyn AnyMachine);
 
+    /// Reports a lag, and makes the next value count as a change.
+    fn on_history_replaced(&mut self);
+
     /// Returns false once the feed has been dropped.
     fn is_subscribed(&self) -> bool;
 }
@@ -48,6 +51,10 @@ impl Observers {
         self.changed.extend(scopes.filter(|scope| self.by_scope.contains_key(scope)));
     }
 
+    pub(super) fn on_history_replaced(&mut self) {
+        self.by_scope.values_mut().flatten().for_each(|observer| observer.on_history_replaced());
+    }
+
     pub(super) fn mark_everything_changed(&mut self) {
         self.has_everything_changed = true;
     }
@@ -83,6 +90,8 @@ mod tests {
 
     impl Observer for Silent {
         fn observe(&mut self, _: &dyn AnyMachine) {}
+
+        fn on_history_replaced(&mut self) {}
 
         fn is_subscribed(&self) -> bool {
             Arc::strong_count(&self.0) > 1

@@ -167,10 +167,10 @@ impl RunningMachine {
         self.observed_index
     }
 
-    /// Forgets the highest index seen. Called when the disk was replaced, since log indexes may then start
-    /// over.
-    pub(crate) fn reset_observed_index(&mut self) {
+    /// Called when the disk was replaced. Log indexes may then start over, and the state may go back.
+    pub(crate) fn forget_history(&mut self) {
         self.observed_index = 0;
+        self.observers.on_history_replaced();
     }
 
     /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply

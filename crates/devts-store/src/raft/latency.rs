@@ -57,8 +57,8 @@ impl DiskLatency {
         now >= self.started + HANG_THRESHOLD.max(4 * self.latency)
     }
 
-    /// Records the end of a write, and warns if it was slow.
-    pub(crate) fn end(&mut self, node: &Cluster) {
+    /// Records the end of a write, warns if it was slow, and returns its duration.
+    pub(crate) fn end(&mut self, node: &Cluster) -> Duration {
         self.observe(node.now());
         let latency = self.observed - self.started;
         self.latency = latency.min(MAX_LATENCY);
@@ -69,6 +69,7 @@ impl DiskLatency {
             );
             warn_throttled(node, LOG_TARGET, "slow disk", text);
         }
+        latency
     }
 
     /// Returns whether a heartbeat is due during a write. If so, schedules the next one.

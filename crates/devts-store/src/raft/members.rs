@@ -1,6 +1,7 @@
 //! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
 
 use super::message::Hello;
+use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
 use devts::membership::Life;
@@ -8,6 +9,7 @@ use devts::remote::{Name, Names};
 use devts::{Cluster, Member, NodeId};
 use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::raft::members";
@@ -84,6 +86,11 @@ impl Members {
     /// Returns whether a peer belongs to a store.
     pub(crate) fn knows_store(&self) -> bool {
         self.known.values().any(|hello| !hello.founders.is_empty())
+    }
+
+    /// Returns whether a peer that belongs to no store holds a backup.
+    pub(crate) fn knows_backup(&self) -> bool {
+        self.known.values().any(|hello| hello.founders.is_empty() && hello.disk <= MAX_DISK_ID)
     }
 
     /// Returns whether every peer has reported exactly these blank disks.
@@ -177,6 +184,10 @@ impl Members {
     /// Returns the last node that was seen with this disk.
     pub(crate) fn last_node(&self, disk: DiskId) -> Option<NodeId> {
         self.last_member.get(&disk).map(|member| member.id)
+    }
+
+    pub(crate) fn last_address(&self, disk: DiskId) -> Option<SocketAddr> {
+        self.last_member.get(&disk).map(|member| member.address)
     }
 
     /// Returns the applied index, the founders and the id of the furthest peer that serves another store.

@@ -5,6 +5,7 @@
 use super::RemoteStore;
 use super::backup::{BackupRequest, StaleBackupRequest};
 use super::route::Effect;
+use crate::support::resume::through_outage;
 use bytes::Bytes;
 use devts::errors::RequestError;
 
@@ -41,13 +42,13 @@ impl Download {
 
     /// Returns the next piece, which may be empty, and whether it is the last one.
     pub async fn next_piece(&mut self) -> Result<(Bytes, bool), RequestError> {
-        let piece = match self.from {
+        let from = self.from;
+        let request =
+            || self.store.request(Effect::Read, move |timeout_millis| BackupRequest { timeout_millis, from });
+        let piece = match from {
             None if self.is_stale => self.store.request(Effect::Read, |_| StaleBackupRequest {}).await?,
-            from => {
-                self.store
-                    .request(Effect::Read, |timeout_millis| BackupRequest { timeout_millis, from })
-                    .await?
-            }
+            None => request().await?,
+            Some(_) => through_outage(&self.store.cluster, request).await?,
         };
         self.from = piece.next;
         self.estimated_len = piece.estimated_len;

@@ -29,6 +29,7 @@ impl Member {
         cx: &mut Cx,
     ) -> Result<ControlFlow<()>, Fault> {
         self.reports.persisted(effects.progress);
+        self.known.has_taken_part |= !effects.packets.is_empty() || self.replica.is_leader();
         for (to, packet) in effects.packets {
             self.send(to, packet, cx);
         }
@@ -55,6 +56,7 @@ impl Member {
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
         let replica = &mut self.replica;
         let mut bytes = 0;
+        let started = (replica.applied() < commit && common.host.applies_in_turns()).then(|| cx.now());
         let last_command = replica.map().machine.last();
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
@@ -66,6 +68,7 @@ impl Member {
             bytes += applied.len.max(MIN_ENTRY_BYTES);
         }
         if replica.map().machine.last() > last_command {
+            started.inspect(|started| common.latencies.apply.record(cx.now() - *started));
             replica.broadcast_commit(); // callers on followers get their reply only once their node applies the command
         }
         common.machine.notify_observers_at(replica.applied(), cx);

@@ -2,11 +2,14 @@
 
 use super::availability::Shortfall;
 use super::host::Host;
+use super::latencies::Latencies;
 use super::notes::NoteWriter;
+use super::pieces::Resumptions;
 use super::readiness::Readiness;
 use super::restore::downloads::Downloads;
 use super::restore::replace::Replacement;
 use super::shutdown::departure::Departure;
+use crate::disk_machine::transfer::Transfer;
 use crate::lease_state::jobs::ScheduledJobs;
 use crate::lease_state::ownership::Ownership;
 use crate::machine::clock::Clocks;
@@ -20,7 +23,7 @@ use crate::waiters::readers::Readers;
 use crate::waiters::watchers::Watchers;
 use devts::rt::Disk;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
 /// the rest is reserved for lease renewals and elections.
@@ -57,11 +60,15 @@ pub(super) struct Common {
     // Work that can outlast a phase.
     pub(super) replacement: Replacement,
     pub(super) downloads: Downloads,
+    pub(super) resumptions: Resumptions,
+    /// The state in memory that is being received. A disk machine tracks its own image.
+    pub(super) transfer: Weak<Transfer>,
     pub(super) note_writer: NoteWriter,
     pub(super) departure: Departure,
 
     // What the node has measured and reported.
     pub(super) lateness: Lateness,
+    pub(super) latencies: Latencies,
     pub(super) clocks: Clocks,
     pub(super) readiness: Readiness,
     pub(super) shortfall: Option<Shortfall>,
@@ -86,13 +93,21 @@ impl Common {
             calls: Arc::default(),
             replacement: Replacement::default(),
             downloads: Downloads::default(),
+            resumptions: Resumptions::default(),
+            transfer: Weak::new(),
             note_writer,
             departure: Departure::default(),
             lateness: Lateness::default(),
+            latencies: Latencies::default(),
             clocks: Clocks::default(),
             readiness: Readiness::default(),
             shortfall: None,
         }
+    }
+
+    /// Returns the state that this node is receiving or installing.
+    pub(super) fn transfer(&self) -> Option<Arc<Transfer>> {
+        self.host.transfer().or_else(|| self.transfer.upgrade())
     }
 
     /// Returns a permit for a user call to another node, or `None` if too many calls are in flight.

@@ -1,14 +1,42 @@
-//! The file that keeps a replica from serving again after it has differed from a majority.
+//! What a replica leaves behind after it has differed from a majority: a notice to its peers, so that the status
+//! says why it is missing, and the file that keeps it from serving again.
 //!
 //! A supervisor restarts a node that has stopped, and the next comparison can be half an hour away. The
 //! existence of the file is the mark, so that it also works on a full disk. Its text is only for people.
 
 use super::common::Directory;
+use super::context::Cx;
+use super::known::Known;
+use crate::storage::record::DiskId;
+use devts::Event;
 use devts::data::DataError;
 use devts::rt::Disk;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use std::io;
+use std::time::Duration;
 
 const FILE: &str = "diverged";
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The sender is stopping, because its state differs from a majority's.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.diverged", codec = "cbor", reply = (), background)]
+pub(crate) struct DivergenceNotice {
+    pub(super) disk: DiskId,
+}
+
+pub(super) fn notify_peers(known: &Known, cx: &Cx) -> impl Future<Output = ()> + Send + use<> {
+    let node = cx.handle();
+    let disk = known.me;
+    let peers: Vec<_> = known.members.nodes().collect();
+    async move {
+        join_all(
+            peers.iter().map(|peer| node.request(*peer, DivergenceNotice { disk }).timeout(NOTICE_TIMEOUT)),
+        )
+        .await;
+    }
+}
 
 /// This blocks.
 pub(super) fn mark(disk: &dyn Disk, why: &str) -> io::Result<()> {
@@ -31,7 +59,8 @@ pub(super) fn check(directory: &Directory, has_state: bool) -> Result<Option<Str
     }
     Ok(Some(format!(
         "this replica does not start, because it has stopped with a state that differs from a majority's. If it \
-         is the one that is right, delete {} to take a backup of it. The error was: {}",
+         is the one that is right, stop the others, move their data away, delete {}, and run `devts store \
+         recover` once all are running again. The error was: {}",
         directory.path.join(FILE).display(),
         String::from_utf8_lossy(&why)
     )))

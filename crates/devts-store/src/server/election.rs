@@ -9,10 +9,11 @@ use crate::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::storage::journal::JournalState;
 use crate::storage::record::{Configuration, DiskId, Position};
-use crate::support::logging::warn_throttled;
+use crate::support::logging::{log_line, warn_throttled};
 use crate::support::network::scale_timeout;
 use devts::NodeId;
 use futures_util::future::{join, join_all};
+use log::Level;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::election";
@@ -51,6 +52,14 @@ impl Server {
 }
 
 impl Member {
+    pub(super) fn log_new_leader(&mut self, cx: &Cx) {
+        let term = self.replica.term();
+        let Some(leader) = self.replica.leader().filter(|_| term != self.known.logged_term) else { return };
+        self.known.logged_term = term;
+        let name = if leader == self.known.me { "this node".into() } else { self.known.members.name(leader) };
+        log_line(cx, Level::Info, LOG_TARGET, format_args!("{name} is the leader in term {term}"));
+    }
+
     pub(super) fn restart_timer(&mut self, common: &Common, cx: &mut Cx) {
         let election = adapt_timeout(ELECTION, common, cx);
         let jitter = Duration::from_micros(cx.random() % election.as_micros() as u64);

@@ -2,8 +2,8 @@
 //! decides which node is the founder.
 
 use super::Server;
+use super::common::Common;
 use super::context::Cx;
-use super::host::Host;
 use super::phase::{Backup, Blank, Fault, Phase};
 use crate::rules::founding::Census;
 use crate::storage::record::{DiskId, DurableState};
@@ -37,7 +37,7 @@ impl Blank {
     }
 
     /// Starts to prepare the state machine, unless that has been done.
-    fn prepare_founding(&mut self, host: &mut Host, cx: &Cx) -> Result<Founding, Fault> {
+    fn prepare_founding(&mut self, common: &mut Common, cx: &mut Cx) -> Result<Founding, Fault> {
         if self.founding == Founding::Unprepared {
             let image = self.backup.as_mut().and_then(|backup| backup.image.take());
             let finish = self.epoch.guard(|server, cx, prepared| match (prepared, &mut server.phase) {
@@ -45,7 +45,8 @@ impl Blank {
                 (Ok(()), _) => unreachable!("the epoch is that of a blank disk"),
                 (Err(fault), _) => server.on_fault(fault, cx),
             });
-            self.founding = host.prepare_founding(self.known.me, image, cx, finish)?;
+            self.founding =
+                common.host.prepare_founding(self.known.me, image, &common.directory, cx, finish)?;
         }
         Ok(self.founding)
     }
@@ -60,7 +61,7 @@ impl Server {
         let Some(founders) = blank.census(nodes, cx).founders().filter(|_| !is_forbidden) else {
             return Some(self.missing_store_reason(cx));
         };
-        match blank.prepare_founding(&mut self.common.host, cx) {
+        match blank.prepare_founding(&mut self.common, cx) {
             Ok(Founding::Prepared) => {
                 let backup = blank.backup.take();
                 self.found_store(founders, backup, cx);
@@ -114,14 +115,28 @@ impl Server {
     /// Describes what a node without the store's data is waiting for.
     pub(super) fn missing_store_reason(&self, cx: &Cx) -> String {
         let known = self.phase.known();
-        if known.members.knows_store() && self.common.replacement.has_abandoned_store() {
-            return "a restore has replaced the data of this node, but not yet of all others. If it was \
-                    interrupted, repeat it with `--replace`, or restart this instance to keep the current data"
+        if let Some(advice) = self.interrupted_restore(cx) {
+            return advice.into();
+        }
+        if self.phase.member().is_some() {
+            return "this node has joined the store, and waits for a snapshot or for entries from its leader, but \
+                    cannot reach a quorum. If most of the store's disks are lost, run `devts store recover`"
                 .into();
+        }
+        let has_backup = !self.phase.is_blank_without_backup() || known.members.knows_backup();
+        if known.members.knows_store() && has_backup {
+            return "the store is being restored, and not all of its nodes have been replaced yet".into();
         }
         if known.members.knows_store() {
             return "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
                     lost, run `devts store recover`".into();
+        }
+        let found = known.members.blank(known.me).len();
+        if has_backup {
+            return match cx.expected().saturating_sub(found) {
+                0 => "the store is being restored, and waits for the node that installs the backup".into(),
+                missing => format!("the store is being restored, and waits for {missing} more of its nodes"),
+            };
         }
         if self.is_bootstrap_forbidden(cx) {
             return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \
@@ -130,7 +145,6 @@ impl Server {
                     deploy once without the variable"
                 .into();
         }
-        let found = known.members.blank(known.me).len();
         if found >= cx.expected() {
             return format!("the first start of a store waits until its {found} nodes all see each other");
         }

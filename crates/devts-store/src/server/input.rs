@@ -15,7 +15,9 @@ impl Server {
             member.latency.observe(cx.now());
             member.check_timer(&self.common, cx);
             member.observe_progress(&self.common, cx);
+            member.log_new_leader(cx);
         }
+        self.track_interruption(cx);
         self.review_membership(cx);
         if self.phase.known_mut().members.take_newcomer() {
             self.poll_peers(cx); // poll now, because commands are held until the new peer has responded

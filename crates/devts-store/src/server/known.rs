@@ -22,6 +22,12 @@ pub(super) struct Known {
     /// The peers that have exchanged a `Hello` with this disk.
     pub(super) members: Members,
     pub(super) rival: Option<Rival>,
+    /// How often an operator has [reinstated](super::second_store::Reinstate) the store.
+    pub(super) reinstatements: u32,
+    /// Whether this process may have voted or acknowledged anything. See [`clones`](super::clones).
+    pub(super) has_taken_part: bool,
+    /// The last term whose leader has been logged.
+    pub(super) logged_term: u64,
     pub(super) rollback: Rollback,
     pub(super) vocabulary: Vocabulary,
     pub(super) upgrade: Upgrade,
@@ -34,6 +40,9 @@ impl Known {
             me,
             members: Members::default(),
             rival: notes.and_then(|notes| notes.rival.clone()),
+            reinstatements: notes.map_or(0, |notes| notes.reinstatements),
+            has_taken_part: false,
+            logged_term: 0,
             rollback: Rollback::default(),
             vocabulary: Vocabulary::new(machine_type, notes.map(|notes| notes.established.clone())),
             upgrade: Upgrade::default(),

@@ -31,7 +31,7 @@ use crate::support::sync::lock;
 use devts::Error;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use log::Level;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -63,6 +63,7 @@ impl Server {
             let opened = watch_loading(cx, &self.common.directory, &activity, opened).await?;
             let opened = opened.map_err(|error| explain(error, &self.common.directory))?;
             self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
+            self.check_for_original(cx).await?;
             self.check_for_unused_backups(cx).await?;
             if cx.expected() == 1 {
                 // A single node has no peers to wait for, so it can bootstrap and lead before the first tick.
@@ -106,7 +107,7 @@ impl Server {
         let common = &mut self.common;
         common.watchers.reset();
         common.host.forget_history();
-        common.machine.reset_observed_index();
+        common.machine.forget_history();
         let known = Known::new(me, common.machine_type, notes.as_ref());
         known.log_rival(cx);
         common.note_writer.start_over(&known, notes);
@@ -176,13 +177,15 @@ impl Server {
         }
     }
 
-    /// Marks the directory as diverged, and then stops.
+    /// Marks the directory as diverged, notifies the peers, and then stops.
     fn stop_for_good(&self, why: String, cx: &Cx) {
         let node = cx.handle();
         let disk = self.common.directory.disk.clone();
         let text = why.clone();
         let mark = unblock_disk(cx, move || diverged::mark(&*disk, &text));
-        cx.then(async move { node.with_timeout(MARK_TIMEOUT, mark).await }, move |_, cx, marked| {
+        let notify = diverged::notify_peers(self.phase.known(), cx);
+        let marked = async move { join(node.with_timeout(MARK_TIMEOUT, mark), notify).await.0 };
+        cx.then(marked, move |_, cx, marked| {
             let warning = match marked {
                 Ok(Ok(())) => "",
                 _ => ". Do not restart the node before, because it could not record this on its disk",

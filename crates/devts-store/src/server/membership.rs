@@ -6,12 +6,10 @@ use super::context::{Cx, Outgoing};
 use super::known::peers_in_view;
 use super::member::Member;
 use super::phase::{Blank, Phase};
-use crate::raft::members::short;
 use crate::raft::message::Hello;
 use crate::raft::replica::Replica;
 use crate::raft::voters::Reconfiguration;
 use crate::storage::record::DiskId;
-use crate::support::logging::with_store_name;
 use devts::NodeId;
 use devts::membership::PeerEvent;
 use std::collections::BTreeSet;
@@ -58,6 +56,7 @@ impl Server {
             Phase::Blank(_) if hello.serving_index.is_some() => self.join_store(hello.founders.clone(), cx),
             Phase::Blank(_) | Phase::Member(_) => {}
         }
+        self.phase.known_mut().comparisons.on_hello(hello.disk);
         let members = &mut self.phase.known_mut().members;
         if members.disk(cx.from()).is_none() {
             self.common.machine.callers().on_newcomer(cx.from());
@@ -76,23 +75,7 @@ impl Server {
         });
     }
 
-    /// Handles a `Hello` that has the id of this node's own disk.
-    fn on_hello_of_copy(&self, hello: &Hello, cx: &mut Cx) {
-        self.send_hello(cx.from(), false, cx);
-        if hello.wants_response {
-            // This may be a delayed message from the previous process with this directory. Only a response
-            // proves that a second copy is running.
-            return;
-        }
-        let text = format!(
-            "node {} has a copy of this node's directory, and two nodes that share a vote can lose data. Start \
-             one of them with an empty directory",
-            short(cx.from())
-        );
-        cx.stop_with_error(with_store_name(cx, text));
-    }
-
-    fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
+    pub(super) fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
         let hello = match &self.phase {
             Phase::Closed(_) => return,
             Phase::Blank(blank) => blank.hello(wants_response),
@@ -124,6 +107,7 @@ impl Server {
                 member.missing_votes()
             }
         };
+        let missing = self.interrupted_restore(cx).map(String::from).or(missing);
         self.phase.known_mut().members.report(missing, cx);
         let Some(member) = self.phase.member_mut() else { return };
         member.compare_stores(&self.common, cx);

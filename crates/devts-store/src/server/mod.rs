@@ -12,11 +12,12 @@
 
 mod apply;
 mod availability;
+mod clones;
 mod common;
 pub(crate) mod consistency;
 pub(crate) mod context;
 pub(crate) mod disk_machine;
-mod diverged;
+pub(crate) mod diverged;
 mod election;
 mod epoch;
 mod founding;
@@ -24,6 +25,7 @@ mod host;
 mod input;
 mod invariants;
 mod known;
+mod latencies;
 mod life_cycle;
 mod loading;
 pub(crate) mod machine;
@@ -33,14 +35,14 @@ mod notes;
 mod open;
 mod persistence;
 mod phase;
-mod pieces;
+pub(crate) mod pieces;
 mod quorum;
 mod readiness;
 mod requests;
 pub(crate) mod restore;
 mod retention;
 pub(crate) mod rollback;
-mod second_store;
+pub(crate) mod second_store;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
@@ -131,6 +133,10 @@ impl Server {
     /// See [`Common::permit`].
     pub(crate) fn permit(&self) -> Option<Arc<()>> {
         self.common.permit()
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.phase.known().is_superseded()
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

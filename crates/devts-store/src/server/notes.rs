@@ -38,6 +38,12 @@ pub(super) struct Notes {
     pub(super) rival: Option<Rival>,
     #[serde(default, skip_serializing_if = "Skipped::is_empty")]
     pub(super) skipped: Skipped,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) reinstatements: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Notes {
@@ -72,7 +78,7 @@ impl Notes {
 }
 
 /// Identifies the contents of the notes, and is cheap to compare on every tick.
-type Revision = (DiskId, u32, Option<Rival>, Skipped);
+type Revision = (DiskId, u32, Option<Rival>, Skipped, u32);
 
 /// Outlasts the phases, so that two writes of the file never overlap.
 #[derive(Debug)]
@@ -89,7 +95,13 @@ impl NoteWriter {
     }
 
     fn revision(&self, known: &Known) -> Revision {
-        (known.me, known.vocabulary.checksum(), known.rival.clone(), self.skips.skipped())
+        (
+            known.me,
+            known.vocabulary.checksum(),
+            known.rival.clone(),
+            self.skips.skipped(),
+            known.reinstatements,
+        )
     }
 
     pub(super) fn is_saved(&self, known: &Known) -> bool {
@@ -114,8 +126,13 @@ impl NoteWriter {
         }
         self.next_write = Duration::MAX;
         let established = known.vocabulary.established().clone();
-        let notes =
-            Notes { disk: known.me, established, rival: known.rival.clone(), skipped: self.skips.skipped() };
+        let notes = Notes {
+            disk: known.me,
+            established,
+            rival: known.rival.clone(),
+            skipped: self.skips.skipped(),
+            reinstatements: known.reinstatements,
+        };
         let disk = directory.disk.clone();
         cx.then(unblock_disk(cx, move || notes.save(&*disk)), move |server, cx, saved| {
             let writer = &mut server.common.note_writer;
@@ -145,11 +162,12 @@ mod tests {
 
     /// All future releases must be able to read these bytes.
     #[test]
-    fn skipped_commands_keep_their_format() {
-        let body = [b"\xa4", &FORMAT_1[6..], b"\x67skipped\xa1\x18\x2a\x07"].concat();
+    fn skipped_commands_and_reinstatements_keep_their_format() {
+        let body = [b"\xa5", &FORMAT_1[6..], b"\x67skipped\xa1\x18\x2a\x07\x6ereinstatements\x02"].concat();
         let file = [&[1][..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat();
         let notes = Notes::decode(&file).unwrap();
         assert_eq!(notes.skipped, [(42, 7)].into());
+        assert_eq!(notes.reinstatements, 2);
         assert_eq!(notes.encode(), file);
     }
 }

@@ -38,6 +38,7 @@ impl Member {
             self.serve_lagging_followers(common, cx);
             self.send_commands(common, cx);
             self.process_output(common, cx)?;
+            common.latencies.observe_commits(&self.replica, cx);
             if self.replica.take_timer_reset() {
                 self.timer.note_heard(cx.now());
                 self.restart_timer(common, cx);
@@ -89,7 +90,7 @@ impl Member {
             Err(error) => return Err(Fault::Disk(error)),
         }
         if self.journal_state == JournalState::Writing {
-            self.latency.end(cx); // time spent waiting for free space is not latency
+            common.latencies.fsync.record(self.latency.end(cx)); // time spent waiting for free space is not latency
         }
         self.journal_state = JournalState::Idle;
         if !std::mem::replace(&mut self.has_joined_store, true) {

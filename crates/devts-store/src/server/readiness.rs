@@ -28,6 +28,13 @@ enum JoinStep {
     Vote,
 }
 
+/// Why a node is not ready.
+pub(super) struct Objection {
+    pub(super) reason: String,
+    /// Whether its instance should get requests anyway.
+    pub(super) can_serve: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     /// Whether this node has applied a leader's commits since it started or last had no quorum.
@@ -62,33 +69,39 @@ impl Member {
 }
 
 impl Server {
-    /// An election does not affect readiness, because calls wait for it.
     pub(super) fn publish_readiness(&mut self, cx: &Cx) {
         self.track_readiness(cx);
-        if self.phase.member().is_some_and(Member::is_journal_full) {
-            return cx.mark_not_ready("the store's disk is full");
-        }
-        match self.phase.closure() {
-            Some(Closure::Failed) => return cx.mark_not_ready("the store's disk has failed"),
-            Some(Closure::Halted) => {
-                return cx.mark_not_ready("the store is stopping after an error; see the log");
-            }
-            Some(Closure::Starting | Closure::Restoring) | None => {}
-        }
-        if self.phase.known().is_superseded() {
-            return cx.mark_not_ready("its store is superseded by another one in the cluster; see the log");
-        }
-        if let Some(problem) = self.common.host.problem(self.phase.replica()) {
-            return cx.mark_not_ready(problem);
-        }
-        if let Some(why) = self.phase.member().and_then(|member| member.why_stuck(&self.common, cx)) {
-            return cx.mark_not_ready(why);
-        }
-        match self.unavailability(cx) {
+        match self.objection(cx) {
             None => cx.mark_ready(),
-            Some(reason) if self.common.readiness.is_startup_over => cx.mark_degraded(reason),
-            Some(reason) => cx.mark_not_ready(reason),
+            Some(Objection { reason, can_serve: true }) => cx.mark_degraded(reason),
+            Some(Objection { reason, can_serve: false }) => cx.mark_not_ready(reason),
         }
+    }
+
+    /// An election does not affect readiness, because calls wait for it.
+    pub(super) fn objection(&self, cx: &Cx) -> Option<Objection> {
+        if let Some(reason) = self.own_problem(cx) {
+            return Some(Objection { reason, can_serve: false });
+        }
+        Some(Objection { reason: self.unavailability(cx)?, can_serve: self.common.readiness.is_startup_over })
+    }
+
+    /// Returns why requests must not go to this instance.
+    fn own_problem(&self, cx: &Cx) -> Option<String> {
+        let member = self.phase.member();
+        let fixed_text = match self.phase.closure() {
+            Some(Closure::Failed) => Some("the store's disk has failed"),
+            Some(Closure::Halted) => Some("the store is stopping after an error; see the log"),
+            _ if member.is_some_and(Member::is_journal_full) => Some("the store's disk is full"),
+            _ if self.is_superseded() => {
+                Some("its store is superseded by another one in the cluster; see the log")
+            }
+            _ => self.interrupted_restore(cx),
+        };
+        fixed_text
+            .map(String::from)
+            .or_else(|| self.common.host.problem(self.phase.replica()))
+            .or_else(|| member?.why_stuck(&self.common, cx))
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.

@@ -49,6 +49,9 @@ pub(crate) struct ProgressResponse {
     /// The store that has superseded this one. A restarted node learns of it before it can be elected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rival: Option<Rival>,
+    /// See [`Reinstate`](super::second_store::Reinstate).
+    #[serde(default)]
+    reinstatements: u32,
 }
 
 /// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
@@ -185,7 +188,12 @@ impl Server {
         let remembered = reports.peers.entry(disk).or_default();
         let before = std::mem::replace(remembered, remembered.merged(progress));
         reports.has_unsaved_peers |= *remembered != before;
-        Some(ProgressResponse { progress: before, last: replica.last(), rival: known.rival.clone() })
+        Some(ProgressResponse {
+            progress: before,
+            last: replica.last(),
+            rival: known.rival.clone(),
+            reinstatements: known.reinstatements,
+        })
     }
 
     pub(crate) fn on_rolled_back(&mut self, RolledBack { disk }: RolledBack, cx: &Cx) {
@@ -306,10 +314,11 @@ impl Member {
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
-            if let Ok(Some(ProgressResponse { progress: remembered, last, rival })) = response {
+            if let Ok(Some(ProgressResponse { progress: remembered, last, rival, reinstatements })) = response
+            {
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
-                member.consider_rival(rival, cx);
+                member.on_rival_of_peer(rival, reinstatements, cx);
                 if unchecked.is_some_and(|held| is_rolled_back(held, remembered)) {
                     member.known.rollback.abstain(remembered.term, cx);
                 }

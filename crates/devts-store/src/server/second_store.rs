@@ -2,8 +2,9 @@
 //!
 //! The decision must outlast the other store, or callers would get wrong data as soon as that store is down.
 //! So a node keeps its rival in its notes, and passes it to its peers with the responses to their progress
-//! reports.
+//! reports. Only an operator can revoke the decision, with [`Reinstate`].
 
+use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::known::Known;
@@ -12,11 +13,36 @@ use crate::raft::members::short;
 use crate::raft::timer::ELECTION;
 use crate::rules::rival::Rival;
 use crate::support::logging::log_line;
+use devts::Event;
 use log::Level;
+use serde::{Deserialize, Serialize};
 
 const LOG_TARGET: &str = "devts_nodes::store::server::second_store";
 
+/// Puts a superseded store back into service.
+///
+/// A node that is down meanwhile returns with its rival, and would supersede the store again. So the nodes count
+/// the reinstatements, and a rival is void if a lower count comes with it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.reinstate", codec = "cbor", reply = (), background)]
+pub struct Reinstate {
+    /// The new count, which exceeds that of every running node.
+    pub reinstatements: u32,
+}
+
+impl Server {
+    pub(crate) fn on_reinstate(&mut self, Reinstate { reinstatements }: Reinstate, cx: &Cx) {
+        self.phase.known_mut().count_reinstatements(reinstatements, cx);
+    }
+}
+
 impl Member {
+    /// Takes the rival that a peer has reported, with its count of reinstatements.
+    pub(super) fn on_rival_of_peer(&mut self, rival: Option<Rival>, reinstatements: u32, cx: &Cx) {
+        self.known.count_reinstatements(reinstatements, cx);
+        self.consider_rival(rival.filter(|_| reinstatements == self.known.reinstatements), cx);
+    }
+
     /// Compares this store with those of the peers, and with the rival that it remembers.
     pub(super) fn compare_stores(&mut self, common: &Common, cx: &Cx) {
         let furthest = self.known.members.furthest_of_other_stores(self.replica.founders());
@@ -31,7 +57,7 @@ impl Member {
         }
     }
 
-    pub(super) fn consider_rival(&mut self, reported: Option<Rival>, cx: &Cx) {
+    fn consider_rival(&mut self, reported: Option<Rival>, cx: &Cx) {
         let was_superseded = self.known.is_superseded();
         self.known.rival = Rival::prevailing(
             self.known.rival.take(),
@@ -50,13 +76,27 @@ impl Known {
         self.rival.is_some()
     }
 
+    fn count_reinstatements(&mut self, reinstatements: u32, cx: &Cx) {
+        if reinstatements > self.reinstatements {
+            self.reinstatements = reinstatements;
+            if self.rival.take().is_some() {
+                log_line(
+                    cx,
+                    Level::Warn,
+                    LOG_TARGET,
+                    "an operator has reinstated this store, so it serves again",
+                );
+            }
+        }
+    }
+
     pub(super) fn log_rival(&self, cx: &Cx) {
         let Some(rival) = &self.rival else { return };
         let text = format!(
             "node {} belongs to a second store with a longer log, as it does after a restore or a recovery, so \
              this store refuses all calls, even while that node is down. To keep that node's store, restart \
              this instance without its store's directory. To keep this one, stop the instances of that store, \
-             run `devts backup --stale`, start them without that directory, and run `devts restore --replace`",
+             and run `devts store reinstate`",
             short(rival.node)
         );
         log_line(cx, Level::Error, LOG_TARGET, text);

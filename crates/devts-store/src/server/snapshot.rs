@@ -9,9 +9,10 @@ use super::context::Cx;
 use super::host::state::IncomingState;
 use super::member::Member;
 use super::phase::Fault;
-use super::pieces::{BLOCK, Inbound, Interruption, Outbound, receive_piece, send_all, send_piece};
+use super::pieces::{BLOCK, Inbound, Interruption, Outbound, ReceivingChannel};
 use crate::compat::machine_entries::{self, Part, is_large_state};
 use crate::disk_machine::image::Image;
+use crate::disk_machine::transfer::Transfer;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
 use crate::raft::message::{Body, Packet};
@@ -24,7 +25,7 @@ use crate::support::busy::BusyToken;
 use crate::support::logging::{log_line, warn_throttled};
 use bytes::Bytes;
 use devts::toolkit::{format_size, unblock_disk};
-use devts::{Channel, Cluster, Event, NodeId};
+use devts::{Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -65,11 +66,25 @@ fn machine(packet: &mut Packet) -> Option<&mut EncodedMachine> {
 }
 
 impl Server {
-    pub(crate) fn on_snapshot_offer(&mut self, offer: SnapshotOffer, channel: Channel<(), Bytes>, cx: &Cx) {
-        if let Some(member) = self.phase.member() {
-            let inbound = Inbound { channel, epoch: member.epoch.watch() };
-            member.receive_snapshot(offer, inbound, &mut self.common, cx);
+    pub(crate) fn on_snapshot_offer(&mut self, offer: SnapshotOffer, channel: ReceivingChannel, cx: &Cx) {
+        let Some(member) = self.phase.member() else { return };
+        if member.replica.store_id() != offer.packet.store_id {
+            return;
         }
+        let common = &mut self.common;
+        if common.machine.receiving.is_set() {
+            common.resumptions.on_other_offer();
+        } else if member.transfers.may_receive(cx.now())
+            && !member.is_journal_full()
+            && !common.replacement.is_checking()
+        {
+            let inbound = Inbound::new(channel, member.epoch.watch(), &mut common.resumptions);
+            member.receive_snapshot(offer, inbound, common, cx);
+        }
+    }
+
+    pub(crate) fn on_snapshot_resumed(&mut self, channel: ReceivingChannel) {
+        self.common.resumptions.on_resume(channel);
     }
 }
 
@@ -120,20 +135,19 @@ impl Member {
         });
     }
 
-    /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
+    /// Receives a snapshot with a state machine.
     fn receive_snapshot(&self, offer: SnapshotOffer, channel: Inbound, common: &mut Common, cx: &Cx) {
         let SnapshotOffer { packet, parts } = offer;
-        let is_ready = !common.machine.receiving.is_set() && self.transfers.may_receive(cx.now());
-        if self.replica.store_id() != packet.store_id || self.is_journal_full() || !is_ready {
-            return;
-        }
+        let transfer = Arc::new(Transfer::default());
+        transfer.set_expected(parts.iter().map(|(_, _, len)| len).sum());
+        common.transfer = Arc::downgrade(&transfer);
         let receiving = common.machine.receiving.set();
         let node = Cluster::clone(cx);
         let scratch = common.machine.scratch.clone();
         let received = async move {
             let encoded = match parts.iter().any(|(key, _, len)| is_large_state(key, *len)) {
-                true => receive_into_file(&node, &scratch, &channel, parts).await?,
-                false => receive(&node, &channel, parts).await?,
+                true => receive_into_file(&node, &scratch, &channel, parts, &transfer).await?,
+                false => receive(&node, &channel, parts, &transfer).await?,
             };
             Ok((encoded, Arc::new(channel)))
         };
@@ -263,15 +277,15 @@ async fn send(
     let parts = entries.iter().map(|part| (part.key.clone(), part.version, part.value.len())).collect();
     let sent = async {
         let opened = node.open(to, SnapshotOffer { packet, parts }).await;
-        let channel: Outbound = opened.map_err(|_| Interruption::Closed)?;
+        let mut stream = Outbound::new(node.clone(), opened.map_err(|_| Interruption::Closed)?);
         for part in &entries {
-            send_all(&node, &channel, part.value.clone()).await?;
+            stream.send_all(part.value.clone()).await?;
         }
         if let Some(image) = image.take() {
-            send_all(&node, &channel, image).await?;
-            send_piece(&node, &channel, Bytes::new()).await?;
+            stream.send_all(image).await?;
+            stream.send(Bytes::new()).await?;
         }
-        channel.recv().await.map(drop).map_err(|_| Interruption::Closed)
+        stream.finish().await
     };
     let sent = sent.await;
     discard(&node, (entries, image));
@@ -283,12 +297,15 @@ async fn receive(
     node: &Cluster,
     channel: &Inbound,
     parts: Vec<(String, u64, u64)>,
+    transfer: &Transfer,
 ) -> Result<EncodedMachine, String> {
     let mut entries = Vec::new();
     for (key, version, len) in parts {
         let mut value = Vec::with_capacity(len as usize);
         while (value.len() as u64) < len {
-            value.extend_from_slice(&receive_piece(node, channel).await?);
+            let piece = channel.receive(node).await?;
+            transfer.add_received(piece.len() as u64);
+            value.extend_from_slice(&piece);
         }
         entries.push(Part { key, value: Bytes::from(value).into(), version });
     }
@@ -301,13 +318,14 @@ async fn receive_into_file(
     scratch: &Scratch,
     channel: &Inbound,
     parts: Vec<(String, u64, u64)>,
+    transfer: &Transfer,
 ) -> Result<EncodedMachine, String> {
     let mut writer = scratch.writer();
     let mut missing: u64 = parts.iter().map(|(_, _, len)| len).sum();
     while missing > 0 {
         let mut block = Vec::with_capacity(BLOCK);
         while (block.len() as u64) < missing.min(BLOCK as u64) {
-            match receive_piece(node, channel).await {
+            match channel.receive(node).await {
                 Ok(piece) => block.extend_from_slice(&piece),
                 Err(why) => {
                     discard(node, writer);
@@ -315,6 +333,7 @@ async fn receive_into_file(
                 }
             }
         }
+        transfer.add_received(block.len() as u64);
         missing = missing.checked_sub(block.len() as u64).ok_or("it is longer than announced")?;
         let write = move || {
             writer.push(&block);

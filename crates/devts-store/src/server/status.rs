@@ -9,7 +9,7 @@ use crate::lease_state::ledger;
 use crate::lease_state::runs::Runs;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
-use crate::status::{Availability, LeaseInfo, Status};
+use crate::status::{Availability, LeaseInfo, ReplicaStatus, Status};
 use crate::storage::map::LEASES;
 use crate::support::logging::warn_throttled;
 use crate::support::stamp::Stamp;
@@ -70,7 +70,34 @@ impl Server {
                 .reduce(|alarm, shortfall| format!("{alarm}. Also, {shortfall}"));
             Availability { problem, ..availability }
         });
-        Status { leases: leases.collect(), availability, ..self.status_without_leases(cx.now()) }
+        let replica = Some(self.replica_status(cx));
+        Status { leases: leases.collect(), availability, replica, ..self.status_without_leases(cx.now()) }
+    }
+
+    fn replica_status(&self, cx: &Cx) -> ReplicaStatus {
+        let common = &self.common;
+        let known = self.phase.known();
+        let member = self.phase.member();
+        let objection = self.objection(cx);
+        let transfer = common.transfer().map(|transfer| transfer.progress());
+        let with_state =
+            self.phase.replica().filter(|replica| replica.applied() > 0 && common.host.has_state(replica));
+        let absent_voters =
+            member.map(|member| &member.replica.voters().voters - &member.present()).unwrap_or_default();
+        ReplicaStatus {
+            store_id: self.store_id(),
+            can_serve: objection.as_ref().is_none_or(|objection| objection.can_serve),
+            problem: objection.map(|objection| objection.reason),
+            machine_applied: with_state.map(|replica| common.host.applied_at(Some(replica)).index),
+            log_bytes: member.map_or(0, |member| {
+                member.retention.bytes() + member.replica.bytes_since_checkpoint() as u64
+            }),
+            transfer_bytes: transfer.map(|(done, _)| done),
+            transfer_size: transfer.and_then(|(_, size)| size),
+            compared: known.comparisons.last(),
+            differs: known.difference(common).is_some(),
+            absent_voters: absent_voters.into_iter().map(|disk| known.members.last_address(disk)).collect(),
+        }
     }
 
     fn status_without_leases(&self, now: Duration) -> Status {
@@ -88,6 +115,7 @@ impl Server {
             holds: self.common.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
             leases: Vec::new(),
             availability: None,
+            replica: None,
         }
     }
 
@@ -108,6 +136,7 @@ impl Server {
         );
         self.publish_availability(cx);
         self.publish_comparison_gauges(cx);
+        self.common.latencies.publish(cx);
         if let Some(map) = self.map_at(0) {
             report_map_usage(map, cx);
         }

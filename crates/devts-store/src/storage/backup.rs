@@ -5,6 +5,7 @@
 
 use super::archive::{Archive, Section, StoreFile, take_end};
 use super::blob::Blob;
+use super::gaps;
 use super::map::Map;
 use super::parser::Parser;
 use super::record::{DiskId, DurableState, Position, encode};
@@ -63,8 +64,9 @@ pub(crate) struct StoreData {
 
 impl StoreData {
     /// Returns the initial state of a store that is restored at wall-clock time `now`.
-    pub(crate) fn restore(self, now: Duration) -> DurableState {
+    pub(crate) fn restore(mut self, now: Duration) -> DurableState {
         let index = first_index(self.index, now);
+        gaps::add(&mut self.map, self.index + 1..index);
         DurableState {
             start: Position { term: 0, index },
             applied: index,

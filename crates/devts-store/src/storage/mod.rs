@@ -8,6 +8,7 @@ pub(crate) mod blob;
 pub(crate) mod discard;
 pub(crate) mod encoded;
 pub(crate) mod excerpt;
+pub(crate) mod gaps;
 pub(crate) mod incoming;
 pub(crate) mod journal;
 pub(crate) mod lost_store;

@@ -10,35 +10,7 @@ use devts::sim::{Fault, Machine, MachineId, Place, Run, Shared, Sim, World, seed
 use devts::{Builder, NodeHandle, Result};
 use devts_store::{Change, Store, StoreHandle, Versioned, status};
 use futures_util::future::try_join_all;
-use std::fs;
 use std::time::Duration;
-
-/// Both must stop. Otherwise one of two nodes that share a vote would continue, possibly the one with older
-/// data.
-#[test]
-fn nodes_with_copies_of_one_directory_both_stop() -> Result {
-    let [original, copy] = ["original", "copy"]
-        .map(|name| std::env::temp_dir().join(format!("devts-store-{name}-{}", std::process::id())));
-    devts::block_on(async {
-        let node = devts::join((), Store::open(&original)?).expect(1).await?;
-        StoreHandle::from(node.clone()).put("a", "1").await?;
-        node.stop().await?;
-        fs::create_dir(&copy)?;
-        for file in fs::read_dir(&original)? {
-            let file = file?;
-            fs::copy(file.path(), copy.join(file.file_name()))?;
-        }
-        let node = devts::join((), Store::open(&original)?).expect(1).await?;
-        let second = devts::join(node.address(), Store::open(&copy)?).expect(1).await?;
-        for node in [node, second] {
-            let error = node.stopped().await.unwrap_err().to_string();
-            assert!(error.contains("a copy of this node's directory"), "{error}");
-        }
-        Ok(())
-    })?;
-    fs::remove_dir_all(original)?;
-    Ok(fs::remove_dir_all(copy)?)
-}
 
 /// After two stores have met, the nodes of the one that refuses calls get empty disks one at a time, and join
 /// the other store.

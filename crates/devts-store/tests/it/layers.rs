@@ -9,6 +9,8 @@ const LAYERS: &[&str] = &[
     "support::busy",
     "support::stall",
     "support::hash",
+    "support::histogram",
+    "support::resume",
     "support::logging",
     "support::panic",
     "support::sync",

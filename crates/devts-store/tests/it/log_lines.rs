@@ -1,10 +1,12 @@
 //! Tests what the instances of a service log about their stores, and during a graceful restart.
 
-use crate::hosts::SECOND;
+use crate::disk_machine::{Instance, directory, leader};
+use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
-use devts::sim::{SimCluster, World};
+use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Error, Node, Process, Result};
 use devts_nodes::Services;
+use devts_nodes::backup::Backups;
 use futures_util::future::select;
 use std::pin::pin;
 
@@ -70,6 +72,64 @@ fn graceful_restarts_log_no_undeliverable_events() {
             world.sleep(5 * SECOND).await;
         }
         assert_eq!(logs::lines("cannot be delivered"), [""; 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn log_names_each_new_leader_once_and_no_raft_message_that_a_failure_has_cost() {
+    with_hosts(1, async |world, hosts| {
+        logs::capture();
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        let first = leader(world, &nodes).await;
+        assert_eq!(logs::count("is the leader in term"), 3);
+        world.apply(&Fault::isolate(hosts[first].id(), 5))?;
+        world.sleep(20 * SECOND).await;
+        assert_eq!(logs::count("is the leader in term"), 5);
+        assert_eq!(logs::lines("`raft-store.raft` cannot be delivered"), [""; 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn node_that_waits_for_its_data_does_not_speak_of_a_first_start() {
+    with_hosts(2, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].fill(3).await?;
+        nodes.iter().for_each(|node| node.before("snapshot", || Err(Error::msg("busy"))));
+        let new = Instance::start(&hosts[3]).await?;
+        world.sleep(2 * SECOND).await;
+        world.apply(&Fault::isolate(hosts[3].id(), 5))?;
+        world.sleep(20 * SECOND).await;
+        let reason = new.process.ready().unwrap_err().to_string();
+        assert!(reason.contains("waits for a snapshot"), "{reason}");
+        Ok(())
+    });
+}
+
+#[test]
+fn slow_restore_is_reported_as_a_restore_and_with_its_true_size() {
+    with_hosts(3, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].fill(10).await?;
+        let lines = Shared::<Vec<String>>::default();
+        let reported = lines.clone();
+        let client = Backups::new(nodes[0].store.node())
+            .on_progress(move |line| reported.with(|lines| lines.push(line.into())));
+        let backup = client.take().await?;
+        world.sleep(3 * SECOND).await;
+        logs::capture();
+        for (node, host) in nodes.iter().zip(hosts) {
+            host.disk().set_speed(Some(2_000_000));
+            let engine = directory(host, "engine");
+            node.before("received", move || Ok(engine.open("copy")?.write_at(0, &vec![0; 20_000_000])?));
+        }
+        client.replace(&backup).await?;
+        assert_eq!(logs::lines("the first start"), [""; 0]);
+        assert!(logs::count("is being restored") > 0);
+        let lines = lines.get();
+        assert!(lines.iter().any(|line| line.starts_with("installing") && line.contains("KiB")), "{lines:?}");
+        assert!(!lines.iter().any(|line| line.contains("MiB")), "the backup has less than 1 MiB: {lines:?}");
         Ok(())
     });
 }

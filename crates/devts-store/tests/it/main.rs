@@ -5,6 +5,7 @@
 mod bootstrap;
 mod bugs;
 mod catch_up;
+mod copies;
 mod data_loss;
 mod disk_machine;
 mod disks;
@@ -12,6 +13,7 @@ mod error_codes;
 mod events;
 mod failed_listing;
 mod faults;
+mod feeds;
 mod files;
 #[path = "../../src/from_seeds.rs"]
 mod from_seeds;

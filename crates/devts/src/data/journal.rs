@@ -67,6 +67,8 @@ pub struct Journal {
     /// The entries that were already in the directory when this process created the journal. Empty if the
     /// journal existed before.
     leftovers: Vec<String>,
+    /// Whether the journal has ever had a record or a checkpoint.
+    is_used: bool,
 }
 
 /// The directory lock. Pending checkpoints share it, because they delete files and must not do so after
@@ -147,6 +149,7 @@ impl Journal {
         let uncommitted = position.map_or(Ok(Vec::new()), |position| tail::read(&*disk, position));
         let uncommitted = uncommitted.map_err(DataError::io(TAIL))?;
         found.commits.extend(uncommitted.iter().cloned());
+        let is_used = found != Found::default() || state_file.is_some();
         let found = read(found, state_file)?;
         let leftovers = if end.is_none() { first_start::leftovers(names) } else { Vec::new() };
         let (file, end) = match end {
@@ -168,6 +171,7 @@ impl Journal {
             failed: None,
             lock: Arc::new(Locked(lock)),
             leftovers,
+            is_used,
         };
         uncommitted.iter().for_each(|records| journal.push(records));
         Manifest::write(&*journal.disk, last, &journal.header);
@@ -191,13 +195,13 @@ impl Journal {
 
     /// Makes the next [`open`](Journal::open) of this directory start a new journal, even after a crash.
     ///
-    /// That call keeps the segments and checkpoints, under names that start with `replaced-` and the disk id.
-    /// Drop this journal afterwards, because further commits are set aside as well.
+    /// That call keeps the segments and checkpoints, under names that start with `replaced-` and the disk id,
+    /// unless the journal has never had any data. Drop this journal afterwards, because further commits are set aside as well.
     ///
     /// # Errors
     /// Fails if the request cannot be persisted. It may take effect nevertheless.
     pub fn set_aside(&self) -> io::Result<()> {
-        set_aside::request(&*self.disk, self.header.identity.disk)
+        set_aside::request(&*self.disk, self.header.identity.disk, self.is_used)
     }
 
     /// Logs a warning if the journal is new although its directory was not empty. Call it when a node starts
@@ -224,6 +228,7 @@ impl Journal {
 
     /// Adds a record to the next commit.
     pub fn push(&mut self, record: &[u8]) {
+        self.is_used |= !record.is_empty();
         self.buffer.extend_from_slice(record);
     }
 
@@ -308,6 +313,7 @@ impl Journal {
     /// # Errors
     /// Fails like [`commit`](Journal::commit). Running out of file descriptors is reported as a full disk.
     pub fn checkpoint(&mut self) -> io::Result<Checkpoint> {
+        self.is_used = true;
         self.commit()?;
         self.rotate()?;
         let disk = self.disk.clone();

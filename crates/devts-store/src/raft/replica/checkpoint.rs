@@ -26,6 +26,11 @@ impl Replica {
         self.raft.log().snapshot_position().index.get()
     }
 
+    /// Returns the size of the records that the journal has after its last checkpoint.
+    pub(crate) fn bytes_since_checkpoint(&self) -> usize {
+        self.since_checkpoint
+    }
+
     pub(crate) fn bytes_in_memory(&self) -> usize {
         self.proposals.bytes()
     }

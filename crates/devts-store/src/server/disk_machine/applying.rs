@@ -11,11 +11,13 @@ use crate::server::Server;
 use crate::server::context::Cx;
 use crate::server::phase::Fault;
 use crate::storage::encoded::BaseState;
+use crate::storage::gaps;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
 use crate::triage::Triage;
 use futures_channel::oneshot::{Receiver, channel};
 use log::Level;
+use std::ops::Range;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
@@ -26,6 +28,10 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const SYNC_BYTES: usize = 8 << 20;
 /// The delay before a batch is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+
+const UNDONE: StoreError = StoreError::Invalid {
+    text: "a restore or a recovery has undone the command with this index: read the state again from the start",
+};
 
 impl Worker {
     /// Queues an entry that the replica has applied, if it is a command.
@@ -82,6 +88,7 @@ impl Worker {
         }
         let applied = self.files.applied;
         self.backlog.remove_until(applied.index);
+        self.refuse_undone_cursors(replica);
         while self.is_verified
             && let Some(due) = self.waiters.first_entry().filter(|first| *first.key() <= applied.index)
         {
@@ -92,6 +99,21 @@ impl Worker {
             self.start_next_job(&machine.triage, cx);
         }
         Ok(())
+    }
+
+    /// Fails the callers that wait for the successor of a command which a restore has undone.
+    fn refuse_undone_cursors(&mut self, replica: &Replica) {
+        if self.waiters.is_empty() {
+            return;
+        }
+        let gaps = gaps::of(replica.map());
+        self.waiters.retain(|next, waiters| {
+            let is_undone = is_undone(*next, &gaps);
+            if is_undone {
+                waiters.drain(..).for_each(|waiter| _ = waiter.send(Err(UNDONE)));
+            }
+            !is_undone
+        });
     }
 
     fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
@@ -108,7 +130,11 @@ impl Worker {
             let period = self.sampler.next_period(cx.now());
             let triage = triage.clone();
             let apply = move |engine: &mut Engine| engine.apply(batch, period, &triage);
-            self.jobs.run(cx, apply, |server, cx, applied| server.on_batch_applied(applied, cx));
+            let started = cx.now();
+            self.jobs.run(cx, apply, move |server, cx, applied| {
+                server.common.latencies.apply.record(cx.now() - started);
+                server.on_batch_applied(applied, cx);
+            });
         } else {
             self.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
             if self.is_verified {
@@ -118,13 +144,23 @@ impl Worker {
     }
 }
 
+/// Returns whether the index before `next` is no longer part of the history.
+fn is_undone(next: u64, gaps: &[Range<u64>]) -> bool {
+    gaps.iter().any(|gap| gap.contains(&next.saturating_sub(1)))
+}
+
 impl Server {
     /// Yields the index of the disk machine's last command, once that is at least `index`.
     pub(crate) fn wait_for_command(&mut self, index: u64) -> Receiver<Result<u64, StoreError>> {
         let (sender, receiver) = channel();
         let worker = self.common.host.worker();
+        let replica = self.phase.replica();
         let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
-        if self.phase.replica().is_some_and(has_command) {
+        if self.phase.known().is_superseded() {
+            _ = sender.send(Err(StoreError::NoMajority));
+        } else if replica.is_some_and(|replica| is_undone(index, &gaps::of(replica.map()))) {
+            _ = sender.send(Err(UNDONE));
+        } else if replica.is_some_and(has_command) {
             _ = sender.send(Ok(worker.files.applied.index));
         } else {
             worker.waiters.entry(index).or_default().push(sender);

@@ -54,7 +54,7 @@ impl Worker {
         let is_verified = replica.is_some_and(|replica| self.has_verified_files(replica));
         if self.is_disk_full() || member.is_some_and(Member::is_journal_full) {
             StoreError::StorageFull
-        } else if is_verified || self.transfer_progress().is_some() {
+        } else if is_verified || self.transfer().is_some() {
             StoreError::Busy
         } else if replica.is_some_and(|replica| self.needs_repair(replica)) {
             StoreError::Invalid {

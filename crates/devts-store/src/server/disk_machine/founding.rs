@@ -1,9 +1,11 @@
 //! Prepares the files of the node that is about to found a store, and protects those of another store.
 
 use super::Worker;
+use super::installing::Installation;
 use crate::disk_machine::engine::{Engine, Postponed};
 use crate::rules::files::are_foreign;
 use crate::server::Server;
+use crate::server::common::Directory;
 use crate::server::context::Cx;
 use crate::server::epoch::Turn;
 use crate::server::member::Member;
@@ -38,22 +40,13 @@ impl Worker {
         self.initial_size.filter(|_| self.files.applied.index == 0)
     }
 
-    /// Warns if an image of `len` bytes is about to replace what looks like a database for an import. The
-    /// node does not stop, because new files can also be larger than a state from which rows were deleted.
-    pub(super) fn warn_of_missed_import(&self, len: u64, cx: &Cx) {
-        if self.files.applied.founder.is_none() && self.initial_size.is_some_and(|size| size > len) {
-            let text = "replacing the files of the state machine with the smaller state of the existing store. \
-                        A database is imported only if its instance takes part in the first start of a store";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
-        }
-    }
-
     /// Makes the image of a backup, or else the present files, the initial state of this disk's store.
     pub(in crate::server) fn prepare_founding(
         &mut self,
         me: DiskId,
         image: Option<Blob>,
-        cx: &Cx,
+        directory: &Directory,
+        cx: &mut Cx,
         then: impl Turn<Result<(), Fault>>,
     ) -> Result<(), Fault> {
         let finish = |server: &mut Server, cx: &mut Cx, prepared: Result<(), Postponed>| {
@@ -68,7 +61,8 @@ impl Worker {
             Some(image) => {
                 let transfer = self.begin_transfer(cx);
                 transfer.add_received(image.len());
-                let install = move |engine: &mut Engine| engine.install(transfer.track(image), me, false);
+                let installation = Installation::new(transfer, directory, cx);
+                let install = move |engine: &mut Engine| installation.run(engine, image, me, false);
                 self.jobs.run(cx, install, finish);
             }
         }

@@ -161,7 +161,8 @@ impl Server {
                 let index = worker.files.applied.index;
                 let advice =
                     "If only this node fails, fix the cause and restart it. It resumes from its files";
-                let text = format!("the state machine has stopped after command {index}: {why}. {advice}");
+                let text =
+                    format!("the state machine has stopped: {why}. {advice}, which end with command {index}");
                 return self.on_fault(Fault::Halt(text), cx);
             }
         };

@@ -21,6 +21,7 @@ mod applying;
 mod backpressure;
 mod founding;
 mod history;
+mod installing;
 mod invariants;
 mod jobs;
 pub(crate) mod leadership;
@@ -77,7 +78,7 @@ pub(super) struct Worker {
     request_rounds: usize,
     /// The image that is being received or installed.
     transfer: Weak<Transfer>,
-    /// Set while the installation of a received image is queued or running.
+    /// Set while the installation of a received image, or a trial, is queued or running.
     installing: Busy,
     next_progress_line: Duration,
 }

@@ -47,9 +47,8 @@ impl Worker {
         transfer
     }
 
-    /// Returns a number of bytes that grows while this node receives or installs an image.
-    pub(in crate::server) fn transfer_progress(&self) -> Option<u64> {
-        self.transfer.upgrade().map(|transfer| transfer.progress())
+    pub(in crate::server) fn transfer(&self) -> Option<Arc<Transfer>> {
+        self.transfer.upgrade()
     }
 
     /// Returns why this node's disk machine cannot serve, although those of other nodes may.
@@ -73,6 +72,7 @@ impl Worker {
         let text = "how long the oldest committed command has been waiting for the disk machine";
         cx.set_gauge("devts_disk_machine_lag_seconds", text, self.backlog.lag(cx.now()).as_secs());
         let text = "bytes received plus bytes installed of the snapshot in progress";
-        cx.set_gauge("devts_disk_machine_transfer_bytes", text, self.transfer_progress().unwrap_or(0));
+        let bytes = self.transfer().map_or(0, |transfer| transfer.received_and_installed());
+        cx.set_gauge("devts_disk_machine_transfer_bytes", text, bytes);
     }
 }

@@ -3,19 +3,19 @@
 //! On the channel of a snapshot, the image follows the parts of the map, and an empty piece ends it.
 
 use super::Worker;
+use super::installing::Installation;
 use crate::disk_machine::engine::{Engine, Postponed};
 use crate::disk_machine::image::{Image, ImageReader};
 use crate::disk_machine::spool::Spool;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
-use crate::machine::samples::Samples;
 use crate::server::Server;
 use crate::server::common::Directory;
 use crate::server::context::Cx;
 use crate::server::epoch::MemberTurn;
 use crate::server::host::state::IncomingState;
 use crate::server::member::Member;
-use crate::server::pieces::{BLOCK, Inbound, receive_piece};
+use crate::server::pieces::{BLOCK, Inbound};
 use crate::storage::discard::discard;
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Cluster;
@@ -105,7 +105,7 @@ impl Worker {
         let spooled = spool_image(Cluster::clone(cx), incoming.inbound, spool, transfer.clone());
         member.then(cx, spooled, |member, common, cx, spooled| match spooled {
             Ok(spool) => {
-                common.host.worker().install_image(member, spool, transfer, cx, then);
+                common.host.worker().install_image(member, spool, transfer, &common.directory, cx, then);
                 Ok(())
             }
             Err(error) => {
@@ -122,14 +122,14 @@ impl Worker {
         member: &Member,
         spool: Spool,
         transfer: Arc<Transfer>,
-        cx: &Cx,
+        directory: &Directory,
+        cx: &mut Cx,
         then: impl MemberTurn<Result<(), String>>,
     ) {
-        self.warn_of_missed_import(transfer.progress(), cx);
-        let image = transfer.clone().track(spool);
+        let installation = Installation::new(transfer.clone(), directory, cx);
         let founder = member.replica.founder();
         let has_readers = self.has_verified_files(&member.replica); // they must not see the state go back
-        let install = move |engine: &mut Engine| engine.install(image, founder, has_readers);
+        let install = move |engine: &mut Engine| installation.run(engine, spool, founder, has_readers);
         let installing = self.installing.set();
         let then = member.epoch.guard_member(then);
         self.jobs.run(cx, install, move |server, cx, installed| {
@@ -152,14 +152,7 @@ impl Server {
         let worker = self.common.host.worker();
         let text = format!("installed a snapshot up to command {}", worker.files.applied.index);
         log_line(cx, Level::Info, LOG_TARGET, text);
-        // The image can contain commands of local callers even if the replica does not need its map.
-        self.common.machine.callers().on_state_replaced();
-        self.common.machine.samples = Samples::default();
-        worker.sampler.cancel();
-        worker.is_verified = false; // until the replica has applied the image's last command
-        if let Some(replica) = self.phase.replica() {
-            worker.rebuild_backlog(replica, cx.now());
-        }
+        self.on_files_replaced(cx);
     }
 }
 
@@ -170,7 +163,7 @@ async fn spool_image(
     mut spool: Spool,
     transfer: Arc<Transfer>,
 ) -> io::Result<Spool> {
-    let mut piece = receive_piece(&node, &channel).await.map_err(io::Error::other)?;
+    let mut piece = channel.receive(&node).await.map_err(io::Error::other)?;
     let (header, _) = ImageReader::open(&piece[..])?;
     transfer.set_expected(header.estimated_len.unwrap_or(0));
     while !piece.is_empty() {
@@ -178,7 +171,7 @@ async fn spool_image(
         while !piece.is_empty() && block.len() < BLOCK {
             block.extend_from_slice(&piece);
             transfer.add_received(piece.len() as u64);
-            piece = match receive_piece(&node, &channel).await {
+            piece = match channel.receive(&node).await {
                 Ok(piece) => piece,
                 Err(why) => {
                     unblock_disk(&node, move || drop(spool)).await; // the next transfer may need the space

@@ -102,6 +102,11 @@ impl Host {
         Ok(())
     }
 
+    /// Returns whether [`apply`](Host::apply) runs the state machine itself.
+    pub(super) fn applies_in_turns(&self) -> bool {
+        matches!(self.0, Kind::Memory)
+    }
+
     /// Starts the background work that the applied commands call for, which lets the map drop them.
     pub(super) fn advance(
         &mut self,

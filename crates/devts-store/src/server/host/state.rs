@@ -3,7 +3,9 @@
 //! A function that takes a continuation always runs it in a later turn, whatever the kind of the host.
 
 use super::{Host, Kind};
+use crate::disk_machine::engine::Trial;
 use crate::disk_machine::image::Image;
+use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
 use crate::machine::erased::MachineType;
 use crate::machine::running::RunningMachine;
@@ -61,11 +63,12 @@ impl Host {
         &mut self,
         founder: DiskId,
         image: Option<Blob>,
-        cx: &Cx,
+        directory: &Directory,
+        cx: &mut Cx,
         then: impl Turn<Result<(), Fault>>,
     ) -> Result<Founding, Fault> {
         let Some(worker) = self.disk_mut() else { return Ok(Founding::Prepared) };
-        worker.prepare_founding(founder, image, cx, then).map(|()| Founding::Preparing)
+        worker.prepare_founding(founder, image, directory, cx, then).map(|()| Founding::Preparing)
     }
 
     /// Pins the image of the machine, if it has one, and runs `then` in a turn whose map has all commands
@@ -103,7 +106,7 @@ impl Host {
             worker.protect_foreign_files(member, replacement)?;
             worker.receive_image(member, incoming, directory, cx, then);
         } else {
-            let sender = short(incoming.inbound.channel.peer());
+            let sender = short(incoming.inbound.sender);
             let text = format!("received a snapshot ({}) from node {sender}", format_size(incoming.len));
             log_line(cx, Level::Info, LOG_TARGET, text);
             member.then(cx, ready(Ok(())), then);
@@ -111,9 +114,25 @@ impl Host {
         Ok(())
     }
 
-    /// Returns a number of bytes that grows while this node receives or installs an image.
-    pub(in crate::server) fn transfer_progress(&self) -> Option<u64> {
-        self.disk()?.transfer_progress()
+    /// Returns the image that this node is receiving or installing.
+    pub(in crate::server) fn transfer(&self) -> Option<Arc<Transfer>> {
+        self.disk()?.transfer()
+    }
+
+    /// Lets the machine try the image of a backup, unless it is busy with a snapshot. `then` gets the reason
+    /// if it refuses.
+    pub(in crate::server) fn try_install(
+        &mut self,
+        image: Option<Blob>,
+        trial: Trial,
+        directory: &Directory,
+        cx: &mut Cx,
+        then: impl Turn<Result<(), String>>,
+    ) {
+        match self.disk_mut().filter(|worker| worker.transfer().is_none()).zip(image) {
+            Some((worker, image)) => worker.try_install(image, trial, directory, cx, then),
+            None => cx.then(ready(Ok(())), then),
+        }
     }
 
     /// Returns whether this node's image would help a peer that needs the commands up to `index`.

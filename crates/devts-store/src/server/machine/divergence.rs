@@ -7,13 +7,15 @@ use crate::rules::comparison::{Verdict, judge};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::diverged::DivergenceNotice;
 use crate::server::host::condition::Sampling;
 use crate::server::known::Known;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
-use std::collections::BTreeMap;
+use crate::support::stamp::Stamp;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
@@ -30,6 +32,10 @@ const MAX_FIRST_SAMPLE: Duration = Duration::from_secs(3600);
 pub(in crate::server) struct Comparisons {
     /// The command after which the states were last compared with any peer.
     last_index: u64,
+    /// When that was, by the wall clock.
+    last_at: Option<Stamp>,
+    /// The voters that have stopped because they differed from a majority, until they return or are replaced.
+    stopped: BTreeSet<DiskId>,
     /// The running peers whose state has differed in their last comparison, with the command of that.
     differing: BTreeMap<DiskId, u64>,
     /// Since when this node has had a peer, and either commands that no comparison covers or a failed sample.
@@ -41,6 +47,16 @@ pub(in crate::server) struct Comparisons {
 }
 
 impl Comparisons {
+    /// Returns the index and the time of the last comparison with any peer.
+    pub(in crate::server) fn last(&self) -> Option<(u64, Stamp)> {
+        self.last_at.map(|at| (self.last_index, at))
+    }
+
+    /// A diverged replica introduces itself again only with another state.
+    pub(in crate::server) fn on_hello(&mut self, disk: DiskId) {
+        self.stopped.remove(&disk);
+    }
+
     fn end_wait(&mut self) {
         self.waiting_since = None;
         self.longest_period = Duration::ZERO;
@@ -59,7 +75,7 @@ impl Member {
         cx: &Cx,
     ) -> Result<(), Fault> {
         let name = common.machine_type.name;
-        self.record_comparison(index, local, &peers);
+        self.record_comparison(index, local, &peers, cx);
         let is_reordered =
             |other: &Sample| other.digest.content == local.digest.content && other.digest != local.digest;
         if peers.iter().any(|(_, other)| is_reordered(other)) {
@@ -89,8 +105,9 @@ impl Member {
                 "Not all nodes have a sample yet, and they may form a majority"
             }
             Verdict::Undecided => {
-                "No node is stopped, and their replies can differ. Before restarting any node, run `devts backup` \
-                 on the one whose state is right. Then fix the program and start a new store from that file"
+                "No node is stopped, and their replies can differ. Before restarting any node, stop the writes, and \
+                 run `devts backup` on the one whose state is right. Then restart all with a fixed program, and run \
+                 `devts restore --replace` with that file"
             }
         };
         common.machine.mark_diverged();
@@ -98,7 +115,7 @@ impl Member {
         Ok(())
     }
 
-    fn record_comparison(&mut self, index: u64, local: Sample, peers: &[(DiskId, Sample)]) {
+    fn record_comparison(&mut self, index: u64, local: Sample, peers: &[(DiskId, Sample)], cx: &Cx) {
         let comparisons = &mut self.known.comparisons;
         for (disk, sample) in peers {
             match sample.digest.content == local.digest.content {
@@ -107,6 +124,7 @@ impl Member {
             };
         }
         if !peers.is_empty() && std::mem::replace(&mut comparisons.last_index, index) != index {
+            comparisons.last_at = Some(Stamp::at(cx.wall()));
             comparisons.end_wait();
         }
     }
@@ -116,6 +134,7 @@ impl Member {
         let peers = self.present_peers();
         let comparisons = &mut self.known.comparisons;
         comparisons.differing.retain(|disk, _| peers.contains(disk));
+        comparisons.stopped.retain(|disk| self.replica.is_voter(*disk));
         let has_news = self.replica.map().machine.last() > comparisons.last_index;
         let sampling = common.host.sampling(&self.replica, &common.machine);
         let Some(Sampling { period, is_in_progress, failure, .. }) =
@@ -146,7 +165,7 @@ impl Member {
 
 impl Known {
     /// Describes a difference that has not stopped this node.
-    fn difference(&self, common: &Common) -> Option<String> {
+    pub(in crate::server) fn difference(&self, common: &Common) -> Option<String> {
         let differs = self.comparisons.differing.first_key_value().map(|(disk, index)| {
             let peer = self.members.name(*disk);
             format!("its replicas differ after command {index}: see the log of {peer}")
@@ -156,11 +175,21 @@ impl Known {
 
     /// Returns why the replicas are not known to be equal, for the status.
     pub(in crate::server) fn comparison_alarm(&self, common: &Common) -> Option<String> {
-        self.difference(common).or_else(|| self.comparisons.overdue.clone())
+        let stopped = self.comparisons.stopped.first().map(|disk| {
+            format!(
+                "{} has stopped because its state differs from a majority's: see its log",
+                self.members.name(*disk)
+            )
+        });
+        stopped.or_else(|| self.difference(common)).or_else(|| self.comparisons.overdue.clone())
     }
 }
 
 impl Server {
+    pub(crate) fn on_divergence_notice(&mut self, DivergenceNotice { disk }: DivergenceNotice) {
+        self.phase.known_mut().comparisons.stopped.insert(disk);
+    }
+
     pub(in crate::server) fn publish_comparison_gauges(&self, cx: &Cx) {
         let known = self.phase.known();
         let comparisons = &known.comparisons;

@@ -5,6 +5,7 @@ use crate::storage::activity::Activity;
 use crate::storage::archive::StoreFile;
 use crate::storage::backup::{IDLE_TIMEOUT, Piece};
 use crate::storage::discard::discard;
+use crate::support::busy::{Busy, BusyToken};
 use crate::support::stall::StallWatch;
 use bytes::Bytes;
 use devts::handlers::Reply;
@@ -18,6 +19,8 @@ use std::time::Duration;
 
 /// Each download pins a state. One more aborts the oldest, whose next request then fails.
 const MAX_DOWNLOADS: usize = 4;
+/// The requests that may wait for a download. A client repeats its request after each outage.
+const MAX_REPEATS: usize = 4;
 /// While its data is not ready, a request gets an empty piece after this time, so that it does not expire.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The time for preparing a backup, which can decode and encode a whole `Machine` without a sign of progress.
@@ -29,20 +32,30 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 type Request = (u64, Reply<Piece>);
 pub(crate) type Preparation = BoxFuture<'static, devts::Result<StoreFile>>;
 
-/// The id of each download and the channel to its task, oldest first.
+/// Oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Downloads(VecDeque<(u64, mpsc::Sender<Request>)>);
+pub(crate) struct Downloads(VecDeque<OpenDownload>);
+
+#[derive(Debug)]
+struct OpenDownload {
+    id: u64,
+    task: mpsc::Sender<Request>,
+    /// Clears after the last piece. The task stays for a while, in case that piece was lost.
+    reading: Busy,
+}
 
 impl Downloads {
     /// Starts a download, and responds with its first piece.
     pub(crate) fn start(&mut self, file: Preparation, reply: Reply<Piece>, cx: &mut Cx) {
-        self.0.retain(|(_, task)| !task.is_closed());
+        self.0.retain(|download| !download.task.is_closed());
         if self.0.len() == MAX_DOWNLOADS {
-            self.0.pop_front();
+            self.0.remove(self.0.iter().position(|download| !download.reading.is_set()).unwrap_or(0));
         }
         let id = cx.random();
-        let (sender, requests) = mpsc::channel(0);
-        self.0.push_back((id, sender));
+        let (sender, requests) = mpsc::channel(MAX_REPEATS);
+        let mut reading = Busy::default();
+        let token = reading.set();
+        self.0.push_back(OpenDownload { id, task: sender, reading });
         let mut task = Task {
             node: Cluster::clone(cx),
             id,
@@ -53,14 +66,14 @@ impl Downloads {
         };
         cx.spawn(async move {
             if let Some((file, reply)) = task.wait_for(file, PREPARATION_TIMEOUT, reply).await {
-                task.send(file, reply).await;
+                task.send(file, reply, token).await;
             }
         });
     }
 
     /// Responds with a further piece.
     pub(crate) fn resume(&mut self, (id, offset): (u64, u64), reply: Reply<Piece>) {
-        let Some((_, task)) = self.0.iter_mut().find(|(open, _)| *open == id) else {
+        let Some(OpenDownload { task, .. }) = self.0.iter_mut().find(|download| download.id == id) else {
             return reply.fail(aborted());
         };
         if let Err(refused) = task.try_send((offset, reply)) {
@@ -100,14 +113,14 @@ impl Task {
                 }
                 Err(_) => {}
             }
-            let Some(next) = self.respond(reply, Bytes::new()).await else { break };
+            let Some(next) = self.respond(reply, Bytes::new(), false).await else { break };
             reply = next;
         }
         discard(&self.node, work);
         None
     }
 
-    async fn send(&mut self, mut file: StoreFile, mut reply: Reply<Piece>) {
+    async fn send(&mut self, mut file: StoreFile, mut reply: Reply<Piece>, reading: BusyToken) {
         self.estimated_len = file.estimated_len();
         self.activity = file.activity.clone();
         loop {
@@ -120,24 +133,40 @@ impl Task {
                 return;
             };
             let Some(rest) = rest else {
-                return pending.send(Piece { bytes, next: None, estimated_len: self.estimated_len });
+                drop(reading);
+                self.respond(pending, bytes, true).await;
+                return;
             };
-            let Some(next) = self.respond(pending, bytes).await else { return discard(&self.node, rest) };
+            let Some(next) = self.respond(pending, bytes, false).await else {
+                return discard(&self.node, rest);
+            };
             file = rest;
             reply = next;
         }
     }
 
-    /// Sends a piece that is not the last, and waits for the next request. Returns `None` if there is none.
-    async fn respond(&mut self, reply: Reply<Piece>, bytes: Bytes) -> Option<Reply<Piece>> {
+    /// Sends a piece, and again for as long as it is requested. Returns the request for the next one, if any.
+    async fn respond(
+        &mut self,
+        mut reply: Reply<Piece>,
+        bytes: Bytes,
+        is_last: bool,
+    ) -> Option<Reply<Piece>> {
+        let start = self.offset;
         self.offset += bytes.len() as u64;
-        reply.send(Piece { bytes, next: Some((self.id, self.offset)), estimated_len: self.estimated_len });
-        let (offset, reply) = self.node.with_timeout(IDLE_TIMEOUT, self.requests.next()).await.ok()??;
-        if offset != self.offset {
-            reply.fail(aborted());
-            return None;
+        let next = (!is_last).then_some((self.id, self.offset));
+        loop {
+            reply.send(Piece { bytes: bytes.clone(), next, estimated_len: self.estimated_len });
+            let offset;
+            (offset, reply) = self.node.with_timeout(IDLE_TIMEOUT, self.requests.next()).await.ok()??;
+            if offset == self.offset && !is_last {
+                return Some(reply);
+            }
+            if offset != start {
+                reply.fail(aborted());
+                return None;
+            }
         }
-        Some(reply)
     }
 }
 

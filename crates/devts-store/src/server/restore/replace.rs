@@ -86,7 +86,7 @@ pub(in crate::server) enum Source {
 #[derive(Debug, Default)]
 pub(in crate::server) struct Replacement {
     pub(super) upload: Option<OpenUpload>,
-    /// Whether an upload is being decoded, before the replica is closed.
+    /// Whether an upload is being decoded or tried, before the replica is closed.
     pub(super) is_checking: bool,
     /// The bytes that the store had processed when the last such check started.
     pub(super) earlier_activity: u64,
@@ -95,6 +95,8 @@ pub(in crate::server) struct Replacement {
     pub(in crate::server) found: Option<FoundBackup>,
     /// Set while an uploaded backup is being removed. The next one gets the same name, so it has to wait.
     removing: Busy,
+    /// Since when a restore has been [midway](super::interruption).
+    pub(super) midway_since: Option<Duration>,
 }
 
 impl Replacement {
@@ -118,19 +120,18 @@ impl Replacement {
             || self.lost_store().is_some_and(|lost| !recovery_yields_to(founders, lost))
     }
 
-    /// Returns whether this node has given up a store that still had a quorum.
-    pub(in crate::server) fn has_abandoned_store(&self) -> bool {
-        self.abandoned.iter().any(|founders| !founders.is_empty())
+    pub(in crate::server) fn is_checking(&self) -> bool {
+        self.is_checking
     }
 }
 
 impl Server {
     pub(crate) fn on_replace(&mut self, replace: Replace, reply: Reply<()>, cx: &Cx) {
-        let file = match self.common.replacement.take_upload(None, cx) {
+        let file = match self.common.replacement.take_upload(cx.from(), None) {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
-        self.common.check_upload(file, cx, move |server, cx, checked| match checked {
+        self.common.check_upload(file, None, cx, move |server, cx, checked| match checked {
             Ok(file) => server.replace_if_unchanged(replace, file, reply, cx),
             Err(error) => reply.fail(error),
         });

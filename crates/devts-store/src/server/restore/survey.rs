@@ -44,6 +44,11 @@ pub struct Survey {
     pub files_ahead: Option<u64>,
     /// A number of bytes that changes while the node checks, receives or installs a state.
     pub progress: Option<u64>,
+    /// How many bytes of that state the node has received, or later installed, and how many there are.
+    pub transfer: Option<(u64, Option<u64>)>,
+    pub is_superseded: bool,
+    /// See [`Reinstate`](crate::server::second_store::Reinstate).
+    pub reinstatements: u32,
     /// Whether a recovery must stream the data. Only 0.1.2 reads this, and otherwise holds a copy in memory.
     pub is_large: bool,
 }
@@ -59,6 +64,7 @@ impl Server {
             Phase::Member(member) => (Some(member.known.me), Some(member.replica.map())),
         };
         let has_entries = self.phase.member().is_some_and(Member::has_entries);
+        let transfer = self.common.transfer();
         let survey = Survey {
             disk,
             expected: cx.expected(),
@@ -69,7 +75,13 @@ impl Server {
                 .as_ref()
                 .and_then(|found| found.index)
                 .filter(|_| !has_entries),
-            progress: host.transfer_progress().or_else(|| self.loading_progress(has_entries)),
+            progress: transfer
+                .as_ref()
+                .map(|transfer| transfer.activity())
+                .or_else(|| self.loading_progress(has_entries)),
+            transfer: transfer.map(|transfer| transfer.progress()),
+            is_superseded: self.is_superseded(),
+            reinstatements: self.phase.known().reinstatements,
             is_large: host.is_large(map.map(|map| &*map.machine)),
             ..Survey::default()
         };

@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
 use super::replace::Replacement;
+use crate::disk_machine::engine::Trial;
 use crate::disk_machine::image::ImageReader;
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
@@ -11,21 +12,30 @@ use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::epoch::Turn;
 use crate::storage::backup::{self, IDLE_TIMEOUT};
+use crate::storage::blob::Blob;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
 use crate::storage::scratch::Scratch;
+use crate::support::logging::log_line;
 use crate::triage::Triage;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
 use devts::{Error, Event, NodeId};
+use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
+const LOG_TARGET: &str = "devts_nodes::store::server::restore::upload";
+
+/// How often a repeated request checks whether the first one has completed.
+const REPEAT_POLL: Duration = Duration::from_millis(50);
+
 /// A piece of a backup file. The sender awaits each response before it sends its next request.
 ///
-/// The piece at offset 0 starts a new upload. Every piece keeps it from expiring, even an empty one.
+/// The piece at offset 0 starts a new upload. Every piece keeps it from expiring, even an empty one. A piece
+/// whose response was lost can be sent again.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.upload", codec = "cbor", reply = (), background)]
 pub struct Upload {
@@ -39,7 +49,11 @@ pub struct Upload {
 /// Fails unless the node can start a store from the finished upload, which it keeps.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.check-upload", codec = "cbor", reply = (), background)]
-pub struct CheckUpload {}
+pub struct CheckUpload {
+    /// Whether a disk machine should also try to install it.
+    #[serde(default)]
+    pub trial: Option<Trial>,
+}
 
 /// An upload in progress. A node keeps only the latest one.
 #[derive(Debug)]
@@ -53,18 +67,55 @@ pub(super) struct OpenUpload {
 
 impl Server {
     pub(crate) fn on_upload(&mut self, piece: Upload, reply: Reply<()>, cx: &mut Cx) {
+        self.when_upload_is_idle(cx.from(), cx, |server, cx, from| {
+            server.append_piece(piece, from, reply, cx)
+        });
+    }
+
+    pub(crate) fn on_check_upload(
+        &mut self,
+        CheckUpload { trial }: CheckUpload,
+        reply: Reply<()>,
+        cx: &mut Cx,
+    ) {
+        self.when_upload_is_idle(cx.from(), cx, move |server, cx, from| {
+            let upload = server.common.replacement.upload.as_mut().filter(|upload| upload.from == from);
+            let Some((id, (file, _))) = upload.and_then(|upload| Some((upload.id, upload.idle.take()?)))
+            else {
+                return reply.fail(aborted());
+            };
+            server.common.check_upload(file, trial, cx, move |server, cx, checked| {
+                server.common.replacement.resume_upload(id, checked, reply, cx);
+            });
+        });
+    }
+
+    /// A sender repeats a request after an outage, which can be before the first one has completed.
+    fn when_upload_is_idle(&mut self, from: NodeId, cx: &mut Cx, turn: impl Turn<NodeId>) {
+        let upload = self.common.replacement.upload.as_ref();
+        if upload.is_some_and(|upload| upload.from == from && upload.idle.is_none()) {
+            cx.then(cx.sleep(REPEAT_POLL), move |server, cx, ()| server.when_upload_is_idle(from, cx, turn));
+        } else {
+            turn(self, cx, from);
+        }
+    }
+
+    fn append_piece(&mut self, piece: Upload, from: NodeId, reply: Reply<()>, cx: &mut Cx) {
         let Upload { offset, bytes, is_last } = piece;
         let Common { replacement, host, machine_type, directory, .. } = &mut self.common;
         let len = offset.saturating_add(bytes.len() as u64);
         if len > host.max_upload(*machine_type) {
             return reply.fail(Error::msg("the backup is far larger than the `MAX_BYTES` of this store"));
         }
-        let file = match (offset > 0).then(|| replacement.take_upload(Some(offset), cx)).transpose() {
+        let is_stored = |upload: &OpenUpload| upload.from == from && upload.len == len;
+        let is_repeated = offset > 0 && replacement.upload.as_ref().is_some_and(is_stored);
+        let (offset, bytes) = if is_repeated { (len, Bytes::new()) } else { (offset, bytes) };
+        let file = match (offset > 0).then(|| replacement.take_upload(from, Some(offset))).transpose() {
             Ok(file) => file,
             Err(error) => return reply.fail(error),
         };
         let id = cx.random();
-        if let Some(old) = replacement.upload.replace(OpenUpload { id, from: cx.from(), len, idle: None }) {
+        if let Some(old) = replacement.upload.replace(OpenUpload { id, from, len, idle: None }) {
             discard(cx, old);
         }
         let temporary = directory.temporary.clone();
@@ -81,23 +132,14 @@ impl Server {
             server.common.replacement.resume_upload(id, written, reply, cx);
         });
     }
-
-    pub(crate) fn on_check_upload(&mut self, reply: Reply<()>, cx: &Cx) {
-        let upload = self.common.replacement.upload.as_mut().filter(|upload| upload.from == cx.from());
-        let Some((id, (file, _))) = upload.and_then(|upload| Some((upload.id, upload.idle.take()?))) else {
-            return reply.fail(aborted());
-        };
-        self.common.check_upload(file, cx, move |server, cx, checked| {
-            server.common.replacement.resume_upload(id, checked, reply, cx);
-        });
-    }
 }
 
 impl Common {
-    /// Decodes an uploaded file unless that has been done, and then calls `next`.
+    /// Decodes and tries an uploaded file unless that has been done, and then calls `next`.
     pub(super) fn check_upload(
         &mut self,
         mut file: IncomingBackup,
+        trial: Option<Trial>,
         cx: &Cx,
         next: impl Turn<devts::Result<IncomingBackup>>,
     ) {
@@ -107,16 +149,30 @@ impl Common {
         let needs_image = self.host.needs_image();
         let scratch = self.machine.scratch.clone();
         let triage = self.machine.triage.untraced();
-        let checked = unblock_disk(cx, move || {
-            if !std::mem::replace(&mut file.is_checked, true) {
-                check(&file, machine_type, needs_image, &scratch, &triage)
-                    .map_err(|why| Error::msg(format!("cannot restore this backup: {why}")))?;
-            }
-            Ok(file)
+        let decoded = unblock_disk(cx, move || match std::mem::replace(&mut file.is_checked, true) {
+            true => Ok((None, file)),
+            false => Ok((check(&file, machine_type, needs_image, &scratch, &triage)?, file)),
         });
-        cx.then(checked, move |server, cx, checked| {
+        let finish = move |server: &mut Server, cx: &mut Cx, checked: Result<IncomingBackup, String>| {
             server.common.replacement.is_checking = false;
-            next(server, cx, checked);
+            let checked = checked.map_err(|why| format!("cannot restore this backup: {why}"));
+            // The response can be lost, and a repeated request finds no upload.
+            checked.as_ref().err().inspect(|why| log_line(cx, Level::Warn, LOG_TARGET, why));
+            next(server, cx, checked.map_err(Error::msg));
+        };
+        cx.then(decoded, move |server, cx, decoded| match (decoded, trial) {
+            // A machine takes one image at a time.
+            (Ok((image, file)), Some(trial)) if !server.common.machine.receiving.is_set() => {
+                let Common { host, directory, .. } = &mut server.common;
+                host.try_install(image, trial, directory, cx, |server, cx, tried| match tried {
+                    Ok(()) => finish(server, cx, Ok(file)),
+                    Err(why) => {
+                        discard(cx, file);
+                        finish(server, cx, Err(why));
+                    }
+                });
+            }
+            (decoded, _) => finish(server, cx, decoded.map(|(_, file)| file)),
         });
     }
 }
@@ -139,9 +195,8 @@ impl Replacement {
     }
 
     /// Takes the file that the sender has uploaded. If `len` is given, the file must have that length.
-    pub(super) fn take_upload(&mut self, len: Option<u64>, cx: &Cx) -> devts::Result<IncomingBackup> {
-        let fits =
-            |upload: &mut OpenUpload| upload.from == cx.from() && len.is_none_or(|len| len == upload.len);
+    pub(super) fn take_upload(&mut self, from: NodeId, len: Option<u64>) -> devts::Result<IncomingBackup> {
+        let fits = |upload: &mut OpenUpload| upload.from == from && len.is_none_or(|len| len == upload.len);
         let idle = self.upload.take_if(fits).and_then(|upload| upload.idle);
         idle.map(|(file, _)| file).ok_or_else(aborted)
     }
@@ -159,20 +214,20 @@ fn aborted() -> Error {
     Error::msg("upload aborted: it stalled, or the node restarted or received another one; retry")
 }
 
-/// Checks that this binary can start a store from a backup file.
+/// Checks that this binary can start a store from a backup file, and returns its image, if it has one.
 fn check(
     file: &IncomingBackup,
     machine_type: MachineType,
     needs_image: bool,
     scratch: &Scratch,
     triage: &Triage,
-) -> Result<(), String> {
+) -> Result<Option<Blob>, String> {
     let archive = file.finish().map_err(|error| error.to_string())?;
     let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
     DecodedMachine::load(machine_type, scratch, triage, &mut data.map.machine)?;
     if needs_image {
         let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
-        ImageReader::open(data.image.ok_or_else(missing)?).map_err(|error| error.to_string())?;
+        ImageReader::open(data.image.clone().ok_or_else(missing)?).map_err(|error| error.to_string())?;
     }
-    Ok(())
+    Ok(data.image)
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Four entries of this size make a backup of two pieces.
 const LARGE: usize = 300_000;
 
-fn backups(node: &Instance) -> Backups {
+pub(super) fn backups(node: &Instance) -> Backups {
     Backups::new(node.store.node())
 }
 
@@ -25,7 +25,7 @@ fn remote(node: &Instance) -> RemoteStore {
 }
 
 /// Starts a store on three hosts, and writes a key and `count` entries.
-async fn filled(hosts: &[Machine], count: u8, len: usize) -> Result<(Vec<Instance>, Vec<Bytes>)> {
+pub(super) async fn filled(hosts: &[Machine], count: u8, len: usize) -> Result<(Vec<Instance>, Vec<Bytes>)> {
     let nodes = Instance::start_all(&hosts[..3]).await?;
     nodes[0].store.put("key", "value").await?;
     let entries = Vec::from_iter((0..count).map(|number| Bytes::from(vec![number; len])));
@@ -35,7 +35,7 @@ async fn filled(hosts: &[Machine], count: u8, len: usize) -> Result<(Vec<Instanc
     Ok((nodes, entries))
 }
 
-async fn assert_all_have(nodes: &[Instance], entries: &[Bytes]) -> Result {
+pub(super) async fn assert_all_have(nodes: &[Instance], entries: &[Bytes]) -> Result {
     for node in nodes {
         let found = node.read().await?;
         assert!(found == entries, "found {} entries, expected {}", found.len(), entries.len());
@@ -52,7 +52,7 @@ fn kill(world: &World, hosts: &[Machine]) -> Result {
     Ok(hosts.iter().try_for_each(|host| world.apply(&Fault::Kill { node: host.id() }))?)
 }
 
-fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
+pub(super) fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
     let from = from.id().into();
     let to = to.id().into();
     let latency = Duration::from_millis(1);
@@ -213,29 +213,6 @@ fn unreadable_image_is_refused_before_the_node_is_replaced() {
         let error = backups(&nodes[0]).replace(&Backup::from_bytes(file)?).await.unwrap_err();
         assert!(format!("{error:?}").contains("the snapshot is damaged"), "{error:?}");
         assert_all_have(&nodes, &entries).await
-    });
-}
-
-/// Follows the steps in `docs/backups.md`.
-#[test]
-fn previous_store_can_be_put_back_after_a_failed_install() {
-    with_hosts(12, async |world, hosts| {
-        let (nodes, mut entries) = filled(hosts, 3, 10).await?;
-        let backup = backups(&nodes[0]).take().await?;
-        entries.push("later".into());
-        nodes[0].store.apply("later".into()).await?;
-        for node in &nodes {
-            node.before("install", || Err(devts::Error::msg("unknown schema")));
-        }
-        backups(&nodes[0]).replace(&backup).await.unwrap_err();
-        let hosts = Vec::from_iter(hosts[..3].iter().map(|host| power_cycle(world, host)));
-        for disk in hosts.iter().map(|host| directory(host, "store")) {
-            let (old, new): (Vec<_>, _) =
-                disk.list()?.into_iter().partition(|name| name.starts_with("replaced-"));
-            new.iter().try_for_each(|name| disk.remove(name))?;
-            old.iter().try_for_each(|name| disk.rename(name, name.splitn(3, '-').last().unwrap()))?;
-        }
-        assert_all_have(&Instance::start_all(&hosts).await?, &entries).await
     });
 }
 

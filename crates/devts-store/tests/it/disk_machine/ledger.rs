@@ -93,6 +93,7 @@ impl DiskMachine for Ledger {
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         self.enter("install")?;
         let received: Vec<Bytes> = snapshot.map(|record| record.map(Bytes::from)).collect::<Result<_>>()?;
+        self.enter("received")?;
         write(&*self.disk, Some(position), &received)?;
         self.position = Some(position.into());
         self.entries.with(|entries| *entries = received);

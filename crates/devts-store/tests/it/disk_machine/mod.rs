@@ -3,11 +3,15 @@
 mod backups;
 mod basics;
 mod catch_up;
+mod failed_restores;
 mod failures;
 mod files;
+mod imports;
 pub(crate) mod ledger;
+mod resuming;
 mod rollbacks;
 mod slowness;
+mod status;
 mod transfers;
 
 use crate::hosts::SECOND;

@@ -12,8 +12,13 @@ use std::io;
 /// The marker. It contains the prefix that the files get.
 pub(super) const MARKER: &str = "set-aside";
 
-pub(super) fn request(disk: &dyn Disk, disk_id: u64) -> io::Result<()> {
-    create(disk, MARKER, format!("replaced-{disk_id:016x}-").as_bytes()).map(drop)
+/// The prefix for a journal that has never had a record. Its files are removed, so that the newest files which
+/// were set aside are always ones with data.
+const UNUSED: &str = "replaced-unused-";
+
+pub(super) fn request(disk: &dyn Disk, disk_id: u64, is_used: bool) -> io::Result<()> {
+    let prefix = if is_used { format!("replaced-{disk_id:016x}-") } else { UNUSED.into() };
+    create(disk, MARKER, prefix.as_bytes()).map(drop)
 }
 
 /// Performs the renames if the marker exists. The caller must have listed the `names` of all files while it
@@ -25,9 +30,10 @@ pub(super) fn finish(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
     let prefix = String::from_utf8_lossy(&disk.read(MARKER)?).into_owned();
     for name in names {
         let is_our_readme = name == README && disk.read(name)?.starts_with(README_TITLE.as_bytes());
-        if number(name).is_some() || name == MANIFEST || name == TAIL {
+        let is_of_journal = number(name).is_some() || name == MANIFEST || name == TAIL;
+        if is_of_journal && prefix != UNUSED {
             disk.rename(name, &format!("{prefix}{name}"))?;
-        } else if is_our_readme || name == RESERVE || is_unfinished(name) {
+        } else if is_of_journal || is_our_readme || name == RESERVE || is_unfinished(name) {
             disk.remove(name)?;
         }
     }

@@ -1,6 +1,8 @@
 //! Status queries: the leader and the voters, each node's progress, and the holders of leases. The `devts`
 //! command, the live page and the metrics all use them.
 
+pub(crate) mod overview;
+
 use crate::lease_state::runs::Runs;
 use crate::machine::erased::is_store_kind;
 use crate::support::stamp::Stamp;
@@ -9,6 +11,7 @@ use devts::{Cluster, Event, Member, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a node may take to respond.
@@ -38,6 +41,36 @@ pub struct Status {
     pub leases: Vec<LeaseInfo>,
     /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store.
     pub availability: Option<Availability>,
+    /// The condition of the node's own replica. `None` if the node runs 0.1.2.
+    pub replica: Option<ReplicaStatus>,
+}
+
+/// The condition of one replica. See [`Status::replica`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// The [id](crate::StoreHandle::id) of the store that the node belongs to, if any.
+    pub store_id: Option<u64>,
+    /// Whether the store lets its instance pass [`can_serve`](devts::Process::can_serve).
+    pub can_serve: bool,
+    /// Why the node is not [ready](devts::Process::ready).
+    pub problem: Option<String>,
+    /// The index up to which the state machine has applied the Raft log, or `None` if it has no state. For a
+    /// [`DiskMachine`](crate::DiskMachine), this can be far below [`Status::applied`].
+    pub machine_applied: Option<u64>,
+    /// The size of the Raft log on the node's disk, including what it keeps for followers that are behind.
+    pub log_bytes: u64,
+    /// During a transfer, how much of a snapshot the node has received, or later how much it has installed.
+    pub transfer_bytes: Option<u64>,
+    /// The approximate size of that snapshot, if it is known.
+    pub transfer_size: Option<u64>,
+    /// The index of the command after which the state was last compared with a peer's, and when that was.
+    pub compared: Option<(u64, Stamp)>,
+    /// Whether the state differs from that of a running peer, or from its own replay.
+    pub differs: bool,
+    /// The last address of each voter that is not running, or `None` if this process has never seen that voter.
+    pub absent_voters: Vec<Option<SocketAddr>>,
 }
 
 /// How many failures a store survives. See [`Status::availability`].

@@ -1,0 +1,122 @@
+//! Restores that a machine refuses, or whose command disappears.
+
+use super::backups::{assert_all_have, backups, filled};
+use super::{Instance, directory, power_cycle};
+use crate::hosts::{SECOND, with_hosts};
+use devts::sim::{Machine, World};
+use devts::{Error, Result};
+use futures_util::future::select;
+use std::time::Duration;
+
+fn unknown_schema() -> Result {
+    Err(Error::msg("unknown schema"))
+}
+
+fn has_given_up_its_replica(host: &Machine) -> bool {
+    directory(host, "store").list().unwrap().iter().any(|name| name.starts_with("replaced-"))
+}
+
+async fn until(world: &World, has_happened: impl Fn() -> bool) {
+    while !has_happened() {
+        world.sleep(Duration::from_micros(100)).await;
+    }
+}
+
+#[test]
+fn backup_that_install_refuses_leaves_the_store_as_it_was() {
+    for step in ["install", "received"] {
+        with_hosts(1, async |_, hosts| {
+            let (nodes, mut entries) = filled(hosts, 3, 10).await?;
+            let backup = backups(&nodes[0]).take().await?;
+            entries.push("later".into());
+            nodes[0].store.apply("later".into()).await?;
+            nodes.iter().for_each(|node| node.before(step, unknown_schema));
+            let error = backups(&nodes[0]).replace(&backup).await.unwrap_err();
+            assert!(format!("{error:?}").contains("unknown schema"), "{error:?}");
+            assert!(!hosts.iter().any(has_given_up_its_replica));
+            assert_all_have(&nodes, &entries).await
+        });
+    }
+}
+
+#[test]
+fn single_node_tries_a_backup_without_risking_its_files() {
+    with_hosts(2, async |_, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        node.store.apply("tea".into()).await?;
+        let backup = backups(&node).take().await?;
+        node.store.apply("later".into()).await?;
+        node.before("install", unknown_schema);
+        backups(&node).replace(&backup).await.unwrap_err();
+        assert_eq!(node.read().await?, ["tea", "later"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn follower_gets_its_state_back_if_the_command_disappears_after_the_trial() {
+    with_hosts(3, async |world, hosts| {
+        let (nodes, mut entries) = filled(hosts, 3, 10).await?;
+        let client = backups(&nodes[0]);
+        let backup = client.take().await?;
+        entries.push("later".into());
+        nodes[0].store.apply("later".into()).await?;
+        assert_all_have(&nodes, &entries).await?;
+        let has_tried = || nodes.iter().any(|node| node.entries.with(|entries| entries.len() == 3));
+        select(Box::pin(client.replace(&backup)), Box::pin(until(world, has_tried))).await;
+        assert_all_have(&nodes, &entries).await
+    });
+}
+
+#[test]
+fn instances_that_an_interrupted_restore_has_affected_leave_the_load_balancer() {
+    for replaced in [1, 2] {
+        with_hosts(4, async |world, hosts| {
+            let (nodes, entries) = filled(hosts, 3, 10).await?;
+            let client = backups(&nodes[0]);
+            let backup = client.take().await?;
+            let is_midway = || hosts.iter().filter(|host| has_given_up_its_replica(host)).count() == replaced;
+            select(Box::pin(client.replace(&backup)), Box::pin(until(world, is_midway))).await;
+            world.sleep(20 * SECOND).await;
+            for (node, host) in nodes.iter().zip(hosts) {
+                if replaced == 2 || has_given_up_its_replica(host) {
+                    node.assert_cannot_serve("must be repeated");
+                } else {
+                    node.process.ready()?;
+                }
+            }
+            client.replace(&backup).await?;
+            assert_all_have(&nodes, &entries).await?;
+            world.sleep(3 * SECOND).await;
+            Ok(nodes.iter().try_for_each(|node| node.process.ready())?)
+        });
+    }
+}
+
+/// Follows the steps in `docs/backups.md`.
+#[test]
+fn previous_store_can_be_put_back_after_repeated_restores_have_failed() {
+    with_hosts(5, async |world, hosts| {
+        let (nodes, mut entries) = filled(hosts, 3, 10).await?;
+        let client = backups(&nodes[0]);
+        let backup = client.take().await?;
+        entries.push("later".into());
+        nodes[0].store.apply("later".into()).await?;
+        let is_midway = || hosts.iter().filter(|host| has_given_up_its_replica(host)).count() == 2;
+        select(Box::pin(client.replace(&backup)), Box::pin(until(world, is_midway))).await;
+        world.sleep(5 * SECOND).await;
+        nodes.iter().for_each(|node| node.before("received", unknown_schema));
+        client.replace(&backup).await.unwrap_err();
+
+        let hosts = Vec::from_iter(hosts[..3].iter().map(|host| power_cycle(world, host)));
+        for disk in hosts.iter().map(|host| directory(host, "store")) {
+            let (old, new): (Vec<_>, _) =
+                disk.list()?.into_iter().partition(|name| name.starts_with("replaced-"));
+            let prefix = &old[0][.."replaced-0123456789abcdef-".len()];
+            assert!(old.iter().all(|name| name.starts_with(prefix)), "there is more than one set: {old:?}");
+            new.iter().try_for_each(|name| disk.remove(name))?;
+            old.iter().try_for_each(|name| disk.rename(name, &name[prefix.len()..]))?;
+        }
+        assert_all_have(&Instance::start_all(&hosts).await?, &entries).await
+    });
+}
