@@ -70,11 +70,11 @@ def repeating(seconds, action):
 
 
 class Cluster:
-    def __init__(self, programs, port):
+    def __init__(self, programs, port, host="127.0.0.1"):
         self.programs = programs
         self.port = port
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="devts-sqlite-"))
-        self.seeds = [f"127.0.0.1:{port + 3 + index}" for index in INSTANCES]
+        self.seeds = [f"{host}:{port + 3 + index}" for index in INSTANCES]
         self.processes = {}
         self.rows = 0
         self.peak = 0
@@ -486,6 +486,12 @@ def measure(cluster, megabytes, arguments):
     return cluster.peak
 
 
+def build():
+    """Returns the directory of the programs."""
+    subprocess.run(["cargo", "build", "--release", "-p", "devts-sqlite", "-p", "devts-cli"], cwd=ROOT, check=True)
+    return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sizes", nargs="*", type=int, help="in MB (default: 500 5000, or the scenario's own)")
@@ -500,10 +506,7 @@ def main():
     if arguments.scenario.startswith("hung-"):
         if os.geteuid() != 0 or not os.path.exists("/dev/loop-control") or not all(map(shutil.which, HUNG_DISK_TOOLS)):
             return print(f"SKIPPED: a hung disk needs root, loop devices, and {', '.join(HUNG_DISK_TOOLS)}")
-    programs = arguments.programs
-    if not programs:
-        subprocess.run(["cargo", "build", "--release", "-p", "devts-sqlite", "-p", "devts-cli"], cwd=ROOT, check=True)
-        programs = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
+    programs = arguments.programs or build()
     sizes = sorted(arguments.sizes or DEFAULT_SIZES[arguments.scenario])
     peaks = [measure(Cluster(programs.resolve(), arguments.port), size, arguments) for size in sizes]
     if len(sizes) > 1:

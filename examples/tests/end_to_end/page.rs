@@ -133,8 +133,8 @@ fn live_page_shows_store_leader_and_lease_holders() {
         StoreHandle::from(first.clone()).get("").await?; // wait until the store is bootstrapped
         let second = join(2).await?;
         StoreHandle::from(second.clone()).lease("report").spawn(async |_lease| std::future::pending().await);
-        row(&["n1", "leader"]);
-        row(&["n2", "learner"]);
+        row(&["n1", "leader", "ready"]);
+        row(&["n2", "spare"]);
         row(&["report", "n2"]);
         let schedule = StoreHandle::from(second.clone()).lease("invoices").schedule("* * * * * *", "UTC")?;
         schedule.spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));
@@ -142,13 +142,10 @@ fn live_page_shows_store_leader_and_lease_holders() {
             TIMEOUT,
             "/invoices.*failed1n2the database is down/.test(document.querySelector('#raft').textContent)",
         );
-        // A graceful stop would hand the only vote to the learner.
+        // A graceful stop would hand the only vote to the spare.
         first.stop_with_error("simulated failure");
         first.stopped().await.unwrap_err();
-        browser.wait(
-            TIMEOUT,
-            "document.querySelector('#raft p.bad')?.textContent.startsWith('There is no leader')",
-        );
+        browser.wait(TIMEOUT, "document.querySelector('#raft p.bad')?.textContent.includes('has no leader')");
         Ok(second.stop().await?)
     };
     devts::block_on(visit).unwrap();

@@ -204,7 +204,7 @@ fn room_closes_on_its_timer_and_the_live_page_shows_all_stores_on_a_phone() {
 
     browser.open(&format!("http://127.0.0.1:{first}/cluster"));
     browser.wait(TIMEOUT, "document.querySelector('#streams').textContent.includes('room/open')");
-    let has_leader = "(store) => /is the leader. 3 of 3 voters/.test(store.textContent)";
+    let has_leader = "(store) => /is healthy: .* 1 of its 3 voters/.test(store.textContent)";
     browser.wait(
         TIMEOUT,
         &format!("[...document.querySelectorAll('#raft article')].filter({has_leader}).length == 3"),

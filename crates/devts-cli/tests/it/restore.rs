@@ -1,6 +1,6 @@
-//! Tests `devts backup`, `devts restore` and `devts store recover` against instances with `Services`.
+//! Tests `devts backup`, `devts restore` and `devts store` against instances with `Services`.
 
-use crate::cluster::{Member, devts, failure, json, text};
+use crate::cluster::{Member, Running, devts, failure, json, text};
 use devts::Process;
 use devts_nodes::Services;
 use std::net::SocketAddr;
@@ -100,6 +100,7 @@ fn services_are_restored_on_three_new_instances() {
     assert_eq!((code, error.contains("`--replace`")), (1, true), "{error}");
     assert!(text(&[&restore[..], &["--replace"]].concat()).contains("restored raft-store/queues"));
     new.iter().for_each(Instance::assert_filled);
+    assert!(notes(&[&restore[..], &["--replace"]].concat()).contains("its own cluster name or key"));
 
     std::fs::write(file, "something else").unwrap();
     assert!(failure(&restore).1.contains("not a complete backup"));
@@ -133,5 +134,41 @@ fn store_is_recovered_after_two_of_three_disks_are_lost() {
     assert_eq!(text(&[&recover[..], &["--yes"]].concat()), "recovered raft-store/queues\n");
     new.iter().chain([&survivor]).for_each(Instance::assert_filled);
     drop((new, survivor));
+    std::fs::remove_dir_all(root).unwrap();
+}
+
+/// Repeats `devts store status` until it exits with this code, and returns its stdout.
+fn status_with_code(address: &str, code: i32) -> String {
+    let end = Instant::now() + Duration::from_secs(60);
+    loop {
+        let output = devts(&["store", "status", address]);
+        if output.status.code() == Some(code) {
+            return String::from_utf8(output.stdout).unwrap();
+        }
+        assert!(Instant::now() < end, "{output:?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[test]
+fn status_and_its_exit_code_follow_the_failures_of_a_store() {
+    let root = temporary("status");
+    let seed = Member::start(1, None);
+    let address = &seed.address().to_string();
+    assert_eq!(failure(&["store", "status", address]).0, 4);
+    let [first, second, third] = Instance::start_all(under(&root, ["1", "2", "3"]), &seed);
+    first.fill();
+    assert!(status_with_code(address, 0).contains("raft-store/queues is healthy"));
+    assert!(failure(&["store", "reinstate", address]).1.contains("no store is superseded"));
+    let mut watch = Running::start(&["store", "status", address, "--watch", "--json"]);
+    watch.wait_for(r#""health":"healthy""#);
+    drop(third);
+    watch.wait_for(r#""state":"down""#);
+    assert_eq!(watch.close(), 0);
+    status_with_code(address, 7);
+    drop(second);
+    assert!(status_with_code(address, 8).contains("so writes fail"));
+    drop(first);
+    status_with_code(address, 8);
     std::fs::remove_dir_all(root).unwrap();
 }

@@ -35,6 +35,7 @@ mod restore_state;
 mod survey;
 mod take;
 mod take_state;
+mod trial;
 mod upload;
 
 pub use client::Backups;

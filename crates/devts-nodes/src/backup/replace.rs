@@ -8,12 +8,14 @@ use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::progress::Progress;
 use super::survey::SurveyedNode;
+use super::trial;
 use super::upload::Source;
 use devts::errors::RequestError;
 use devts::{Event, NodeId};
 use devts_store::internal::resume::{is_outage, through_outage};
 use devts_store::internal::stall::StallWatch;
-use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest, Trial};
+use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
+use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
@@ -73,7 +75,7 @@ impl Backups {
         // the last replica is gone.
         targets.sort_by_key(|node| !node.survey.founders.is_empty());
         let len = self.upload(kind, source, &targets).await?;
-        coordinator.check_all(&targets, len).await?;
+        coordinator.check_all(&targets, len, &condition).await?;
         coordinator.replace_all(&targets, len, condition).await?;
         coordinator.wait_for_leader().await
     }
@@ -82,8 +84,17 @@ impl Backups {
 impl<'a> Coordinator<'a> {
     /// Fails unless all nodes can read their upload of `len` bytes. During an upgrade only some may, and a
     /// replacement that stopped half-way would leave neither store with a quorum.
-    async fn check_all(&self, nodes: &[&SurveyedNode], len: u64) -> Result<(), BackupError> {
-        let (tester, trial) = choose_trial(nodes);
+    async fn check_all(
+        &self,
+        nodes: &[&SurveyedNode],
+        len: u64,
+        condition: impl Fn(&Survey) -> Condition,
+    ) -> Result<(), BackupError> {
+        // The upload may have taken long.
+        let surveys = try_join_all(nodes.iter().map(|node| self.survey(node.member.id))).await?;
+        let is_unchanged = nodes.iter().zip(&surveys).all(|(node, now)| condition(&node.survey).holds(now));
+        let (tester, trial) = trial::choose(&surveys, is_unchanged);
+        let tester = tester.map(|index| nodes[index].member.id);
         let mut nodes = nodes.to_vec();
         // A complete trial costs the follower its state, so nothing that can still fail comes after it.
         nodes.sort_by_key(|node| Some(node.member.id) == tester);
@@ -206,21 +217,6 @@ impl<'a> Coordinator<'a> {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
         self.replace_all(nodes, len, |_| Condition::NoData).await
-    }
-}
-
-/// Returns the node that tries to install the backup, and how far it may go. Only a follower can lose its state
-/// without harm, and only if its leader can send it another.
-fn choose_trial(nodes: &[&SurveyedNode]) -> (Option<NodeId>, Trial) {
-    let is_idle = |node: &&&SurveyedNode| node.survey.transfer.is_none();
-    let has_donor = |node: &&&SurveyedNode| {
-        let mut peers =
-            nodes.iter().map(|peer| &peer.survey).filter(|peer| peer.founders == node.survey.founders);
-        !node.survey.leads && peers.any(|peer| peer.leads && !peer.is_missing_machine_files)
-    };
-    match nodes.iter().filter(is_idle).rfind(has_donor) {
-        Some(follower) => (Some(follower.member.id), Trial::Complete),
-        None => (nodes.iter().find(is_idle).map(|node| node.member.id), Trial::Partial),
     }
 }
 

@@ -241,7 +241,7 @@ impl Engine {
             Ok((_, reader)) => reader,
             Err(error) => return Ok(Err(Postponed(error.to_string()))),
         };
-        let (mut snapshot, _) = watched_snapshot(reader);
+        let (mut snapshot, end) = watched_snapshot(reader);
         let was_stopped = Arc::new(OnceLock::new());
         if trial == Trial::Partial {
             snapshot = without_last_record(snapshot, was_stopped.clone());
@@ -251,7 +251,9 @@ impl Engine {
             Ok(()) if trial == Trial::Partial => Err(INCOMPLETE_INSTALL.into()),
             Ok(()) => {
                 self.files = Files { applied: position, synced: position };
-                self.check_position("install").map(Ok)
+                self.check_position("install")?;
+                let is_complete = end.get() == Some(&End::Complete);
+                Ok(if is_complete { Ok(()) } else { Err(Postponed(INCOMPLETE_INSTALL.into())) })
             }
             Err(error) => {
                 let refusal = self.postpone(failed("install")(error))?;

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(crate) struct Rival {
     /// Whether a leader has confirmed that the whole store is behind. Until then, this node may only be a
     /// lagging follower of the longer store.
-    is_final: bool,
+    pub(crate) is_final: bool,
     /// The highest applied index that the other store has announced.
     index: u64,
     founders: BTreeSet<DiskId>,

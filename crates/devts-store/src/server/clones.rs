@@ -21,11 +21,12 @@ use std::time::Duration;
 /// How long a starting node waits for the disks of its peers.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-fn clone_error(original: NodeId) -> String {
+/// The running node can be the copy, if it has started while the original was down.
+fn clone_error(running: NodeId) -> String {
     format!(
-        "node {} is running with the same disk, so one of the two has a copy of this node's directory. That node \
-         stays. To run this instance too, give it an empty data directory",
-        short(original)
+        "node {} is running with the same disk, so one of the two directories is a copy. If it is this one, start \
+         this instance with an empty data directory. Otherwise stop that node, and start this one again",
+        short(running)
     )
 }
 

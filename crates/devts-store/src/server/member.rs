@@ -19,6 +19,7 @@ use crate::storage::progress::PeerProgress;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
+use std::time::Duration;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub(super) struct Member {
     pub(super) writers: Writers,
     pub(super) ticker: Ticker,
     pub(super) stuck: StuckDetector,
+    /// An index that a peer has applied and this node has not, and when the peer reported it.
+    pub(super) lag: Option<(u64, Duration)>,
 }
 
 /// Where the replica of a member comes from.
@@ -88,6 +91,7 @@ impl Member {
             writers: Writers::default(),
             ticker: Ticker::default(),
             stuck: StuckDetector::default(),
+            lag: None,
         }
     }
 

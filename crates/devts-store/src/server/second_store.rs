@@ -76,6 +76,11 @@ impl Known {
         self.rival.is_some()
     }
 
+    /// Unlike [`is_superseded`](Known::is_superseded), this never holds on a lagging follower of the winner.
+    pub(super) fn has_yielded_for_good(&self) -> bool {
+        self.rival.as_ref().is_some_and(|rival| rival.is_final)
+    }
+
     fn count_reinstatements(&mut self, reinstatements: u32, cx: &Cx) {
         if reinstatements > self.reinstatements {
             self.reinstatements = reinstatements;

@@ -65,6 +65,7 @@ pub struct ReplicaOverview {
     pub applied: Option<u64>,
     /// How many entries its state machine is behind the most advanced Raft log.
     pub behind: Option<u64>,
+    pub writes_waiting: Option<u64>,
     pub log_bytes: Option<u64>,
     pub transfer_bytes: Option<u64>,
     pub transfer_size: Option<u64>,
@@ -107,6 +108,12 @@ impl StoreOverview {
         let worst =
             reports.clone().min_by_key(|report| (report.problem.is_none(), report.failures_tolerated));
         let tolerated = reports.map(|report| report.failures_tolerated).min().filter(|_| leader.is_some());
+        // Each node counts only its own faults.
+        let works = |replica: &&ReplicaOverview| {
+            replica.can_serve && matches!(replica.role, Role::Leader | Role::Voter)
+        };
+        let working = replicas.iter().filter(works).count() as u64;
+        let tolerated = tolerated.unwrap_or(0).min(working.saturating_sub(newest.voters / 2 + 1));
         let of_store = worst.and_then(|report| report.problem.clone());
         let problems: Vec<String> = of_store.into_iter().chain(problems_of(&replicas)).collect();
         let is_well = problems.is_empty() && replicas.iter().all(|replica| replica.problem.is_none());
@@ -120,7 +127,7 @@ impl StoreOverview {
             leader: leader.map(|leader| leader.address),
             term: of_same_store.map(|(_, status)| status.term).max().unwrap_or(0),
             voters: newest.voters,
-            failures_tolerated: tolerated.unwrap_or(0),
+            failures_tolerated: tolerated,
             summary: String::new(),
             problems,
             replicas,
@@ -203,6 +210,7 @@ impl ReplicaOverview {
             problem: Some(state.into()),
             applied: None,
             behind: None,
+            writes_waiting: None,
             log_bytes: None,
             transfer_bytes: None,
             transfer_size: None,
@@ -235,6 +243,7 @@ impl ReplicaOverview {
             problem: replica.problem.clone(),
             applied: replica.machine_applied,
             behind: furthest.zip(replica.machine_applied).map(|(furthest, own)| furthest.saturating_sub(own)),
+            writes_waiting: Some(status.waiting),
             log_bytes: replica.store_id.map(|_| replica.log_bytes),
             transfer_bytes: replica.transfer_bytes,
             transfer_size: replica.transfer_size,

@@ -45,9 +45,12 @@ impl Worker {
     pub(in crate::server) fn forget_history(&mut self) {
         self.is_verified = false;
         self.sampler.cancel();
+        self.fail_waiters(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
+    }
+
+    pub(super) fn fail_waiters(&mut self, error: &StoreError) {
         for waiter in std::mem::take(&mut self.waiters).into_values().flatten() {
-            _ = waiter
-                .send(Err(StoreError::Invalid { text: "the store is being restored, and gets another id" }));
+            _ = waiter.send(Err(error.clone()));
         }
     }
 
@@ -156,7 +159,7 @@ impl Server {
         let worker = self.common.host.worker();
         let replica = self.phase.replica();
         let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
-        if self.phase.known().is_superseded() {
+        if self.phase.known().has_yielded_for_good() {
             _ = sender.send(Err(StoreError::NoMajority));
         } else if replica.is_some_and(|replica| is_undone(index, &gaps::of(replica.map()))) {
             _ = sender.send(Err(UNDONE));

@@ -98,10 +98,11 @@ impl Worker {
         let installation = Installation::new(transfer.clone(), directory, cx);
         let installing = self.installing.set();
         self.is_verified = false; // no caller may read the backup as the state of this store
+        let before = self.files.applied;
         let run = move |engine: &mut Engine| installation.run_trial(engine, image, trial);
         self.jobs.run(cx, run, move |server, cx, tried| {
             drop((transfer, installing));
-            if tried.is_ok() && trial == Trial::Complete {
+            if server.common.host.worker().files.applied != before {
                 server.on_files_replaced(cx);
             }
             then(server, cx, tried.map_err(|Postponed(why)| why));

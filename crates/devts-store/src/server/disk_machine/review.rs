@@ -1,6 +1,7 @@
 //! The part of a tick that concerns a disk machine.
 
 use super::Worker;
+use crate::error::StoreError;
 use crate::machine::running::RunningMachine;
 use crate::server::context::Cx;
 use crate::server::member::Member;
@@ -26,6 +27,9 @@ impl Worker {
         self.log_progress(member.map(|member| &member.replica), cx);
         let Some(member) = member else { return Ok(()) };
         self.protect_foreign_files(member, replacement)?;
+        if member.known.has_yielded_for_good() {
+            self.fail_waiters(&StoreError::NoMajority);
+        }
         if cx.now() >= self.next_requests {
             self.next_requests = cx.now() + REQUEST_INTERVAL;
             self.request_rounds += 1;

@@ -47,8 +47,8 @@ impl Host {
         Host(Kind::Disk(Box::new(Worker::new(machine, log_bytes))))
     }
 
-    /// Returns the worker to code that only a disk machine can reach: its own completions, and the calls of
-    /// its handle.
+    /// Returns the worker to code that only a disk machine can reach: its own completions, the calls of its
+    /// handle, and the trial of an image.
     pub(super) fn worker(&mut self) -> &mut Worker {
         self.disk_mut().expect("the store has a disk machine")
     }

@@ -3,7 +3,6 @@
 //! A function that takes a continuation always runs it in a later turn, whatever the kind of the host.
 
 use super::{Host, Kind};
-use crate::disk_machine::engine::Trial;
 use crate::disk_machine::image::Image;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
@@ -117,22 +116,6 @@ impl Host {
     /// Returns the image that this node is receiving or installing.
     pub(in crate::server) fn transfer(&self) -> Option<Arc<Transfer>> {
         self.disk()?.transfer()
-    }
-
-    /// Lets the machine try the image of a backup, unless it is busy with a snapshot. `then` gets the reason
-    /// if it refuses.
-    pub(in crate::server) fn try_install(
-        &mut self,
-        image: Option<Blob>,
-        trial: Trial,
-        directory: &Directory,
-        cx: &mut Cx,
-        then: impl Turn<Result<(), String>>,
-    ) {
-        match self.disk_mut().filter(|worker| worker.transfer().is_none()).zip(image) {
-            Some((worker, image)) => worker.try_install(image, trial, directory, cx, then),
-            None => cx.then(ready(Ok(())), then),
-        }
     }
 
     /// Returns whether this node's image would help a peer that needs the commands up to `index`.

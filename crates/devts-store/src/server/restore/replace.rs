@@ -54,7 +54,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    fn holds(self, survey: &Survey) -> bool {
+    pub fn holds(self, survey: &Survey) -> bool {
         match self {
             Condition::Always => true,
             Condition::NoData => !survey.has_data,

@@ -46,6 +46,8 @@ pub struct Survey {
     pub progress: Option<u64>,
     /// How many bytes of that state the node has received, or later installed, and how many there are.
     pub transfer: Option<(u64, Option<u64>)>,
+    /// Whether the node understands a [`Trial`](crate::disk_machine::engine::Trial), which 0.1.2 does not.
+    pub knows_trials: bool,
     pub is_superseded: bool,
     /// See [`Reinstate`](crate::server::second_store::Reinstate).
     pub reinstatements: u32,
@@ -80,6 +82,7 @@ impl Server {
                 .map(|transfer| transfer.activity())
                 .or_else(|| self.loading_progress(has_entries)),
             transfer: transfer.map(|transfer| transfer.progress()),
+            knows_trials: true,
             is_superseded: self.is_superseded(),
             reinstatements: self.phase.known().reinstatements,
             is_large: host.is_large(map.map(|map| &*map.machine)),

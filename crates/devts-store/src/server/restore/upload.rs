@@ -29,8 +29,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::restore::upload";
 
-/// How often a repeated request checks whether the first one has completed.
-const REPEAT_POLL: Duration = Duration::from_millis(50);
+/// How often a request checks whether the work that it waits for has completed.
+const POLL: Duration = Duration::from_millis(50);
 
 /// A piece of a backup file. The sender awaits each response before it sends its next request.
 ///
@@ -94,7 +94,7 @@ impl Server {
     fn when_upload_is_idle(&mut self, from: NodeId, cx: &mut Cx, turn: impl Turn<NodeId>) {
         let upload = self.common.replacement.upload.as_ref();
         if upload.is_some_and(|upload| upload.from == from && upload.idle.is_none()) {
-            cx.then(cx.sleep(REPEAT_POLL), move |server, cx, ()| server.when_upload_is_idle(from, cx, turn));
+            cx.then(cx.sleep(POLL), move |server, cx, ()| server.when_upload_is_idle(from, cx, turn));
         } else {
             turn(self, cx, from);
         }
@@ -107,6 +107,7 @@ impl Server {
         if len > host.max_upload(*machine_type) {
             return reply.fail(Error::msg("the backup is far larger than the `MAX_BYTES` of this store"));
         }
+        // A repeated piece adds nothing, but still keeps the upload from expiring.
         let is_stored = |upload: &OpenUpload| upload.from == from && upload.len == len;
         let is_repeated = offset > 0 && replacement.upload.as_ref().is_some_and(is_stored);
         let (offset, bytes) = if is_repeated { (len, Bytes::new()) } else { (offset, bytes) };
@@ -161,18 +162,33 @@ impl Common {
             next(server, cx, checked.map_err(Error::msg));
         };
         cx.then(decoded, move |server, cx, decoded| match (decoded, trial) {
-            // A machine takes one image at a time.
-            (Ok((image, file)), Some(trial)) if !server.common.machine.receiving.is_set() => {
-                let Common { host, directory, .. } = &mut server.common;
-                host.try_install(image, trial, directory, cx, |server, cx, tried| match tried {
-                    Ok(()) => finish(server, cx, Ok(file)),
-                    Err(why) => {
-                        discard(cx, file);
-                        finish(server, cx, Err(why));
-                    }
-                });
-            }
+            (Ok((Some(image), file)), Some(trial)) => server.try_upload(file, image, trial, cx, finish),
             (decoded, _) => finish(server, cx, decoded.map(|(_, file)| file)),
+        });
+    }
+}
+
+impl Server {
+    /// A machine takes one image at a time. No further snapshot is accepted during a check, so the wait ends.
+    fn try_upload(
+        &mut self,
+        file: IncomingBackup,
+        image: Blob,
+        trial: Trial,
+        cx: &mut Cx,
+        next: impl Turn<Result<IncomingBackup, String>>,
+    ) {
+        if self.common.machine.receiving.is_set() || self.common.transfer().is_some() {
+            return cx
+                .then(cx.sleep(POLL), move |server, cx, ()| server.try_upload(file, image, trial, cx, next));
+        }
+        let Common { host, directory, .. } = &mut self.common;
+        host.worker().try_install(image, trial, directory, cx, |server, cx, tried| match tried {
+            Ok(()) => next(server, cx, Ok(file)),
+            Err(why) => {
+                discard(cx, file);
+                next(server, cx, Err(why));
+            }
         });
     }
 }
@@ -214,7 +230,7 @@ fn aborted() -> Error {
     Error::msg("upload aborted: it stalled, or the node restarted or received another one; retry")
 }
 
-/// Checks that this binary can start a store from a backup file, and returns its image, if it has one.
+/// Checks that this binary can start a store from a backup file, and returns the image that a disk machine needs.
 fn check(
     file: &IncomingBackup,
     machine_type: MachineType,
@@ -229,5 +245,5 @@ fn check(
         let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
         ImageReader::open(data.image.clone().ok_or_else(missing)?).map_err(|error| error.to_string())?;
     }
-    Ok(data.image)
+    Ok(data.image.filter(|_| needs_image))
 }

@@ -1,6 +1,7 @@
 //! A replica whose disk or state machine hangs.
 
 use super::{Bug, Instance, KINDS, Kind, Setup};
+use crate::disk_machine::{SYNC_BYTES, hang_once};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
 use devts::Result;
@@ -8,22 +9,11 @@ use devts::sim::{Fault, Machine, World};
 use devts_store::StoreError;
 use futures_util::future::{join, select};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const STUCK: &str = "is stuck while its peers make progress";
-/// The bytes that the simulated disk charges for an fsync.
-const SYNC_BYTES: u64 = 4096;
 
-/// Makes the next batch take this long in virtual time, in which the disk serves the journal too.
 fn hang_in_next_batch(instance: &Instance, host: &Machine, seconds: u64) {
-    const SYNCS_PER_SECOND: u64 = 1000;
-    host.disk().set_speed(Some(SYNC_BYTES * SYNCS_PER_SECOND));
-    let file = host.disk().open("busy").unwrap();
-    let has_hung = AtomicBool::new(false);
-    instance.before("apply", move || {
-        let syncs = if has_hung.swap(true, Relaxed) { 0 } else { seconds * SYNCS_PER_SECOND };
-        Ok((0..syncs).try_for_each(|_| file.sync())?)
-    });
+    instance.before("apply", hang_once(host, seconds));
 }
 
 /// Starts three instances, and returns them with the index of the leader.

@@ -23,6 +23,10 @@ use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use ledger::{Hook, Ledger};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The bytes that the simulated disk charges for an fsync.
+pub(crate) const SYNC_BYTES: u64 = 4096;
 
 pub(crate) struct Instance {
     pub(crate) store: StoreHandle<OnDisk<Ledger>>,
@@ -105,6 +109,18 @@ pub(crate) fn wipe(host: &sim::Machine, name: &str) {
     let disk = directory(host, name);
     disk.list().unwrap().iter().for_each(|file| disk.remove(file).unwrap());
     disk.sync().unwrap();
+}
+
+/// Returns a hook whose first call takes this long in virtual time, in which the disk serves the journal too.
+pub(crate) fn hang_once(host: &sim::Machine, seconds: u64) -> impl Fn() -> Result + Send + Sync + use<> {
+    const SYNCS_PER_SECOND: u64 = 1000;
+    host.disk().set_speed(Some(SYNC_BYTES * SYNCS_PER_SECOND));
+    let file = host.disk().open("busy").unwrap();
+    let has_hung = AtomicBool::new(false);
+    move || {
+        let syncs = if has_hung.swap(true, Relaxed) { 0 } else { seconds * SYNCS_PER_SECOND };
+        Ok((0..syncs).try_for_each(|_| file.sync())?)
+    }
 }
 
 /// Cuts the power of a host, and boots it without starting a node.

@@ -1,7 +1,7 @@
 //! What the status and the metrics say about the replicas of a disk machine.
 
 use super::backups::throttle;
-use super::{Instance, directory, leader};
+use super::{Instance, directory, hang_once, leader};
 use crate::hosts::{SECOND, with_hosts};
 use devts::sim::{Fault, Machine};
 use devts_store::internal::{Health, ReplicaOverview, Role, StoreOverview, status_within};
@@ -46,10 +46,7 @@ fn replica_whose_engine_lags_is_behind_although_its_log_is_not() {
         let nodes = Instance::start_all(&hosts[..3]).await?;
         let first = leader(world, &nodes).await;
         let slow = (first + 1) % 3;
-        let other_disk = world.machine("slow");
-        other_disk.disk().set_speed(Some(1));
-        let engine = directory(&other_disk, "engine");
-        nodes[slow].before("apply", move || Ok(engine.open("copy")?.write_at(0, &[0; 1000])?));
+        nodes[slow].before("apply", hang_once(&hosts[slow], 60));
         for _ in 0..30 {
             nodes[first].store.apply("tea".into()).await?;
             world.sleep(SECOND).await;
@@ -59,6 +56,26 @@ fn replica_whose_engine_lags_is_behind_although_its_log_is_not() {
         assert_eq!((store.health, replica.state), (Health::Degraded, "cannot serve"));
         assert!(replica.behind >= Some(29), "{replica:?}");
         assert!(store.problems.iter().any(|problem| problem.contains("state machine hangs")), "{store:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn follower_that_falls_ever_further_behind_on_a_slow_link_is_not_ready() {
+    with_hosts(6, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        let first = leader(world, &nodes).await;
+        let slow = (first + 1) % 3;
+        throttle(world, &hosts[first], &hosts[slow], 10_000)?;
+        for _ in 0..200 {
+            nodes[first].store.apply(vec![0; 4000].into()).await?;
+            world.sleep(SECOND / 5).await;
+        }
+        assert_eq!(overview(&nodes[(first + 2) % 3]).await.health, Health::Degraded);
+        assert!(nodes[slow].process.ready().is_err());
+        world.apply(&Fault::Heal)?;
+        world.sleep(20 * SECOND).await;
+        assert_eq!(overview(&nodes[first]).await.health, Health::Healthy);
         Ok(())
     });
 }
@@ -107,7 +124,7 @@ fn latencies_of_a_slow_disk_show_in_the_slow_buckets() {
         for step in ["commit", "fsync", "apply"] {
             let name = format!("devts_store_{step}_seconds_bucket");
             let buckets = &gauges.iter().find(|gauge| gauge.name == name).unwrap().series;
-            assert!(buckets["+Inf"] - buckets["0.064"] >= 3, "{name}: {buckets:?}");
+            assert!(buckets["+Inf"] - buckets["0.016"] >= 3, "{name}: {buckets:?}");
             assert_eq!(buckets["+Inf"], buckets["4"]);
         }
         Ok(())

@@ -1,0 +1,54 @@
+//! Chooses the node that tries to install a backup, and how far it may go.
+
+use devts_store::internal::{Survey, Trial};
+
+/// Returns the index of the node among the surveys, unless none can try.
+///
+/// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
+/// leader and a quorum that are intact without that follower.
+pub(super) fn choose(surveys: &[Survey], may_proceed: bool) -> (Option<usize>, Trial) {
+    let mut candidates: Vec<usize> =
+        (0..surveys.len()).filter(|index| surveys[*index].knows_trials).collect();
+    candidates.sort_by_key(|index| (surveys[*index].transfer.is_some(), surveys[*index].leads));
+    match candidates.iter().find(|index| may_proceed && is_dispensable(&surveys[**index], surveys)) {
+        Some(follower) => (Some(*follower), Trial::Complete),
+        None => (candidates.first().copied(), Trial::Partial),
+    }
+}
+
+fn is_dispensable(node: &Survey, all: &[Survey]) -> bool {
+    let is_intact_voter = |peer: &&Survey| {
+        let votes = peer.disk.is_some_and(|disk| node.voters.contains(&disk));
+        votes && peer.disk != node.disk && peer.founders == node.founders && !peer.is_missing_machine_files
+    };
+    let mut others = all.iter().filter(is_intact_voter);
+    others.clone().count() > node.voters.len() / 2 && others.any(|peer| peer.leads)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Survey, Trial, choose};
+
+    /// The first of three voters leads.
+    fn healthy() -> [Survey; 3] {
+        [1, 2, 3].map(|disk| Survey {
+            disk: Some(disk),
+            voters: [1, 2, 3].into(),
+            leads: disk == 1,
+            knows_trials: true,
+            ..Survey::default()
+        })
+    }
+
+    #[test]
+    fn only_a_follower_that_the_store_can_spare_installs_completely() {
+        assert_eq!(choose(&healthy(), true), (Some(1), Trial::Complete));
+        assert_eq!(choose(&healthy(), false), (Some(1), Trial::Partial));
+        assert_eq!(choose(&healthy()[..2], true), (Some(1), Trial::Partial));
+        let mut surveys = healthy();
+        surveys[2].is_missing_machine_files = true;
+        assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
+        surveys[2].knows_trials = false;
+        assert_eq!(choose(&surveys, true), (Some(1), Trial::Partial));
+    }
+}
