@@ -329,12 +329,14 @@ def compare_under_writes(cluster, megabytes):
 
     with repeating(0, write):
         seconds = cluster.wait_for_comparison(min_bytes=megabytes * 10**6)
+        scanned = len(waits)
         report("a comparison is complete after", time.monotonic() - started, " s", 3600)
         time.sleep(20)  # includes the checkpoint that the scan has held back
     rate = len(waits) * rows * ROW_BYTES / 1e6 / (time.monotonic() - started)
     print(f"       the slowest scan took {seconds} s, under {rate:.1f} MB/s of writes")
     report("shortfall of the writes", max(0, 2 - rate), " MB/s", 0.1)
     report("slowest write", max(waits), " s", 1)
+    print(f"       that was write {waits.index(max(waits))}, and the comparison was complete at write {scanned}")
     report_alarms(cluster)
 
 

@@ -15,13 +15,13 @@ impl Backups {
     ///
     /// The result is empty if no store is superseded. Nodes that are down follow when they return.
     ///
-    /// **Make sure that the other store is not the one in use.** If it is only cut off, both accept writes until
-    /// they meet again, and the one with the shorter Raft log then yields.
+    /// **Make sure that the other store is not the one in use.** If it is only cut off, both accept writes
+    /// until they meet again, and the one with the shorter Raft log then yields.
     ///
     /// # Errors
     ///
-    /// Changes nothing if a node of the other store is running. Also fails if a node runs 0.1.2, or if the store
-    /// elects no leader afterwards.
+    /// Changes nothing if a node of the other store is running. Also fails if a node runs 0.1.2, or if the
+    /// store elects no leader afterwards.
     pub async fn reinstate(&self) -> Result<Vec<String>, BackupError> {
         let kinds = self.store_kinds();
         if kinds.is_empty() {

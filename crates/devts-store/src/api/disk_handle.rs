@@ -71,9 +71,9 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     ///
     /// # Errors
     ///
-    /// - [`StoreError::Invalid`] if a restore or a recovery has undone the command with this index, however long
-    ///   ago, or replaces the store during the call. An index of an unrelated store is not recognized, so a
-    ///   reader that persists its index should also persist the [`id`](StoreHandle::id).
+    /// - [`StoreError::Invalid`] if a restore or a recovery has undone the command with this index, however
+    ///   long ago, or replaces the store during the call. An index of an unrelated store is not recognized,
+    ///   so a reader that persists its index should also persist the [`id`](StoreHandle::id).
     /// - [`StoreError::NoMajority`] if another store has superseded this one.
     /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
     ///

@@ -157,8 +157,8 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
     /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is
-    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed. The
-    /// same happens after a restore or a recovery, where a value can go back.
+    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
+    /// The same happens after a restore or a recovery, where a value can go back.
     ///
     /// # Examples
     ///

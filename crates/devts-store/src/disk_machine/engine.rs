@@ -41,8 +41,8 @@ pub enum Trial {
     /// The last record is replaced by an error, so the machine keeps its state. This misses a refusal of that
     /// record, and one that comes after it.
     Partial,
-    /// The image is installed, but belongs to no store. Unless the restore goes on, the node then fetches its
-    /// state from its peers, as if it had lost its files.
+    /// The image is installed, but belongs to no store. Unless the restore continues, the node then fetches
+    /// its state from its peers, as if it had lost its files.
     Complete,
 }
 

@@ -2,8 +2,9 @@
 //! lose data.
 //!
 //! A starting node asks its peers for their disks before it introduces its own, so a clone normally stops
-//! without any peer noticing. If two nodes get past that, one that has neither voted nor acknowledged anything
-//! stops without answering, and the other stays. Otherwise either may have the older data, and both stop.
+//! without any peer noticing. If two nodes get past that, one that has neither voted nor acknowledged
+//! anything stops without answering, and the other stays. Otherwise either may have the older data, and both
+//! stop.
 
 use super::Server;
 use super::context::Cx;

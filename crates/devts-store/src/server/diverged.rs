@@ -1,5 +1,5 @@
-//! What a replica leaves behind after it has differed from a majority: a notice to its peers, so that the status
-//! says why it is missing, and the file that keeps it from serving again.
+//! What a replica leaves behind after it has differed from a majority: a notice to its peers, so that the
+//! status says why it is missing, and the file that keeps it from serving again.
 //!
 //! A supervisor restarts a node that has stopped, and the next comparison can be half an hour away. The
 //! existence of the file is the mark, so that it also works on a full disk. Its text is only for people.

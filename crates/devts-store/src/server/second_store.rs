@@ -21,8 +21,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::second_store";
 
 /// Puts a superseded store back into service.
 ///
-/// A node that is down meanwhile returns with its rival, and would supersede the store again. So the nodes count
-/// the reinstatements, and a rival is void if a lower count comes with it.
+/// A node that is down meanwhile returns with its rival, and would supersede the store again. So the nodes
+/// count the reinstatements, and a rival is void if a lower count comes with it.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.reinstate", codec = "cbor", reply = (), background)]
 pub struct Reinstate {

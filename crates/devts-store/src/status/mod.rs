@@ -69,7 +69,8 @@ pub struct ReplicaStatus {
     pub compared: Option<(u64, Stamp)>,
     /// Whether the state differs from that of a running peer, or from its own replay.
     pub differs: bool,
-    /// The last address of each voter that is not running, or `None` if this process has never seen that voter.
+    /// The last address of each voter that is not running, or `None` if this process has never seen that
+    /// voter.
     pub absent_voters: Vec<Option<SocketAddr>>,
 }
 

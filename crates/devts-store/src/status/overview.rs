@@ -1,5 +1,5 @@
-//! Combines the statuses of a store's nodes into what an operator sees. `devts store status` and the live page
-//! both show this, so they cannot disagree.
+//! Combines the statuses of a store's nodes into what an operator sees. `devts store status` and the live
+//! page both show this, so they cannot disagree.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes` and the `devts` command")]
 

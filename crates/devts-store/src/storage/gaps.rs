@@ -1,7 +1,7 @@
 //! The ranges of indexes that restores and recoveries have cut out of a store's history.
 //!
-//! A restored store continues at an index above all earlier ones. So whoever has seen an index between the
-//! end of the backup and that start has seen a command which no longer exists.
+//! A restored store continues at an index above all earlier ones. So a reader that has seen an index between
+//! the end of the backup and that start has seen a command which no longer exists.
 //!
 //! The gaps are one entry among the leases of the map, so every release carries them in its snapshots and
 //! backups. Its value is format 1: [`HEADER`], and the bounds of each gap in postcard.
@@ -10,8 +10,8 @@ use super::map::{Map, Precondition, Write};
 use std::ops::Range;
 
 const KEY: &str = "\0lease/\0gaps";
-/// Read as a grant, the bytes 0xff are an overlong varint, which keeps the entry from being listed as a lease.
-/// The last byte is the number of the format.
+/// Read as a grant, the bytes 0xff are an overlong varint, which keeps the entry from being listed as a
+/// lease. The last byte is the number of the format.
 const HEADER: &[u8] = b"gap-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 /// Beyond this number, the two oldest gaps become one, which also covers the history between them.
 const MAX_GAPS: usize = 1000;

@@ -1,6 +1,6 @@
 //! Tests that a clone of a machine, or a copy of a whole store, does not cost the original its data.
 
-use crate::disk_machine::directory;
+use crate::disk_machine::{directory, wipe};
 use crate::feeds::Counter;
 use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
 use crate::logs;
@@ -32,6 +32,8 @@ fn clone_of_a_running_node_does_not_start_and_disturbs_nothing() {
                 world.sleep(SECOND).await;
                 stores[original].apply(1).await?;
             }
+            wipe(&hosts[3], "store");
+            assert_eq!(start::<Counter>(&hosts[3]).await?.read(|counter| counter.0).await?, 6);
             Ok(())
         });
     }
@@ -102,11 +104,15 @@ async fn superseded(
 }
 
 #[test]
-fn local_reads_fail_on_a_superseded_store() {
+fn superseded_store_fails_local_reads_until_its_instances_are_reset() {
     with_hosts(4, async |world, hosts| {
         let (production, _staging) = superseded(world, hosts).await?;
         assert_eq!(production[1].read_local(|counter| counter.0).await, Err(StoreError::NoMajority));
         assert!(production[1].observe(|counter| counter.0).await.is_err());
+        stop_all(&production).await?;
+        hosts[..3].iter().for_each(|host| wipe(host, "store"));
+        let reset = start::<Counter>(&hosts[0]).await?;
+        assert_eq!(reset.read(|counter| counter.0).await?, 1);
         Ok(())
     });
 }

@@ -196,7 +196,8 @@ impl Journal {
     /// Makes the next [`open`](Journal::open) of this directory start a new journal, even after a crash.
     ///
     /// That call keeps the segments and checkpoints, under names that start with `replaced-` and the disk id,
-    /// unless the journal has never had any data. Drop this journal afterwards, because further commits are set aside as well.
+    /// unless the journal has never had any data. Drop this journal afterwards, because further commits are
+    /// set aside as well.
     ///
     /// # Errors
     /// Fails if the request cannot be persisted. It may take effect nevertheless.

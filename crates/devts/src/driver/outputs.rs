@@ -389,8 +389,8 @@ impl Driver {
         self.core.monitor.undeliverable(to, &name, why);
         let rejected = Rejected::Undeliverable { to, name, why };
         // Messages can always race with a member's shutdown, because it refuses calls before it leaves. That
-        // is not worth a warning. Background traffic is lost with every member that goes, which has a log line
-        // of its own.
+        // is not worth a warning. Background traffic is lost with every member that goes, which has a log
+        // line of its own.
         let has_left = self.engine.known_of(to).is_some_and(Known::has_left);
         let is_leaving = has_left || self.engine.is_stopping(to);
         let is_background = self.core.outbox().types.is_background(ty);

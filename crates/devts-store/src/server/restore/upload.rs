@@ -230,7 +230,8 @@ fn aborted() -> Error {
     Error::msg("upload aborted: it stalled, or the node restarted or received another one; retry")
 }
 
-/// Checks that this binary can start a store from a backup file, and returns the image that a disk machine needs.
+/// Checks that this binary can start a store from a backup file, and returns the image that a disk machine
+/// needs.
 fn check(
     file: &IncomingBackup,
     machine_type: MachineType,

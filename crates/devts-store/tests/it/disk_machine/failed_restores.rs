@@ -120,3 +120,20 @@ fn previous_store_can_be_put_back_after_repeated_restores_have_failed() {
         assert_all_have(&Instance::start_all(&hosts).await?, &entries).await
     });
 }
+
+/// Follows `docs/backups.md`. The trial of a single node ends before the step that fails.
+#[test]
+fn restore_continues_after_a_restart_if_only_the_real_install_has_failed() {
+    with_hosts(6, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        node.store.apply("tea".into()).await?;
+        let backup = backups(&node).take().await?;
+        node.store.apply("later".into()).await?;
+        node.before("received", unknown_schema);
+        backups(&node).replace(&backup).await.unwrap_err();
+        node.assert_fails_with("unknown schema").await;
+        let node = Instance::start_expecting(&power_cycle(world, &hosts[0]), 1).await?;
+        assert_eq!(node.read().await?, ["tea"]);
+        Ok(())
+    });
+}

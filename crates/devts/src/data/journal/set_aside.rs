@@ -12,8 +12,8 @@ use std::io;
 /// The marker. It contains the prefix that the files get.
 pub(super) const MARKER: &str = "set-aside";
 
-/// The prefix for a journal that has never had a record. Its files are removed, so that the newest files which
-/// were set aside are always ones with data.
+/// The prefix for a journal that has never had a record. Its files are removed, so that the newest files
+/// which were set aside are always ones with data.
 const UNUSED: &str = "replaced-unused-";
 
 pub(super) fn request(disk: &dyn Disk, disk_id: u64, is_used: bool) -> io::Result<()> {
