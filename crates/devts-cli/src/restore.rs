@@ -21,7 +21,7 @@ const COPY_WARNING: &str = "if this is a copy of a store that still runs, give i
 /// Restore a file of `devts backup` into a running cluster
 ///
 /// Start all instances first. They need not be ready. The command restores every node kind in the file, or
-/// only the kind given with `--via`, and returns once the stores can serve.
+/// only the kind given with `--via`, and returns once each store has a leader.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Restore {
     #[command(flatten)]

@@ -133,8 +133,8 @@ fn live_page_shows_store_leader_and_lease_holders() {
         StoreHandle::from(first.clone()).get("").await?; // wait until the store is bootstrapped
         let second = join(2).await?;
         StoreHandle::from(second.clone()).lease("report").spawn(async |_lease| std::future::pending().await);
-        row(&["n1", "leader", "ready"]);
-        row(&["n2", "spare"]);
+        row(&["n1", &first.address().to_string(), "leader", "ready"]);
+        row(&["n2", &second.address().to_string(), "spare"]);
         row(&["report", "n2"]);
         let schedule = StoreHandle::from(second.clone()).lease("invoices").schedule("* * * * * *", "UTC")?;
         schedule.spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));

@@ -62,8 +62,9 @@ impl Recovery {
             return Ok(has_leader);
         }
         let why = format!(
-            "the node at {} has the newest data of `{}`, but other nodes have started a second store and written \
-             to it. To discard the second store, run `devts backup --stale` and `devts restore --replace`",
+            "the node at {} has the longest log of `{}` but no quorum, and other nodes are serving a second store. If \
+             that node has a copy, such as one for staging, stop it and check its seeds. If the second store was \
+             started by mistake, discard it with `devts backup --stale` and `devts restore --replace`",
             self.source.member.address, self.kind
         );
         Err(BackupError::Refused { why })

@@ -115,6 +115,10 @@ impl Members {
         self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders != *founders)
     }
 
+    pub(crate) fn knows_other_store(&self, founders: &BTreeSet<DiskId>) -> bool {
+        self.nodes().any(|node| self.has_other_store(node, founders))
+    }
+
     /// Records a peer's introduction. `member` is the peer's entry in the view.
     pub(crate) fn record(&mut self, node: NodeId, member: Option<&Member>, hello: Hello) {
         if let Some(member) = member {

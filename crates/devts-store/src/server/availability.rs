@@ -4,6 +4,7 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
+use crate::raft::members::short;
 use crate::raft::voters::MIN_RESILIENT;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
@@ -56,9 +57,18 @@ impl Member {
                 format!("it survives only {tolerated} of the {intended} failures that it should")
             }
         };
-        let broken =
-            broken.iter().map(|disk| self.known.members.name(*disk)).collect::<Vec<_>>().join(" and ");
+        let name = |disk: &DiskId| match *disk == self.known.me {
+            true => format!("node {} at {}", short(cx.id()), cx.address()),
+            false => self.known.members.name(*disk),
+        };
+        let broken = broken.iter().map(name).collect::<Vec<_>>().join(" and ");
         let remedy = match tolerated {
+            None if self.known.members.knows_backup() => "A restore or a recovery is not complete".into(),
+            None if self.known.members.knows_other_store(self.replica.founders()) => format!(
+                "The instance at {} sees nodes of another store, so check its seeds. If they are right, restart or \
+                 repair {broken}, or run `devts store recover`",
+                cx.address()
+            ),
             None => format!("Restart or repair {broken}. If their disks are lost, run `devts store recover`"),
             Some(_) if !broken.is_empty() => format!("Restart, repair or replace {broken}"),
             Some(_) if present.len() < intended_voters => format!("Run at least {intended_voters} instances"),

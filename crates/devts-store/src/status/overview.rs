@@ -30,7 +30,7 @@ pub enum Role {
     Leader,
     Voter,
     Spare,
-    /// The node has no replica, or does not say.
+    /// The node has no replica of this store, or does not say.
     None,
 }
 
@@ -177,9 +177,10 @@ impl ReplicaOverview {
         furthest: u64,
     ) -> Vec<ReplicaOverview> {
         let row = |(member, response): &&Response| match response {
+            Ok(status) if !is_same_store(status, newest) => ReplicaOverview::of_other_store(member, status),
             Ok(status) => {
                 let leads = leader.is_some_and(|leader| leader.id == member.id);
-                ReplicaOverview::of(member, status, leads, is_same_store(status, newest).then_some(furthest))
+                ReplicaOverview::of(member, status, leads, furthest)
             }
             Err(_) => {
                 ReplicaOverview::silent(Some(member.id), Some(member.address), Role::None, "not responding")
@@ -220,8 +221,16 @@ impl ReplicaOverview {
         }
     }
 
-    /// `furthest` is the highest applied index of the Raft logs of this replica's store.
-    fn of(member: &Member, status: &Status, leads: bool, furthest: Option<u64>) -> ReplicaOverview {
+    fn of_other_store(member: &Member, status: &Status) -> ReplicaOverview {
+        let own = ReplicaOverview::of(member, status, false, 0);
+        let cause =
+            own.problem.as_ref().map_or_else(String::new, |problem| format!(", and says that {problem}"));
+        let problem = Some(format!("belongs to another store than the others{cause}"));
+        ReplicaOverview { role: Role::None, state: "other store", behind: None, problem, ..own }
+    }
+
+    /// `furthest` is the highest applied index of the store's Raft logs.
+    fn of(member: &Member, status: &Status, leads: bool, furthest: u64) -> ReplicaOverview {
         let of_old_release = ReplicaStatus { can_serve: true, ..ReplicaStatus::default() };
         let replica = status.replica.as_ref().unwrap_or(&of_old_release);
         ReplicaOverview {
@@ -242,7 +251,7 @@ impl ReplicaOverview {
             can_serve: replica.can_serve,
             problem: replica.problem.clone(),
             applied: replica.machine_applied,
-            behind: furthest.zip(replica.machine_applied).map(|(furthest, own)| furthest.saturating_sub(own)),
+            behind: replica.machine_applied.map(|own| furthest.saturating_sub(own)),
             writes_waiting: Some(status.waiting),
             log_bytes: replica.store_id.map(|_| replica.log_bytes),
             transfer_bytes: replica.transfer_bytes,

@@ -7,6 +7,7 @@ use crate::logs;
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
 use devts_nodes::backup::Backups;
+use devts_store::internal::{StoreOverview, status_within};
 use devts_store::{Store, StoreError, StoreHandle};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
@@ -121,6 +122,12 @@ fn superseded_store_fails_local_reads_until_its_instances_are_reset() {
 fn superseded_store_is_reinstated_once_the_other_is_gone_and_stays_in_service() {
     with_hosts(5, async |world, hosts| {
         let (mut production, staging) = superseded(world, hosts).await?;
+        let statuses = status_within(production[0].node(), SECOND).await;
+        let problems = StoreOverview::of_all(&statuses).remove(0).problems.concat();
+        assert!(
+            problems.contains("belongs to another store") && problems.contains("superseded"),
+            "{problems}"
+        );
         let client = Backups::new(production[0].node());
         let error = client.reinstate().await.unwrap_err().to_string();
         assert!(error.contains("belongs to another store"), "{error}");

@@ -72,9 +72,10 @@ impl Installation {
         let SavedImport { name, len } = saved.map_err(|error| postponed(error.to_string()))?;
         let looks_like_database = len > MAX_NEW_FILES.min(self.transfer.size() + FILE_OVERHEAD);
         let text = format!(
-            "replacing files of the state machine that no command has touched. A database is imported only if its \
-             instance takes part in the first start of a store, so their data ({}) is kept in {}. To use it, run \
-             `devts restore --replace` with that file. Otherwise delete it",
+            "replacing files of the state machine that no command has touched, and keeping their data ({}) in {}. \
+             Unless this instance had a database to import, delete that file. A database is imported only if its \
+             instance takes part in the first start of a store. To discard the store's data in its favour, run \
+             `devts restore --replace` with that file",
             format_size(len as usize),
             self.directory.path.join(name).display()
         );

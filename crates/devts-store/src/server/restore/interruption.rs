@@ -11,7 +11,8 @@ use std::time::Duration;
 const INTERRUPTED_AFTER: Duration = Duration::from_secs(15);
 
 const INTERRUPTED: &str = "a restore or a recovery has replaced only some nodes of the store. Unless its command is \
-    still running, it must be repeated: run `devts restore --replace`, or `devts store recover`, again";
+    still running, it must be repeated: run `devts restore --replace`, or `devts store recover`, again. To \
+    keep the previous data instead, see \"If a restore fails\" in `docs/backups.md`";
 
 impl Server {
     /// Returns whether this node cannot work because some nodes hold a backup, and others still a replica.
