@@ -65,7 +65,12 @@ impl StoreStatus {
 
     /// Includes the stores whose nodes have all failed, which a health check must not overlook.
     async fn overviews(&self, guest: &Guest) -> Result<Vec<StoreOverview>, Failure> {
-        let responses = status_within(guest, self.access.timeout().min(MAX_RESPONSE_TIME)).await;
+        let query = || status_within(guest, self.access.timeout().min(MAX_RESPONSE_TIME));
+        let mut responses = query().await;
+        // A leader responds at once, before it has noticed that the silent replicas cost it its quorum.
+        if !self.watch && responses.iter().any(|(_, response)| response.is_err()) {
+            responses = query().await;
+        }
         let mut stores = StoreOverview::of_all(&responses);
         let mut failed = BTreeMap::<String, BTreeSet<_>>::new();
         for node in Nodes::of(guest).await?.list {

@@ -11,14 +11,16 @@
 //! The values form one stream in a fixed order, which is cut into numbered records. So the size of a record
 //! does not depend on the size of a row.
 
-use crate::files::stored_revision;
+use crate::files::{Files, stored_revision};
 use crate::sql;
 use devts::{Error, Result};
 use devts_store::Snapshot;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
+use std::time::Duration;
 use std::time::Instant;
 use std::{iter, mem, thread};
 
@@ -38,23 +40,28 @@ const TABLES: &str = "
     SELECT name FROM tables WHERE rootpage != 0 AND name != '_devts' AND name NOT GLOB 'sqlite_stat*'
     AND NOT EXISTS (SELECT 1 FROM virtuals WHERE instr(name, prefix) = 1) ORDER BY name";
 
+/// The pause between two fsyncs during a checkpoint.
+const FSYNC_PAUSE: Duration = Duration::from_millis(5);
+
 /// Starts the scans, and knows whether any is running.
 #[derive(Default)]
 pub(crate) struct Scans(Arc<()>);
 
 impl Scans {
-    /// Reads the state that `connection` has pinned, and then runs a checkpoint on it.
+    /// Pins and reads the current state, and then runs a checkpoint.
     ///
     /// A query borrows its connection, so an iterator cannot own both. A thread owns them instead, and stops
     /// reading when the snapshot is dropped.
-    pub(crate) fn start(&self, connection: Connection) -> Result<Snapshot> {
+    pub(crate) fn start(&self, files: &Files) -> Result<Snapshot> {
+        let connection = files.pin_for_checkpoint()?;
+        let database = files.descriptor()?;
         let (sender, receiver) = mpsc::sync_channel(2);
         let running = self.0.clone();
         thread::Builder::new().name("sqlite-scan".into()).spawn(move || {
             let mut stream = Stream { sender, record: Vec::new(), records: 0 };
             let outcome = stream.write_database(&connection);
             _ = stream.sender.send(outcome.map(|()| None));
-            if let Err(error) = checkpoint(&connection) {
+            if let Err(error) = checkpoint(&connection, database) {
                 log::warn!("cannot run a checkpoint after a comparison, so the next sync will: {error}");
             }
             drop(running);
@@ -71,9 +78,18 @@ impl Scans {
 
 /// Copies the write-ahead log, which has grown during the scan, into the database. Unlike the checkpoint of
 /// `sync`, this blocks no write. The second pass copies what was written during the first.
-fn checkpoint(connection: &Connection) -> rusqlite::Result<()> {
+///
+/// SQLite would fsync hundreds of megabytes at the end, which stalls every other fsync on the disk. So
+/// another thread keeps syncing meanwhile. SQLite's own fsync still reports any failure.
+fn checkpoint(connection: &Connection, database: Arc<File>) -> Result {
     connection.execute_batch("ROLLBACK")?;
-    (0..2).try_for_each(|_| connection.pragma_update(None, "wal_checkpoint", "PASSIVE"))
+    let (_running, stopped) = mpsc::channel::<()>();
+    thread::Builder::new().name("sqlite-fsync".into()).spawn(move || {
+        while stopped.recv_timeout(FSYNC_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
+            _ = database.sync_data();
+        }
+    })?;
+    Ok((0..2).try_for_each(|_| connection.pragma_update(None, "wal_checkpoint", "PASSIVE"))?)
 }
 
 struct Stream {

@@ -15,6 +15,16 @@ const PLAIN_INDEXES: &str = r#"
 
 /// Reads the whole database, and returns SQLite's description of the first damage in it.
 pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
+    find_with("integrity_check", connection)
+}
+
+/// Like [`find`], but does not compare the indexes with their tables, which takes far longer.
+pub(crate) fn find_in_pages(connection: &Connection) -> Result<Option<String>> {
+    connection.pragma_update(None, "ignore_check_constraints", true)?;
+    find_with("quick_check", connection)
+}
+
+fn find_with(pragma: &str, connection: &Connection) -> Result<Option<String>> {
     let mut select = connection.prepare(PLAIN_INDEXES)?;
     let plain_indexes = select.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>()?;
     let is_damage = |problem: &str| match stale_index(problem) {
@@ -22,7 +32,7 @@ pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
         None => problem.starts_with("*** in database") || problem.starts_with("row not in PRIMARY KEY order"),
     };
     let check = |argument: &str| {
-        let mut pragma = connection.prepare(&format!("PRAGMA integrity_check({argument})"))?;
+        let mut pragma = connection.prepare(&format!("PRAGMA {pragma}({argument})"))?;
         let mut problems = pragma.query_map([], |row| row.get::<_, String>(0))?;
         problems.find(|problem| problem.as_ref().map_or(true, |problem| is_damage(problem))).transpose()
     };

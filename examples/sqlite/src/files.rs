@@ -12,7 +12,7 @@ use rusqlite::{Connection, OpenFlags, OptionalExtension};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::RwLock;
+use std::sync::{Arc, Mutex, RwLock};
 
 /// One fsync of gigabytes would stall every other fsync on the disk, including those of the Raft log.
 const FSYNC_BYTES: usize = 8 << 20;
@@ -24,6 +24,9 @@ const UNPOISONED: &str = "no code panics while it holds the lock";
 pub(crate) struct Files {
     directory: PathBuf,
     generation: RwLock<u64>,
+    /// A descriptor of a generation. Closing it releases SQLite's locks on that file, so it stays open for as
+    /// long as the generation is the current one.
+    descriptor: Mutex<Option<(u64, Arc<File>)>>,
     /// Keeps a second process from removing an install that is in progress.
     _lock: Lock,
 }
@@ -34,13 +37,25 @@ impl Files {
             Error::msg(format!("cannot lock {}: {error}. Is another process using it?", directory.display()))
         })?;
         let newest = newest_generation(&directory)?;
-        let files = Files { directory, generation: RwLock::new(newest), _lock: lock };
+        let files =
+            Files { directory, generation: RwLock::new(newest), descriptor: Mutex::default(), _lock: lock };
         files.remove_unused()?;
         Ok(files)
     }
 
     pub(crate) fn current(&self) -> PathBuf {
         self.path(*self.generation.read().expect(UNPOISONED))
+    }
+
+    /// Returns a descriptor with which the current database can be synced.
+    pub(crate) fn descriptor(&self) -> Result<Arc<File>> {
+        let current = *self.generation.read().expect(UNPOISONED);
+        let mut descriptor = self.descriptor.lock().expect(UNPOISONED);
+        let (_, file) = match descriptor.take().filter(|(generation, _)| *generation == current) {
+            Some(open) => descriptor.insert(open),
+            None => descriptor.insert((current, Arc::new(File::open(self.path(current))?))),
+        };
+        Ok(file.clone())
     }
 
     fn path(&self, generation: u64) -> PathBuf {

@@ -5,7 +5,7 @@ use crate::files::{Files, has_position_table, store_position, store_revision, st
 use crate::request::Request;
 use crate::rules::on_large_stack;
 use crate::session::{Failure, Session};
-use crate::{damage, import};
+use crate::{damage, import, pages};
 use devts::{Error, Result};
 use devts_store::{At, DiskMachine, Snapshot};
 use rusqlite::{Connection, ErrorCode};
@@ -16,8 +16,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A page has 4 KiB.
-const PAGES_PER_RECORD: usize = 64;
+/// After a long snapshot, the write-ahead log shrinks to this size, and by this much after each `sync`.
+/// Freeing all of it at once can block the writer for a second.
+const LOG_BYTES: u64 = 32 << 20;
 /// How many pages a request may add, so that an endless `INSERT` fails before it fills all disks.
 const MAX_NEW_PAGES: i64 = 65_536;
 
@@ -60,7 +61,10 @@ impl DiskMachine for Sqlite {
     fn sync(&mut self) -> Result {
         // A checkpoint is not enough, because it stops at the oldest reader. SQLite holds no lock on this
         // file, so a second descriptor is harmless.
-        File::open(self.files.current().with_extension("db-wal"))?.sync_data()?;
+        let log = File::open(self.files.current().with_extension("db-wal"))?;
+        log.sync_data()?;
+        let limit = log.metadata()?.len().saturating_sub(LOG_BYTES).max(LOG_BYTES);
+        self.writer.connection.pragma_update(None, "journal_size_limit", i64::try_from(limit)?)?;
         // A scan holds checkpoints back, and then runs a long one itself. Here that would delay all writes.
         if self.scans.is_any_running() {
             return Ok(());
@@ -76,24 +80,13 @@ impl DiskMachine for Sqlite {
         }
     }
 
-    /// Streams the pages as a read transaction sees them, which needs no copy and blocks no write.
     fn snapshot(&mut self) -> Result<Snapshot> {
-        let reader = self.files.pin()?;
-        let pages = page_count(&reader)?;
-        let records = (1..=pages).step_by(PAGES_PER_RECORD).map(move |first| {
-            let mut select = reader.prepare_cached("SELECT data FROM sqlite_dbpage WHERE pgno = ?")?;
-            let mut record = Vec::new();
-            for page in (first..=pages).take(PAGES_PER_RECORD) {
-                record.append(&mut select.query_row([page], |row| row.get(0))?);
-            }
-            Ok(record)
-        });
-        Ok(Snapshot::new(records).estimated_size(u64::from(pages) * 4096))
+        pages::snapshot(&self.files)
     }
 
     /// Pages can differ between healthy replicas, so this reads the rows.
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
-        Ok(Some((contents::ENCODING, self.scans.start(self.files.pin_for_checkpoint()?)?)))
+        Ok(Some((contents::ENCODING, self.scans.start(&self.files)?)))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
@@ -135,7 +128,7 @@ impl Sqlite {
                 // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on
                 // how this node has cut its batches.
                 store_position(&transaction, None)?;
-                let max_pages = i64::from(page_count(&transaction)?) + MAX_NEW_PAGES;
+                let max_pages = i64::from(pages::count(&transaction)?) + MAX_NEW_PAGES;
                 transaction.pragma_update(None, "max_page_count", max_pages)?;
                 match self.writer.run(request, Some(at.clone())) {
                     Ok(results) => replies.push(results),
@@ -181,7 +174,6 @@ fn open_writer(files: &Files) -> Result<Session> {
         "PRAGMA journal_mode = WAL;
          PRAGMA synchronous = NORMAL;          -- the Raft log has every command until the next `sync`
          PRAGMA wal_autocheckpoint = 0;        -- `sync` runs the checkpoints
-         PRAGMA journal_size_limit = 33554432; -- shrinks the write-ahead log after a long snapshot
          PRAGMA foreign_keys = OFF;            -- a deferred violation would fail the COMMIT of a whole batch
          CREATE TABLE IF NOT EXISTS _devts (position BLOB);",
     )?;
@@ -193,10 +185,6 @@ fn open_writer(files: &Files) -> Result<Session> {
 
 fn position(connection: &Connection) -> Result<Option<Vec<u8>>> {
     Ok(connection.query_row("SELECT max(position) FROM _devts WHERE rowid >= 0", [], |row| row.get(0))?)
-}
-
-fn page_count(connection: &Connection) -> Result<u32> {
-    Ok(connection.pragma_query_value(None, "page_count", |row| row.get(0))?)
 }
 
 fn is_full(error: &Error) -> bool {

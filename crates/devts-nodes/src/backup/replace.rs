@@ -248,6 +248,7 @@ struct Wait<'a> {
     /// The [`Survey::transfer`] of the node that has made progress last.
     latest: (u64, Option<u64>),
     watch: StallWatch,
+    started: Duration,
 }
 
 impl<'a> Wait<'a> {
@@ -257,12 +258,18 @@ impl<'a> Wait<'a> {
             kind,
             progress: Progress::start(client, step),
             seen: BTreeMap::new(),
+            started: client.cluster.now(),
             latest: (0, None),
             watch: StallWatch::start(client.timeout.saturating_add(STEP_TIMEOUT), 0, client.cluster.now()),
         }
     }
 
     fn observe(&mut self, node: NodeId, survey: &Survey) {
+        // After its last record, a machine may build indexes or check its files without a sign of progress.
+        let has_all_records = survey.transfer.is_some_and(|(done, size)| size == Some(done));
+        if has_all_records && self.client.cluster.now() < self.started + CHECK_TIMEOUT {
+            self.watch.restart(self.client.cluster.now());
+        }
         if self.seen.insert(node, survey.progress).is_some_and(|before| before != survey.progress) {
             self.latest = survey.transfer.unwrap_or(self.latest);
             self.watch.restart(self.client.cluster.now());

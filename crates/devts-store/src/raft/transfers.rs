@@ -1,6 +1,7 @@
 //! Paces the transfers of snapshots, so that a slow follower is not sent the same snapshot twice.
 
 use crate::storage::record::DiskId;
+use devts::NodeId;
 use devts::toolkit::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,30 +13,39 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 #[derive(Debug)]
 pub(crate) struct Transfers {
-    /// When each follower may be sent its next snapshot.
-    next: BTreeMap<DiskId, Duration>,
+    /// The last receiver with each disk, and when it may be sent its next snapshot.
+    next: BTreeMap<DiskId, (NodeId, Duration)>,
     /// When this node accepts the next snapshot.
     accepts_at: Duration,
     backoff: Backoff,
+    failure: Option<String>,
 }
 
 impl Default for Transfers {
     fn default() -> Transfers {
-        Transfers { next: BTreeMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF }
+        Transfers { next: BTreeMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF, failure: None }
     }
 }
 
 impl Transfers {
-    pub(crate) fn may_send(&self, to: DiskId, now: Duration) -> bool {
-        self.next.get(&to).is_none_or(|next| now >= *next)
+    /// A transfer to an earlier process with the same disk may still be waiting for its link, in vain.
+    pub(crate) fn may_send(&self, to: DiskId, node: NodeId, now: Duration) -> bool {
+        self.next.get(&to).is_none_or(|(receiver, next)| *receiver != node || now >= *next)
     }
 
-    pub(crate) fn start_sending(&mut self, to: DiskId) {
-        self.next.insert(to, Duration::MAX);
+    pub(crate) fn start_sending(&mut self, to: DiskId, node: NodeId) {
+        self.next.insert(to, (node, Duration::MAX));
     }
 
-    pub(crate) fn finish_sending(&mut self, to: DiskId, now: Duration) {
-        self.next.insert(to, now + RETRY);
+    pub(crate) fn finish_sending(&mut self, to: DiskId, node: NodeId, now: Duration) {
+        if let Some((_, next)) = self.next.get_mut(&to).filter(|(receiver, _)| *receiver == node) {
+            *next = now + RETRY;
+        }
+    }
+
+    /// Returns why the last snapshot could not be received.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
     }
 
     /// Returns false if a snapshot has failed too recently.
@@ -45,9 +55,11 @@ impl Transfers {
 
     pub(crate) fn finish_receiving(&mut self) {
         self.backoff.reset();
+        self.failure = None;
     }
 
-    pub(crate) fn fail_receiving(&mut self, now: Duration) {
+    pub(crate) fn fail_receiving(&mut self, why: String, now: Duration) {
+        self.failure = Some(why);
         self.accepts_at = now + self.backoff.next_delay();
     }
 }

@@ -91,18 +91,19 @@ impl Server {
 impl Member {
     /// Sends a snapshot to a follower, unless one is in progress or was sent very recently.
     pub(super) fn send_snapshot(&mut self, to: DiskId, common: &mut Common, cx: &mut Cx) {
-        let is_due = self.transfers.may_send(to, cx.now());
-        let Some(node) = self.known.members.node(to).filter(|_| is_due) else { return };
+        let is_due = |node: &NodeId| self.transfers.may_send(to, *node, cx.now());
+        let Some(node) = self.known.members.node(to).filter(is_due) else { return };
         if common.machine_type.is_none() {
             let Some(packet) = self.replica.snapshot() else { return };
-            self.transfers.finish_sending(to, cx.now());
+            self.transfers.start_sending(to, node);
+            self.transfers.finish_sending(to, node, cx.now());
             return self.send(to, packet, cx);
         }
-        self.transfers.start_sending(to);
+        self.transfers.start_sending(to, node);
         common.host.pin_image(self, cx, move |member, common, cx, image| {
             match image {
                 Ok(image) => member.stream_snapshot(to, node, image, common, cx),
-                Err(_) => member.transfers.finish_sending(to, cx.now()),
+                Err(_) => member.transfers.finish_sending(to, node, cx.now()),
             }
             Ok(())
         });
@@ -110,7 +111,7 @@ impl Member {
 
     fn stream_snapshot(&mut self, to: DiskId, node: NodeId, image: Option<Image>, common: &Common, cx: &Cx) {
         let Some(mut packet) = self.replica.snapshot() else {
-            return self.transfers.finish_sending(to, cx.now());
+            return self.transfers.finish_sending(to, node, cx.now());
         };
         let state = machine(&mut packet).map(std::mem::take).unwrap_or_default();
         let len = match image.as_ref().map(Image::estimated_len) {
@@ -123,7 +124,7 @@ impl Member {
         log_line(cx, Level::Info, LOG_TARGET, text);
         let sent = send(Cluster::clone(cx), node, packet, state, image);
         self.then(cx, sent, move |member, common, cx, sent| {
-            member.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
+            member.transfers.finish_sending(to, node, cx.now()); // after a failure, Raft requests another snapshot
             if let Err(Interruption::Unreadable(_)) = sent {
                 common.host.on_unreadable_snapshot(cx.now());
             }
@@ -167,9 +168,9 @@ impl Member {
     }
 
     fn abandon_snapshot(&mut self, why: String, cx: &Cx) {
-        self.transfers.fail_receiving(cx.now());
         let text = format!("cannot receive a snapshot, waiting for another: {why}");
         warn_throttled(cx, LOG_TARGET, "receive", text);
+        self.transfers.fail_receiving(why, cx.now());
     }
 
     /// Decodes a snapshot on another thread.

@@ -65,6 +65,7 @@ impl Member {
         if !self.stuck.is_stuck() {
             return None;
         }
+        let failure = self.transfers.failure().map(|why| format!("it cannot receive a snapshot: {why}"));
         let cause = if self.may_disk_hang(cx.now()) {
             "a write to its disk does not return"
         } else if common.machine.receiving.is_set() {
@@ -72,7 +73,7 @@ impl Member {
         } else if self.is_machine_behind(common) {
             "its state machine hangs, or has yet to catch up"
         } else {
-            "it is waiting for entries from the leader"
+            failure.as_deref().unwrap_or("it is waiting for entries from the leader")
         };
         Some(format!("the store's replica is stuck while its peers make progress: {cause}"))
     }

@@ -139,7 +139,7 @@ impl StoreOverview {
     fn summarize(&self) -> String {
         let StoreOverview { term, voters, .. } = self;
         match (self.leader, self.failures_tolerated) {
-            (None, _) if *voters == 0 => "no running node has its data, so writes fail".into(),
+            (None, _) if *voters == 0 => "no running node has a usable replica, so writes fail".into(),
             (None, _) => format!("it has no leader in term {term}, so writes fail"),
             (Some(leader), 0) => format!("{leader} leads in term {term}, and it survives no further failure"),
             (Some(leader), count) => {

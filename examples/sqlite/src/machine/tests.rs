@@ -278,6 +278,20 @@ fn a_damaged_file_is_an_error_of_the_node() {
 }
 
 #[test]
+fn a_damaged_index_does_not_spread_through_a_snapshot() {
+    let mut replica = Replica::new();
+    replica.run("INSERT INTO t VALUES ('needle')");
+    replica.machine.sync().unwrap();
+    let path = replica.machine.files.current();
+    let mut bytes = fs::read(&path).unwrap();
+    let in_index = bytes.windows(6).rposition(|text| text == b"needle").unwrap();
+    bytes[in_index / 4096 * 4096..][..4096].fill(0);
+    fs::write(path, bytes).unwrap();
+    let error = replica.reopen().machine.snapshot().unwrap().find_map(Result::err).unwrap();
+    assert!(error.to_string().contains("damaged"), "{error}");
+}
+
+#[test]
 fn overlapping_snapshots_outlive_writes_checkpoints_and_installs() {
     let mut replica = Replica::new();
     let mut snapshots = Vec::new();

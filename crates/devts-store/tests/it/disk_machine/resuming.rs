@@ -1,7 +1,7 @@
 //! Transfers over a link that is away for 8 s in every 30 s.
 
 use super::backups::{assert_all_have, filled, throttle};
-use super::{Instance, leader};
+use super::{Instance, leader, power_cycle};
 use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::logs;
 use bytes::Bytes;
@@ -49,6 +49,22 @@ fn snapshot_of_a_disk_machine_continues_where_it_was_cut_off() {
         let new = over_a_bad_link(world, hosts, 30_000, join).await?;
         assert!(new.entries.get() == entries);
         assert_eq!(logs::count("sending the state"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn sender_does_not_wait_for_the_link_of_a_receiver_that_has_restarted() {
+    with_hosts(4, async |world, hosts| {
+        let _nodes = filled(hosts, 10, 100_000).await?;
+        hosts[..3].iter().try_for_each(|host| throttle(world, host, &hosts[3], 30_000))?;
+        let _killed = Instance::start(&hosts[3]).await?;
+        world.sleep(10 * SECOND).await;
+        let host = power_cycle(world, &hosts[3]);
+        world.apply(&Fault::Heal)?;
+        let started = world.now();
+        Instance::start(&host).await?.store.applied_after(0).await?;
+        assert!(world.now() - started < 15 * SECOND);
         Ok(())
     });
 }
