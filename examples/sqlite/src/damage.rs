@@ -15,18 +15,18 @@ const PLAIN_INDEXES: &str = r#"
 
 /// Reads the whole database, and returns SQLite's description of the first damage in it.
 pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
-    find_with("integrity_check", connection)
+    let mut select = connection.prepare(PLAIN_INDEXES)?;
+    let plain_indexes = select.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>()?;
+    find_with("integrity_check", &plain_indexes, connection)
 }
 
 /// Like [`find`], but does not compare the indexes with their tables, which takes far longer.
 pub(crate) fn find_in_pages(connection: &Connection) -> Result<Option<String>> {
     connection.pragma_update(None, "ignore_check_constraints", true)?;
-    find_with("quick_check", connection)
+    find_with("quick_check", &[], connection)
 }
 
-fn find_with(pragma: &str, connection: &Connection) -> Result<Option<String>> {
-    let mut select = connection.prepare(PLAIN_INDEXES)?;
-    let plain_indexes = select.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>()?;
+fn find_with(pragma: &str, plain_indexes: &[String], connection: &Connection) -> Result<Option<String>> {
     let is_damage = |problem: &str| match stale_index(problem) {
         Some(index) => plain_indexes.iter().any(|plain| plain == index),
         None => problem.starts_with("*** in database") || problem.starts_with("row not in PRIMARY KEY order"),

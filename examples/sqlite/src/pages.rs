@@ -8,7 +8,7 @@ use crate::files::Files;
 use crate::rules::on_large_stack;
 use devts::{Error, Result};
 use devts_store::Snapshot;
-use rusqlite::{Connection, InterruptHandle};
+use rusqlite::{Connection, ErrorCode, InterruptHandle};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -65,7 +65,15 @@ impl Iterator for Check {
         let problem = match self.outcome.as_ref()?.recv_timeout(HEARTBEAT) {
             Err(RecvTimeoutError::Timeout) => return Some(Ok(Vec::new())),
             Err(RecvTimeoutError::Disconnected) => Some("its check has panicked".into()),
-            Ok(found) => found.unwrap_or_else(|error| Some(error.to_string())),
+            Ok(Ok(damage)) => damage,
+            Ok(Err(error)) if error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt) => {
+                Some(error.to_string())
+            }
+            // What SQL can cause on all replicas must not keep every one of them from sending a snapshot.
+            Ok(Err(error)) => {
+                log::warn!("sending a snapshot that could not be checked for damage: {error}");
+                None
+            }
         };
         self.outcome = None;
         problem.map(|problem| Err(Error::msg(format!("the database file is damaged: {problem}"))))
