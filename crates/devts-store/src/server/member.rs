@@ -13,13 +13,13 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::voters::Reconfiguration;
+use crate::rules::lag::Lag;
 use crate::rules::stuck::StuckDetector;
 use crate::storage::journal::{JournalState, SharedJournal};
 use crate::storage::progress::PeerProgress;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
-use std::time::Duration;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -48,8 +48,7 @@ pub(super) struct Member {
     pub(super) writers: Writers,
     pub(super) ticker: Ticker,
     pub(super) stuck: StuckDetector,
-    /// An index that a peer has applied and this node has not, and when the peer reported it.
-    pub(super) lag: Option<(u64, Duration)>,
+    pub(super) lag: Lag,
 }
 
 /// Where the replica of a member comes from.
@@ -91,7 +90,7 @@ impl Member {
             writers: Writers::default(),
             ticker: Ticker::default(),
             stuck: StuckDetector::default(),
-            lag: None,
+            lag: Lag::default(),
         }
     }
 

@@ -147,7 +147,7 @@ impl Server {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
         } else if readiness.has_caught_up {
-            let is_behind = member.is_some_and(|member| member.is_log_far_behind(cx.now()));
+            let is_behind = member.is_some_and(|member| member.lag.is_far_behind(cx.now()));
             is_behind.then(|| {
                 "the store's replica is far behind its peers: its link or its disk is too slow".into()
             })?

@@ -3,6 +3,7 @@
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
+use crate::rules::lag::Lag;
 use crate::storage::journal::JournalState;
 use crate::support::logging::log_line;
 use log::Level;
@@ -12,12 +13,13 @@ const LOG_TARGET: &str = "devts_nodes::store::server::stuck";
 
 /// A node is in contact with a leader if it has heard of one, or was confirmed as one, within this time.
 const CONTACT: Duration = Duration::from_secs(2);
-/// A replica that is this far behind cannot serve a linearizable read before its timeout.
-const MAX_LAG: Duration = Duration::from_secs(10);
 
 impl Member {
     pub(super) fn observe_progress(&mut self, common: &Common, cx: &Cx) {
-        self.lag.take_if(|(index, _)| *index <= self.replica.applied());
+        if self.replica.is_leader() {
+            self.lag = Lag::default(); // it may have no peer left whose report could end the verdict
+        }
+        self.lag.observe(self.replica.applied(), cx.now());
         let was_stuck = self.stuck.is_stuck();
         let has_work = self.journal_state != JournalState::Idle || self.is_machine_behind(common);
         self.stuck.observe(common.host.applied_at(Some(&self.replica)).index, has_work, cx.now());
@@ -41,9 +43,7 @@ impl Member {
         self.observe_progress(common, cx);
         let was_stuck = self.stuck.is_stuck();
         self.stuck.on_report(index, cx.now());
-        if index > self.replica.applied() {
-            self.lag.get_or_insert((index, cx.now()));
-        }
+        self.lag.on_report(index, self.replica.applied(), cx.now());
         // A transfer and a full disk have log lines of their own.
         let is_explained =
             common.machine.receiving.is_set() || common.host.problem(Some(&self.replica)).is_some();
@@ -76,11 +76,6 @@ impl Member {
             failure.as_deref().unwrap_or("it is waiting for entries from the leader")
         };
         Some(format!("the store's replica is stuck while its peers make progress: {cause}"))
-    }
-
-    /// Such a replica can still be making progress, for example on a slow link.
-    pub(super) fn is_log_far_behind(&self, now: Duration) -> bool {
-        self.lag.is_some_and(|(_, since)| now >= since + MAX_LAG)
     }
 
     pub(super) fn is_machine_behind(&self, common: &Common) -> bool {

@@ -172,7 +172,7 @@ fn follower_catches_up_with_a_busy_leader() {
         while lag().await? >= MISSED {
             trio.world.sleep(SECOND / 1000).await;
         }
-        let writers = try_join_all((0..10).map(|_| trio.write(0, 3 * MB)));
+        let writers = try_join_all((0..10).map(|_| trio.write(0, 4 * MB)));
         let caught_up = async {
             trio.stores[2].apply(Bytes::new()).await?;
             Ok(trio.written.get())
@@ -180,7 +180,7 @@ fn follower_catches_up_with_a_busy_leader() {
         let (_, written_by_then) = try_join(writers, caught_up).await?;
         assert!(written_by_then < trio.written.get(), "the follower only caught up when the writes stopped");
         trio.assert_current(2).await?;
-        let excess = traffic(trio.world) - before - MISSED - 2 * 30 * MB;
+        let excess = traffic(trio.world) - before - MISSED - 2 * 40 * MB;
         assert!(excess < MISSED / 2, "{excess} bytes were sent in vain");
         assert_eq!(snapshots(), 0);
         Ok(())
