@@ -1,5 +1,6 @@
 //! Distinguishes a damaged file, which is local, from the inconsistencies that SQL can cause on all replicas.
 
+use crate::rules::on_large_stack;
 use crate::sql;
 use rusqlite::{Connection, Error, ErrorCode, Result};
 
@@ -20,10 +21,22 @@ pub(crate) fn find(connection: &Connection) -> Result<Option<String>> {
     find_with("integrity_check", &plain_indexes, connection)
 }
 
-/// Like [`find`], but does not compare the indexes with their tables, which takes far longer.
-pub(crate) fn find_in_pages(connection: &Connection) -> Result<Option<String>> {
-    connection.pragma_update(None, "ignore_check_constraints", true)?;
-    find_with("quick_check", &[], connection)
+/// Returns the first damage in the structure of the pages. Comparing the indexes with their tables takes far
+/// longer, and an index that 0.1.2 has left stale on all replicas must not keep them from sending snapshots.
+/// Neither must any other error that SQL can cause.
+pub(crate) fn find_in_pages(connection: &Connection) -> Option<String> {
+    let check = || {
+        connection.pragma_update(None, "ignore_check_constraints", true)?;
+        find_with("quick_check", &[], connection)
+    };
+    on_large_stack(check).unwrap_or_else(|error| match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseCorrupt) => Some(error.to_string()),
+        Some(ErrorCode::OperationInterrupted) => None,
+        _ => {
+            log::warn!("cannot check a snapshot for damage: {error}");
+            None
+        }
+    })
 }
 
 fn find_with(pragma: &str, plain_indexes: &[String], connection: &Connection) -> Result<Option<String>> {

@@ -3,6 +3,7 @@
 //! Each install creates a file with the next generation number, such as `2.db`. SQLite finds the write-ahead
 //! log by the name of the database, so reusing a name would mix the new file with the log of the old one.
 
+use crate::damage;
 use crate::request::Revision;
 use devts::rt::Lock;
 use devts::{Error, Result};
@@ -99,6 +100,10 @@ impl Files {
             }
         }
         let connection = Connection::open(&incoming)?;
+        // A replica that had installed a damaged backup could never pass its state on.
+        if let Some(damage) = damage::find_in_pages(&connection) {
+            return Err(Error::msg(format!("the snapshot has a damaged database: {damage}")));
+        }
         connection.pragma_update(None, "journal_mode", "OFF")?;
         store_position(&connection, Some(position))?;
         connection.pragma_update(None, "journal_mode", "WAL")?;
@@ -117,6 +122,9 @@ impl Files {
     /// Makes the last rename durable, and then removes earlier generations and incomplete installs.
     pub(crate) fn remove_unused(&self) -> Result {
         File::open(&self.directory)?.sync_all()?;
+        let current = *self.generation.read().expect(UNPOISONED);
+        // An open file keeps its space.
+        self.descriptor.lock().expect(UNPOISONED).take_if(|(generation, _)| *generation != current);
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             let extension = path.extension().unwrap_or_default();

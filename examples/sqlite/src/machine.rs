@@ -26,6 +26,7 @@ pub(crate) struct Sqlite {
     files: Arc<Files>,
     writer: Session,
     scans: Scans,
+    damage: pages::Damage,
 }
 
 impl DiskMachine for Sqlite {
@@ -81,7 +82,7 @@ impl DiskMachine for Sqlite {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
-        pages::snapshot(&self.files)
+        pages::snapshot(&self.files, &self.damage)
     }
 
     /// Pages can differ between healthy replicas, so this reads the rows.
@@ -91,7 +92,10 @@ impl DiskMachine for Sqlite {
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let writer = self.files.receive(snapshot, position).and_then(|()| open_writer(&self.files));
-        let installed = writer.map(|writer| self.writer = writer);
+        let installed = writer.map(|writer| {
+            self.writer = writer;
+            self.damage = Arc::default();
+        });
         self.files.remove_unused()?;
         installed.map_err(retry_if_full)
     }
@@ -104,7 +108,7 @@ impl DiskMachine for Sqlite {
 impl Sqlite {
     pub(crate) fn open(directory: PathBuf) -> Result<Sqlite> {
         let files = Arc::new(Files::open(directory)?);
-        Ok(Sqlite { writer: open_writer(&files)?, files, scans: Scans::default() })
+        Ok(Sqlite { writer: open_writer(&files)?, files, scans: Scans::default(), damage: Arc::default() })
     }
 
     pub(crate) fn files(&self) -> Arc<Files> {

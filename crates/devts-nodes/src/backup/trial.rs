@@ -2,6 +2,9 @@
 
 use devts_store::internal::{Survey, Trial};
 
+/// The surveys of a busy store differ by some entries, because they are not taken at the same instant.
+const MAX_LAG: u64 = 10_000;
+
 /// Returns the index of the node among the surveys, unless none can try.
 ///
 /// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
@@ -19,7 +22,9 @@ pub(super) fn choose(surveys: &[Survey], may_proceed: bool) -> (Option<usize>, T
 fn is_dispensable(node: &Survey, all: &[Survey]) -> bool {
     let is_intact_voter = |peer: &&Survey| {
         let votes = peer.disk.is_some_and(|disk| node.voters.contains(&disk));
-        votes && peer.disk != node.disk && peer.founders == node.founders && !peer.is_missing_machine_files
+        let is_current = peer.transfer.is_none() && peer.applied.saturating_add(MAX_LAG) >= node.applied;
+        let has_state = peer.founders == node.founders && !peer.is_missing_machine_files;
+        votes && peer.disk != node.disk && is_current && has_state
     };
     let mut others = all.iter().filter(is_intact_voter);
     others.clone().count() > node.voters.len() / 2 && others.any(|peer| peer.leads)
@@ -47,6 +52,8 @@ mod tests {
         assert_eq!(choose(&healthy()[..2], true), (Some(1), Trial::Partial));
         let mut surveys = healthy();
         surveys[2].is_missing_machine_files = true;
+        assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
+        surveys[2] = Survey { transfer: Some((1, None)), ..healthy()[2].clone() };
         assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
         surveys[2].knows_trials = false;
         assert_eq!(choose(&surveys, true), (Some(1), Trial::Partial));

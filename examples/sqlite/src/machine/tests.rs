@@ -286,7 +286,10 @@ fn a_damaged_index_does_not_spread_through_a_snapshot() {
     let mut bytes = fs::read(&path).unwrap();
     let in_index = bytes.windows(6).rposition(|text| text == b"needle").unwrap();
     bytes[in_index / 4096 * 4096..][..4096].fill(0);
-    fs::write(path, bytes).unwrap();
+    fs::write(path, &bytes).unwrap();
+    let unchecked = devts_store::Snapshot::new([Ok(bytes)].into_iter());
+    let error = Replica::new().machine.install(unchecked, b"installed").unwrap_err();
+    assert!(error.to_string().contains("damaged"), "{error}");
     let error = replica.reopen().machine.snapshot().unwrap().find_map(Result::err).unwrap();
     assert!(error.to_string().contains("damaged"), "{error}");
 }
