@@ -651,8 +651,8 @@ TESTED = [
      "a restart without `DEVTS_SKIP` applies a command that the node has skipped",
      "-p devts-store --test it "
      "skipped_command_stays_skipped_without_the_variable_and_with_a_corrected_binary"),
-    ("diverged-replica-restarts", f"{STORE}/server/diverged.rs",
-     "    if !has_state {", "    if has_state {",
+    ("diverged-replica-restarts", f"{STORE}/server/marks.rs",
+     "        if !has_state {", "        if has_state {",
      "a replica that differs from a majority serves again after a restart",
      "-p devts-store --test it machine_that_differs_serves_again_only_with_an_empty_directory"),
     # ---- streams

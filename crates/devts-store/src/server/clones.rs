@@ -9,12 +9,14 @@
 use super::Server;
 use super::context::Cx;
 use super::known::is_peer;
+use super::marks::Mark;
 use super::phase::Fault;
 use super::restore::survey::SurveyRequest;
 use crate::raft::members::short;
 use crate::raft::message::Hello;
 use crate::support::logging::with_store_name;
 use crate::support::network::scale_timeout;
+use devts::toolkit::unblock_disk;
 use devts::{Cluster, Error, NodeId};
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -32,10 +34,11 @@ fn clone_error(running: NodeId) -> String {
 }
 
 impl Server {
-    /// Fails if a running peer has the disk of this starting node.
+    /// Fails if a running peer has the disk of this starting node, and [marks](Mark::Copy) it then.
     pub(super) fn check_for_original(&self, cx: &Cx) -> impl Future<Output = devts::Result> + Send + use<> {
         let node = Cluster::clone(cx);
         let me = self.phase.known().me;
+        let disk = self.common.directory.disk.clone();
         let has_replica = self.phase.member().is_some();
         // A peer that is still starting does not respond, and neither does this node's previous process.
         let may_respond =
@@ -48,10 +51,13 @@ impl Server {
             let surveys =
                 join_all(peers.iter().map(|peer| node.request(*peer, SurveyRequest {}).timeout(timeout)));
             let disks = surveys.await.into_iter().map(|survey| survey.ok()?.disk);
-            match peers.iter().zip(disks).find(|(_, disk)| *disk == Some(me)) {
-                Some((original, _)) => Err(Error::msg(with_store_name(&node, clone_error(*original)))),
-                None => Ok(()),
-            }
+            let Some((original, _)) = peers.iter().zip(disks).find(|(_, disk)| *disk == Some(me)) else {
+                return Ok(());
+            };
+            let why = clone_error(*original);
+            let text = why.clone();
+            _ = unblock_disk(&node, move || Mark::Copy.set(&*disk, &text)).await; // the next start retries
+            Err(Error::msg(with_store_name(&node, why)))
         }
     }
 

@@ -17,6 +17,7 @@ use super::epoch::Epoch;
 use super::founding::Founding;
 use super::known::Known;
 use super::loading::watch_loading;
+use super::marks::Mark;
 use super::member::{Member, Origin};
 use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
@@ -182,7 +183,7 @@ impl Server {
         let node = cx.handle();
         let disk = self.common.directory.disk.clone();
         let text = why.clone();
-        let mark = unblock_disk(cx, move || diverged::mark(&*disk, &text));
+        let mark = unblock_disk(cx, move || Mark::Diverged.set(&*disk, &text));
         let notify = diverged::notify_peers(self.phase.known(), cx);
         let marked = async move { join(node.with_timeout(MARK_TIMEOUT, mark), notify).await.0 };
         cx.then(marked, move |_, cx, marked| {

@@ -29,6 +29,7 @@ mod latencies;
 mod life_cycle;
 mod loading;
 pub(crate) mod machine;
+mod marks;
 mod member;
 mod membership;
 mod notes;

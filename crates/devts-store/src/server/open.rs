@@ -2,7 +2,7 @@
 
 use super::common::{Common, Directory};
 use super::context::Cx;
-use super::diverged;
+use super::marks::Mark;
 use super::notes::Notes;
 use super::phase::Backup;
 use super::restore::replace::{FoundBackup, Source};
@@ -131,7 +131,8 @@ impl Opener {
         let notes = Notes::load(&**disk, me)?;
         notes.iter().for_each(|notes| self.triage.skips.remember(&notes.skipped));
         self.triage.trace.start(if stored.is_some() { last_index } else { u64::MAX }); // a backup has no log
-        let refusal = diverged::check(&self.directory, stored.is_some() && !self.has_new_files)?;
+        let diverged = Mark::Diverged.check(&self.directory, stored.is_some() && !self.has_new_files)?;
+        let refusal = diverged.or(Mark::Copy.check(&self.directory, stored.is_some())?);
         let contents = match (refusal, stored, archive.zip(name)) {
             (Some(why), ..) => Err(why),
             (None, Some(mut stored), _) => {

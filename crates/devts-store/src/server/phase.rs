@@ -70,7 +70,7 @@ pub(super) enum Fault {
     Disk(io::Error),
     /// Only an operator can help, so the node stops with this error.
     Halt(String),
-    /// Like `Halt`, and the node [does not start again](super::diverged) with this state.
+    /// Like `Halt`, and the node [does not start again](super::marks) with this state.
     Diverged(String),
 }
 

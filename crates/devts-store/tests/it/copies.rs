@@ -33,6 +33,9 @@ fn clone_of_a_running_node_does_not_start_and_disturbs_nothing() {
                 world.sleep(SECOND).await;
                 stores[original].apply(1).await?;
             }
+            stores[original].node().stop().await?;
+            start::<Counter>(&hosts[3]).await.unwrap_err();
+            start::<Counter>(&hosts[original]).await?;
             wipe(&hosts[3], "store");
             assert_eq!(start::<Counter>(&hosts[3]).await?.read(|counter| counter.0).await?, 6);
             Ok(())
