@@ -258,12 +258,9 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let texts = published.texts.into_inner().unwrap();
     let page = include_str!("../../../../docs/reference/metrics.md");
     let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `devts_")).collect();
-    // The `Kv` and `Store` metrics are checked by tests in `devts-nodes`.
-    let (store_rows, listed): (Vec<&str>, Vec<&str>) = listed
-        .into_iter()
-        .partition(|line| line.starts_with("| `devts_kv_") || line.starts_with("| `devts_store_"));
-    // `Hub`, the session store, the streams and disk machines are in other crates too.
-    let theirs = ["| `devts_hub_", "| `devts_sessions", "| `devts_stream", "| `devts_disk_machine_"];
+    // These metrics are published, and checked, in other crates.
+    let theirs = ["kv_", "store_", "hub_", "sessions", "stream", "disk_machine_"]
+        .map(|part| format!("| `devts_{part}"));
     let is_ours = |line: &&str| !theirs.iter().any(|prefix| line.starts_with(prefix));
     let listed: Vec<&str> = listed.into_iter().filter(is_ours).collect();
     for (name, text) in &texts {
@@ -277,7 +274,6 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let named = alerts.split('`').filter(|text| text.starts_with("devts_"));
     let names: Vec<&str> = named.map(|text| text.split(['{', ' ']).next().unwrap()).collect();
     assert!(names.len() > 5, "the alerts name metrics");
-    let is_listed =
-        |name: &str| store_rows.iter().chain(&listed).any(|line| line.starts_with(&format!("| `{name}` |")));
+    let is_listed = |name: &str| page.contains(&format!("\n| `{name}` |"));
     names.iter().for_each(|name| assert!(is_listed(name), "docs/monitoring.md names {name}"));
 }
