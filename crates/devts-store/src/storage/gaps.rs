@@ -16,15 +16,15 @@ const HEADER: &[u8] = b"gap-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 /// Beyond this number, the two oldest gaps become one, which also covers the history between them.
 const MAX_GAPS: usize = 1000;
 
-/// Returns the gaps, oldest first.
-pub(crate) fn of(map: &Map) -> Vec<Range<u64>> {
-    map.get(KEY).and_then(|entry| decode(&entry.value)).unwrap_or_default()
+/// Returns the gaps, oldest first. Every barrier calls this, so it does not allocate.
+pub(crate) fn of(map: &Map) -> impl Iterator<Item = Range<u64>> + Clone {
+    map.get(KEY).and_then(|entry| decode(&entry.value)).into_iter().flatten()
 }
 
 /// Records that the store continues at the end of `gap`.
 pub(super) fn add(map: &mut Map, gap: Range<u64>) {
     let version = gap.end;
-    let mut gaps = of(map);
+    let mut gaps = Vec::from_iter(of(map));
     gaps.push(gap);
     if gaps.len() > MAX_GAPS {
         let oldest = gaps.remove(0);
@@ -37,8 +37,13 @@ pub(super) fn add(map: &mut Map, gap: Range<u64>) {
     );
 }
 
-fn decode(value: &[u8]) -> Option<Vec<Range<u64>>> {
-    postcard::from_bytes(value.strip_prefix(HEADER)?).ok()
+fn decode(value: &[u8]) -> Option<impl Iterator<Item = Range<u64>> + Clone> {
+    let (_len, mut rest) = postcard::take_from_bytes::<usize>(value.strip_prefix(HEADER)?).ok()?;
+    Some(std::iter::from_fn(move || {
+        let gap;
+        (gap, rest) = postcard::take_from_bytes(rest).ok()?;
+        Some(gap)
+    }))
 }
 
 #[cfg(test)]
@@ -46,6 +51,6 @@ mod tests {
     #[test]
     fn gaps_format_1_is_stable() {
         let value = b"gap-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x05\x09\x0c\x80\x01";
-        assert_eq!(super::decode(value), Some(vec![5..9, 12..128]));
+        assert_eq!(super::decode(value).map(Vec::from_iter), Some(vec![5..9, 12..128]));
     }
 }

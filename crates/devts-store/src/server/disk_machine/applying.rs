@@ -111,7 +111,7 @@ impl Worker {
         }
         let gaps = gaps::of(replica.map());
         self.waiters.retain(|next, waiters| {
-            let is_undone = is_undone(*next, &gaps);
+            let is_undone = is_undone(*next, gaps.clone());
             if is_undone {
                 waiters.drain(..).for_each(|waiter| _ = waiter.send(Err(UNDONE)));
             }
@@ -148,8 +148,8 @@ impl Worker {
 }
 
 /// Returns whether the index before `next` is no longer part of the history.
-fn is_undone(next: u64, gaps: &[Range<u64>]) -> bool {
-    gaps.iter().any(|gap| gap.contains(&next.saturating_sub(1)))
+fn is_undone(next: u64, mut gaps: impl Iterator<Item = Range<u64>>) -> bool {
+    gaps.any(|gap| gap.contains(&next.saturating_sub(1)))
 }
 
 impl Server {
@@ -161,7 +161,7 @@ impl Server {
         let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
         if self.phase.known().has_yielded_for_good() {
             _ = sender.send(Err(StoreError::NoMajority));
-        } else if replica.is_some_and(|replica| is_undone(index, &gaps::of(replica.map()))) {
+        } else if replica.is_some_and(|replica| is_undone(index, gaps::of(replica.map()))) {
             _ = sender.send(Err(UNDONE));
         } else if replica.is_some_and(has_command) {
             _ = sender.send(Ok(worker.files.applied.index));
