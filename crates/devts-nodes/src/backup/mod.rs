@@ -1,9 +1,10 @@
 //! Backs up and restores the data of a cluster, and recovers a store that has lost its quorum.
 //!
 //! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts store recover` and
-//! `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv) nodes, which include the sessions and the named maps, and every
-//! [`Store`](crate::store::Store) with its map, leases and state machine, such as the job queues. It also
-//! covers the state of each of your own nodes that has a [data directory](devts::Builder::data).
+//! `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv) nodes, which include the
+//! sessions and the named maps, and every [`Store`](crate::store::Store) with its map, leases and state
+//! machine, such as the job queues. It also covers the state of each of your own nodes that has a
+//! [data directory](devts::Builder::data).
 //!
 //! # Restoring a store from its directory
 //!

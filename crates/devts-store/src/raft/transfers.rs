@@ -28,7 +28,7 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// A transfer to an earlier process with the same disk may still be waiting for its link, in vain.
+    /// A restarted node need not wait: a transfer to its previous process can no longer arrive.
     pub(crate) fn may_send(&self, to: DiskId, node: NodeId, now: Duration) -> bool {
         self.next.get(&to).is_none_or(|(receiver, next)| *receiver != node || now >= *next)
     }

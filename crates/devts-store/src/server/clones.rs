@@ -63,7 +63,7 @@ impl Server {
 
     /// Handles a `Hello` that has the id of this node's own disk.
     pub(super) fn on_hello_of_copy(&mut self, hello: &Hello, cx: &mut Cx) {
-        // Two blank disks would both wait for an answer for ever.
+        // Only a member that has not taken part yields. If blank disks did, two would wait for each other.
         let yields = self.phase.member().is_some_and(|member| !member.known.has_taken_part);
         if !yields {
             self.send_hello(cx.from(), false, cx);

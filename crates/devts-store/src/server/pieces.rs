@@ -200,7 +200,7 @@ enum Signal {
     OtherOffer,
 }
 
-/// Reaches the stream that a node is receiving, if there is one.
+/// The sender of the incoming transfer, if any, and the channel that signals the receiving task.
 #[derive(Debug, Default)]
 pub(super) struct Resumptions(Option<(NodeId, mpsc::Sender<Signal>)>);
 

@@ -52,7 +52,7 @@ impl Comparisons {
         self.last_at.map(|at| (self.last_index, at))
     }
 
-    /// A diverged replica introduces itself again only with another state.
+    /// Counts `disk` as healthy again: a diverged replica sends `Hello` only once its state is replaced.
     pub(in crate::server) fn on_hello(&mut self, disk: DiskId) {
         self.stopped.remove(&disk);
     }
