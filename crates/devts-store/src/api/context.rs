@@ -7,7 +7,7 @@ use crate::server::context::{
     AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Outgoing, Periodic, TooLarge,
 };
 use devts::errors::{SendError, TurnError};
-use devts::{Context, NodeHandle, NodeId};
+use devts::{Context, NodeHandle, NodeId, toolkit};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
@@ -55,5 +55,13 @@ impl<M: Machine> ErasedContext for Context<Store<M>> {
 impl<M: Machine> ErasedHandle for NodeHandle<Store<M>> {
     fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>> {
         Box::pin(self.with(move |store, cx| turn(&mut store.server(), cx)))
+    }
+
+    fn check_can_wait(&self) -> Result<(), TurnError> {
+        toolkit::check_can_wait(self)
+    }
+
+    fn post(&self, turn: Callback<()>) {
+        toolkit::post_turn(self, move |store, cx| turn(&mut store.server(), cx));
     }
 }

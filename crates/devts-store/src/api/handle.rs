@@ -201,6 +201,13 @@ impl<M: Machine> StoreHandle<M> {
     /// When this returns `Ok`, the command is committed, durable on a quorum, and has been applied exactly
     /// once. It is resent after a leader change only if it is certain not to have been applied.
     ///
+    /// # Order
+    ///
+    /// The commands of all handles of one node are applied in the order in which their futures were first
+    /// polled, across changes of leader but not across a restart. A command whose call fails, even with
+    /// [`StoreError::Unknown`], is applied in its place or never. Only a command that waits for an upgrade or
+    /// for space can be overtaken.
+    ///
     /// # Examples
     ///
     /// ```no_run
@@ -242,7 +249,7 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future does not revoke a command that the node has already queued or sent. Treat a
+    /// Once the future has been polled, dropping it may or may not revoke the command. Treat a
     /// cancelled call like [`StoreError::Unknown`]: the command is applied at most once, possibly after the
     /// future was dropped, and its reply is lost. Calling `apply` again submits a second command, so retry
     /// only if the command is idempotent, for example because it carries a request id that the state machine
@@ -251,7 +258,7 @@ impl<M: Machine> StoreHandle<M> {
         let makes_room = M::makes_room(&command);
         let encoded = encode_checked(&command);
         drop(command);
-        let reply: Box<dyn Any> = self.client.apply(M::NAME, encoded, makes_room).await?;
+        let reply: Box<dyn Any> = self.client.submit(M::NAME, encoded, makes_room)?.await?;
         Ok(*reply.downcast().expect("the node runs a machine of this type"))
     }
 

@@ -3,7 +3,7 @@
 use super::handle::StoreHandle;
 use super::node::Store;
 use crate::machine::check::Check;
-use crate::machine::format::CommandEnvelope;
+use crate::machine::envelope::Envelope;
 use crate::machine::{At, Machine};
 use crate::server::machine::commands::CommandBatch;
 use crate::storage::proposal::{Command, Proposal};
@@ -77,10 +77,9 @@ async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usi
     run.apply(&Fault::Heal)?;
     let (next, _) = leader(run).await;
     let command = to_cbor(&LATE).expect("a number always encodes").into();
-    let late = CommandEnvelope::Command { id: run.random(), time: Duration::ZERO, command };
-    let late = to_cbor(&late).expect("numbers and bytes always encode");
+    let late = Envelope { id: run.random(), time: Duration::ZERO, command: Some(command) }.encode();
     let node = run.node(next).expect("the node is running");
-    node.request(node.id(), CommandBatch { term, values: vec![late.into()] }).await?;
+    node.request(node.id(), CommandBatch { term, values: vec![late] }).await?;
     run.start(at);
     run.sleep(2 * SECOND).await;
     Ok(replies.iter().filter(|reply| reply.is_ok()).count())
@@ -145,9 +144,8 @@ fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>
     let identity = Identity { node: devts::NodeId::new(1).expect("the id is not zero"), disk: DISK };
     let (mut journal, _) = Journal::open(disk, &owner, identity)?;
     let add = |amount: u64| -> devts::Result<Entry> {
-        let sent =
-            CommandEnvelope::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
-        Ok(Entry::Proposal(Proposal::Command(Command { term: 1, payload: to_cbor(&sent)?.into() })))
+        let sent = Envelope { id: amount, time: Duration::ZERO, command: Some(to_cbor(&amount)?.into()) };
+        Ok(Entry::Proposal(Proposal::Command(Command { term: 1, payload: sent.encode() })))
     };
     let voters = Configuration { voters: [DISK].into(), ..Configuration::default() };
     let mut records = Vec::new();

@@ -2,18 +2,18 @@
 
 use super::{Client, RETRY};
 use crate::error::StoreError;
-use crate::machine::erased::{AnyMachine, AnyReply};
+use crate::machine::callers::inbox::{Outcome, Request};
+use crate::machine::erased::AnyMachine;
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::server::machine::admission::{Admission, Call};
-use crate::server::machine::polling::confirm;
 use crate::support::limits::VALUE_MAX;
 use crate::support::logging::warn_throttled;
-use crate::support::network::scale_timeout;
 use bytes::Bytes;
 use devts::Feed;
 use devts::toolkit::FeedSender;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
@@ -21,8 +21,6 @@ const LOG_TARGET: &str = "devts_nodes::store::client::machine";
 
 /// The number of values that are buffered for a slow observer.
 const OBSERVER_BUFFER: usize = 16;
-/// The timeout of one query that checks whether a peer can decode a command.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends the distinct values that a closure derives from the state.
 struct Projection<T, F> {
@@ -57,18 +55,27 @@ where
 }
 
 impl Client {
-    /// Submits a command of the machine `name`, and waits until this node has applied it.
-    pub(crate) fn apply(
+    /// Queues a command of the machine `name`, which fixes its place among the commands of this node. The
+    /// future completes once this node has applied the command.
+    pub(crate) fn submit(
         &self,
         name: &str,
         encoded: Result<Bytes, String>,
         makes_room: bool,
-    ) -> BoxFuture<'_, Result<Box<dyn AnyReply>, StoreError>> {
-        let deadline = self.node().now() + self.call_timeout;
-        let command = self.check_command(name, encoded);
-        Box::pin(async move {
-            self.submit(Call { command: command?, makes_room, confirmed: Vec::new(), deadline }).await
-        })
+    ) -> Result<impl Future<Output = Outcome> + use<>, StoreError> {
+        let command = self.check_command(name, encoded)?;
+        self.node.check_can_wait()?;
+        let deadline = self.node.now() + self.call_timeout;
+        // A command that is held back for longer would probably time out in flight, which turns a definite
+        // failure into `Unknown`.
+        let held_until = deadline - self.call_timeout / 4;
+        let (reply, outcome) = oneshot::channel();
+        if let Some(arrivals) = self.inbox.push(Request { command, makes_room, held_until, deadline, reply })
+        {
+            // The turn serves all callers that follow, so it does not belong to the trace of this one.
+            devts::traces::untraced(|| self.node.post(|server, cx| server.on_arrivals(arrivals, cx)));
+        }
+        Ok(outcome.map(|outcome| outcome.unwrap_or(Err(StoreError::Stopped))))
     }
 
     fn check_command(&self, name: &str, encoded: Result<Bytes, String>) -> Result<Bytes, StoreError> {
@@ -79,43 +86,6 @@ impl Client {
                 let text = format!("cannot encode a command of `{name}`: {error}");
                 warn_throttled(self.node(), LOG_TARGET, "command", text);
                 Err(StoreError::Invalid { text: "the command cannot be encoded: see the node's log" })
-            }
-        }
-    }
-
-    /// Retries until the server admits the command, then waits for its reply.
-    async fn submit(&self, mut call: Call) -> Result<Box<dyn AnyReply>, StoreError> {
-        // Stop retrying after three quarters of the timeout. A command sent later would probably time out in
-        // flight, which turns a definite failure into `Unknown`.
-        let last = call.deadline - self.call_timeout / 4;
-        loop {
-            let attempt = call.clone();
-            match self.node().with(move |server, cx| server.begin_call(attempt, cx)).await?? {
-                Admission::Accepted { id, receiver, check } => {
-                    let reply = receiver.await.unwrap_or(Err(StoreError::Stopped));
-                    check.iter().for_each(|check| check.call_ended(id, reply.as_ref().err()));
-                    let is_revoked = matches!(reply, Err(StoreError::Unresponsive { .. }));
-                    if !is_revoked || self.node().now() >= last {
-                        return reply;
-                    }
-                }
-                Admission::Retry(error) if self.node().now() >= last => return Err(error),
-                Admission::Retry(_) => self.node().sleep(RETRY).await,
-                Admission::Unconfirmed { peers, permit: _permit } => {
-                    let timeout = scale_timeout(self.node(), QUERY_TIMEOUT);
-                    let commands = std::slice::from_ref(&call.command);
-                    let outcome = confirm(self.node(), commands, peers, &mut call.confirmed, timeout).await;
-                    let unresponsive = outcome.map_err(|node| StoreError::NotYet { node })?;
-                    if unresponsive.is_empty() {
-                        continue;
-                    }
-                    if self.node().now() >= last {
-                        let error =
-                            self.node().with(move |server, _| server.unresponsive_error(&unresponsive));
-                        return Err(error.await?);
-                    }
-                    self.node().sleep(RETRY).await;
-                }
             }
         }
     }

@@ -8,6 +8,7 @@ mod leader;
 mod machine;
 
 use crate::error::StoreError;
+use crate::machine::callers::inbox::Inbox;
 use crate::raft::message::{ClientRequest, ClientResponse, WaitForApplied};
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
@@ -17,7 +18,9 @@ use crate::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::Feed;
 use devts::errors::RequestError;
+use devts::toolkit::extension;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default timeout of a call.
@@ -33,13 +36,14 @@ type Entries = Vec<(String, Versioned)>;
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     node: Handle,
+    inbox: Arc<Inbox>,
     /// The timeout of a call.
     call_timeout: Duration,
 }
 
 impl Client {
     pub(crate) fn new(node: Handle) -> Client {
-        Client { node, call_timeout: TIMEOUT }
+        Client { inbox: extension(&node), node, call_timeout: TIMEOUT }
     }
 
     pub(crate) fn node(&self) -> &Handle {

@@ -2,11 +2,10 @@
 
 use super::position::FilePosition;
 use crate::machine::At;
-use crate::machine::format::CommandEnvelope;
+use crate::machine::envelope::Envelope;
 use crate::machine::samples::starts_period;
 use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
-use devts::codecs::Codec;
 use std::time::Duration;
 
 pub(super) struct Batch {
@@ -32,7 +31,7 @@ impl Batch {
         let commands = Vec::with_capacity(entries.len());
         let mut batch = Batch { commands, position, bytes: 0, starts_period: false };
         for (index, payload) in entries {
-            let Ok(CommandEnvelope::Command { id, time, command }) = Codec::Cbor.decode(&payload) else {
+            let Some(Envelope { id, time, command: Some(command) }) = Envelope::decode(&payload) else {
                 return Err(format!("a newer release of devts has written command {index}"));
             };
             let before = batch.position.time;

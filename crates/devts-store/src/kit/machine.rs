@@ -22,7 +22,7 @@ pub(super) type Run = sim::Run<Node>;
 pub(super) struct Host {
     pub(super) replica: Replica,
     /// Increases when a process exits, because clients and blocking work can outlive it.
-    process: u64,
+    pub(super) process: u64,
     /// Whether a fault has given the node a reason to stop.
     pub(super) may_stop: bool,
 }

@@ -77,5 +77,6 @@ async fn workload(run: Run, testbed: Arc<Testbed>) -> Result {
     let load = try_join_all((0..NODES).map(|node| clients.keep_busy(node))).map_ok(drop);
     select(pin!(injector.inject_all()), pin!(load)).await.factor_first().0?;
     clients.check_refusals();
+    clients.check_order();
     Ok(())
 }

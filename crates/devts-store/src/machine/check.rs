@@ -22,6 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///   even across restarts. So no timer is lost, and none fires twice.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
+/// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
+///   or for space.
 ///
 /// # Examples
 ///
@@ -54,6 +56,11 @@ struct Record<M> {
     seen_at_start: BTreeMap<u64, u64>,
     /// The log index of each applied command, by id.
     applied_at: BTreeMap<u64, u64>,
+    /// For each call that must not be overtaken, the sequence of calls that it belongs to, and a number that
+    /// grows with each call.
+    places: BTreeMap<u64, (u64, usize)>,
+    /// For each sequence, the highest number of an applied command, and the index of that command.
+    last_in_sequence: BTreeMap<u64, (usize, u64)>,
     /// Calls that failed and were definitely not applied.
     definitely_failed: BTreeSet<u64>,
     /// The highest index that any caller has seen.
@@ -72,6 +79,17 @@ impl<M: Machine> Record<M> {
         if !holds {
             self.violation.get_or_insert_with(text);
         }
+    }
+
+    fn verify_order(&mut self, id: u64, index: u64) {
+        let Some((sequence, number)) = self.places.remove(&id) else { return };
+        let (last_number, last_index) =
+            self.last_in_sequence.insert(sequence, (number, index)).unwrap_or_default();
+        self.verify(last_number < number, || {
+            format!(
+                "command {last_index} has overtaken command {index}, which the same node had called first"
+            )
+        });
     }
 }
 
@@ -103,8 +121,11 @@ pub(crate) trait Verifier: Send + Sync {
     fn fail(&self, text: &str);
     /// The highest log index that any caller has seen.
     fn highest_seen(&self) -> u64;
-    /// A caller submits the command with this id.
-    fn call_started(&self, id: u64);
+    /// A caller submits the command with this id. All calls of one process of a node have the same
+    /// `sequence`.
+    fn call_started(&self, id: u64, sequence: u64);
+    /// The command waits for an upgrade or for space, so later ones may overtake it.
+    fn call_stepped_aside(&self, id: u64);
     /// The node has applied a command or a tick.
     fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply);
     /// A caller has received its reply, or this error.
@@ -122,10 +143,16 @@ impl<M: Machine> Verifier for Check<M> {
         self.lock().highest_seen
     }
 
-    fn call_started(&self, id: u64) {
+    fn call_started(&self, id: u64, sequence: u64) {
         let mut record = self.lock();
         let highest_seen = record.highest_seen;
         record.seen_at_start.insert(id, highest_seen);
+        let number = record.seen_at_start.len();
+        record.places.insert(id, (sequence, number));
+    }
+
+    fn call_stepped_aside(&self, id: u64) {
+        self.lock().places.remove(&id);
     }
 
     fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply) {
@@ -146,6 +173,7 @@ impl<M: Machine> Verifier for Check<M> {
                     "command {index} is ordered before index {seen_at_start:?}, which completed before it started"
                 )
             });
+            record.verify_order(id, index);
             let has_failed = record.definitely_failed.contains(&id);
             record.verify(!has_failed, || {
                 format!("command {index} was applied after it had definitely failed")

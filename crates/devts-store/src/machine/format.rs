@@ -4,33 +4,13 @@ use super::filter::{Field, Filtered};
 use crate::storage::blob::Blob;
 use crate::support::panic::panic_message;
 use bytes::Bytes;
-use devts::toolkit::{from_cbor_seed, read_cbor_seed, to_cbor, to_cbor_unchecked};
+use devts::toolkit::{from_cbor_seed, read_cbor_seed, to_cbor_unchecked};
+use devts_codec::encode::{Codec, DecodeError, Decoder};
+use devts_codec::schema::{self, Check, RoundTripFn};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
-
-/// The CBOR payload of a command's log entry.
-///
-/// New fields need `#[serde(default)]`, and older releases ignore them. A new variant makes older releases
-/// stop.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum CommandEnvelope {
-    Command {
-        /// A random id that identifies the call.
-        id: u64,
-        time: Duration,
-        /// The user's command, encoded as CBOR.
-        command: Bytes,
-    },
-    /// Advances the time, and fires the first timer if it is due then. Only a store with timers has these.
-    Tick {
-        /// The seed of the fired command's random numbers.
-        id: u64,
-        time: Duration,
-    },
-}
 
 /// Runs user code, and turns a panic into an error with the panic's message.
 pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
@@ -93,14 +73,25 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes
 
 /// Encodes a user's value, and fails unless other nodes will decode it unchanged.
 pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
-    let bytes = guard(|| to_cbor(value).map_err(|error| error.to_string()))?;
-    decode::<T>(&bytes)?;
-    Ok(bytes.into())
+    let round_trip = (schema::decodes_to_same::<T, Strict> as RoundTripFn, Check::EachValue);
+    let encode = || schema::encode_checked(value, Codec::Cbor, round_trip).map_err(|error| error.to_string());
+    Ok(guard(encode)?.into())
+}
+
+/// Decodes as [`decode`] does.
+enum Strict {}
+
+impl Decoder for Strict {
+    const CODEC: Codec = Codec::Cbor;
+
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+        from_cbor_seed(bytes, Filtered::new(PhantomData, &|_| false))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CommandEnvelope, Field, decode, encode, encode_checked};
+    use super::{Field, decode, encode, encode_checked};
     use crate::At;
     use crate::machine::fields::FieldUsage;
     use devts::codecs::Codec;
@@ -123,23 +114,15 @@ mod tests {
         rice: u64,
     }
 
-    const COMMAND: &[u8] =
-        b"\xa1\x67Command\xa3\x62id\x07\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05\x67command\x46\xa1\x63tea\x01";
     const STATE: &[u8] = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
-    /// The same values as written by a hypothetical later release, with an additional field.
-    const LATER_COMMAND: &[u8] =
-        b"\xa1\x67Command\xa4\x62id\x07\x63new\x01\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05\x67command\x46\xa1\x63tea\x01";
+    /// The same value as written by a hypothetical later release, with an additional field.
     const LATER_STATE: &[u8] =
         b"\xa3\x65state\x46\xa1\x63tea\x02\x63new\x01\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
 
     /// All future releases must read and write these exact bytes, and give `apply` the same random numbers.
     #[test]
-    fn command_and_state_encodings_are_stable() {
+    fn state_encoding_and_random_numbers_are_stable() {
         let time = Duration::new(300, 5);
-        let sent = CommandEnvelope::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
-        assert_eq!(to_cbor(&sent).unwrap(), COMMAND);
-        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(COMMAND).unwrap(), sent);
-        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(LATER_COMMAND).unwrap(), sent);
         let head = Head { state: encode(&Stock { tea: 2 }).unwrap(), time, fields: None };
         assert_eq!(to_cbor(&head).unwrap(), STATE);
         assert_eq!(Codec::Cbor.decode::<Head>(STATE).unwrap(), head);
@@ -147,15 +130,6 @@ mod tests {
         assert_eq!(decode(&head.state), Ok(Stock { tea: 2 }));
         let mut at = At::seeded(1, time, 7);
         assert_eq!([at.random(), at.random()], [0x896c_0d1a_9bb5_b720, 0x08f6_64b1_7b9b_e7c7]);
-    }
-
-    /// All future releases must be able to read these bytes.
-    #[test]
-    fn tick_keeps_its_format() {
-        const TICK: &[u8] = b"\xa1\x64Tick\xa2\x62id\x07\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
-        let tick = CommandEnvelope::Tick { id: 7, time: Duration::new(300, 5) };
-        assert_eq!(encode(&tick).unwrap(), TICK);
-        assert_eq!(Codec::Cbor.decode::<CommandEnvelope>(TICK).unwrap(), tick);
     }
 
     /// All future releases must be able to read these bytes.

@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod clock;
 pub(crate) mod compaction;
 pub(crate) mod digest;
+pub(crate) mod envelope;
 pub(crate) mod erased;
 pub(crate) mod fields;
 mod filter;

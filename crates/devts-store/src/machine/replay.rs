@@ -3,10 +3,11 @@
 
 use super::At;
 use super::digest::Digest;
+use super::envelope::Envelope;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{CommandEnvelope, catch, guard, panicked};
+use super::format::{catch, guard, panicked};
 use super::head;
 use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
@@ -16,7 +17,6 @@ use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
 use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
-use devts::codecs::Codec;
 use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
@@ -68,12 +68,12 @@ impl Input {
         timers: &mut PendingTimers,
     ) -> Result<Effects, String> {
         // A skipped tick still removes its timer, or the next tick would fail in the same way.
-        let command = self.command.clone().or_else(|| timers.take_due(self.time));
-        let Some(command) = command.filter(|_| !self.is_skipped) else {
+        let fired = self.command.is_none().then(|| timers.take_due(self.time)).flatten();
+        let Some(command) = self.command.as_ref().or(fired.as_ref()).filter(|_| !self.is_skipped) else {
             return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
         };
         let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
-        let reply = state.apply_encoded(&command, &mut at);
+        let reply = state.apply_encoded(command, &mut at);
         *timers = at.timers;
         Ok(Effects { reply: reply?, refusals: at.refusals, changed: at.changed })
     }
@@ -229,7 +229,7 @@ impl DecodedMachine {
     pub(crate) fn apply(
         &mut self,
         index: u64,
-        value: &[u8],
+        value: &Bytes,
         triage: &Triage,
     ) -> Result<(Input, Effects), String> {
         const RESUMES: &str =
@@ -240,8 +240,8 @@ impl DecodedMachine {
         let input = self.next_input(index, value, triage);
         let input = input.ok_or_else(|| failed("it was written by a newer release of devts", RESUMES))?;
         let first_timer = || Some(self.timers.iter().next()?.1.command.clone());
-        let command = input.command.clone().or_else(first_timer).unwrap_or_default();
-        let suspect = Suspect { id: input.id, index, command: &command };
+        let of_timer = input.command.is_none().then(first_timer).flatten().unwrap_or_default();
+        let suspect = Suspect { id: input.id, index, command: input.command.as_ref().unwrap_or(&of_timer) };
         let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers));
         let is_traced = triage.trace.isolates(index) && !input.is_skipped;
         match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
@@ -253,11 +253,8 @@ impl DecodedMachine {
     }
 
     /// Decodes a log entry, and advances the time to it.
-    fn next_input(&mut self, index: u64, value: &[u8], triage: &Triage) -> Option<Input> {
-        let (id, time, command) = match Codec::Cbor.decode(value).ok()? {
-            CommandEnvelope::Command { id, time, command } => (id, time, Some(command)),
-            CommandEnvelope::Tick { id, time } => (id, time, None),
-        };
+    fn next_input(&mut self, index: u64, value: &Bytes, triage: &Triage) -> Option<Input> {
+        let Envelope { id, time, command } = Envelope::decode(value)?;
         self.time = self.time.max(time);
         let is_skipped = triage.skips.skip(id, index);
         if is_skipped {
@@ -359,7 +356,7 @@ fn decode_with_fields(
 #[cfg(test)]
 mod tests {
     use super::{
-        At, BaseState, CommandEnvelope, DecodedMachine, EncodedMachine, MachineType, Scratch, Triage, compact,
+        At, BaseState, DecodedMachine, EncodedMachine, Envelope, MachineType, Scratch, Triage, compact,
     };
     use crate::Machine;
     use crate::machine::erased::downcast_state;
@@ -399,9 +396,8 @@ mod tests {
         let mut encoded = EncodedMachine::default();
         encoded.replace_base(BaseState { head: head[..].into(), ..BaseState::default() });
         for (index, boxes) in (1..).zip(commands) {
-            let sent =
-                CommandEnvelope::Command { id: index, time: Duration::ZERO, command: encode(boxes).unwrap() };
-            encoded.push(index, &encode(&sent).unwrap());
+            let sent = Envelope { id: index, time: Duration::ZERO, command: encode(boxes).ok() };
+            encoded.push(index, &sent.encode());
         }
         encoded
     }

@@ -3,7 +3,7 @@
 use super::callers::Callers;
 use super::check::Verifier;
 use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
-use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::erased::{AnyMachine, MachineType};
 use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
 use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
@@ -15,7 +15,6 @@ use crate::error::StoreError;
 use crate::raft::replica::{Applied, Effect};
 use crate::storage::discard::discard;
 use crate::storage::encoded::{BaseState, EncodedMachine};
-use crate::storage::record::Position;
 use crate::storage::scratch::Scratch;
 use crate::support::busy::{Busy, BusyToken};
 use crate::support::hash::hash_bytes;
@@ -47,13 +46,12 @@ pub(crate) struct RunningMachine {
     compacting: Busy,
     /// The schema fingerprints of the commands and of the state.
     fingerprints: [u64; 2],
-    callers: Callers<Box<dyn AnyReply>>,
+    pub(crate) callers: Callers,
     observers: Observers,
     /// The highest log index that local readers and observers have seen.
     observed_index: u64,
     /// How many timers the commands that this node has applied could not set.
     refused_timers: u64,
-    check: Option<Arc<dyn Verifier>>,
 }
 
 /// A compaction that is running on another thread.
@@ -89,7 +87,6 @@ impl RunningMachine {
             observers: Observers::default(),
             observed_index: 0,
             refused_timers: 0,
-            check: None,
         }
     }
 
@@ -128,16 +125,12 @@ impl RunningMachine {
         self.compacting.is_set()
     }
 
-    pub(crate) fn callers(&mut self) -> &mut Callers<Box<dyn AnyReply>> {
-        &mut self.callers
-    }
-
     pub(crate) fn verifier(&self) -> Option<&Arc<dyn Verifier>> {
-        self.check.as_ref()
+        self.callers.check.as_ref()
     }
 
     pub(crate) fn set_verifier(&mut self, verifier: Arc<dyn Verifier>) {
-        self.check = Some(verifier);
+        self.callers.check = Some(verifier);
     }
 
     /// Encodes the running state for a backup, unless that would block the node for long without any sign
@@ -185,7 +178,7 @@ impl RunningMachine {
         let before = self.running.time;
         let (input, Effects { reply, refusals, changed }) =
             self.running.apply(applied.position.index, payload, &self.triage)?;
-        if let Some(check) = &self.check {
+        if let Some(check) = self.verifier() {
             check.applied(&input, &self.running, &*reply);
         }
         if let Some(error) = refusals.last {
@@ -193,7 +186,7 @@ impl RunningMachine {
             let text = format!("command {} of `{}`: {error}", input.index, self.machine_type.name);
             warn_throttled(node, LOG_TARGET, "refused timer", text);
         }
-        self.callers.end(input.id, Ok(reply));
+        self.callers.on_applied(input.id, reply);
         self.observers.mark_changed(&changed);
         self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
         Ok(())
@@ -207,11 +200,6 @@ impl RunningMachine {
         self.samples = Samples::default();
         self.not_reproduced_at = None;
         discard(node, std::mem::replace(&mut self.running, loaded));
-    }
-
-    /// Requeues lost commands and times out callers. `applied` is the replica's last applied position.
-    pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
-        self.callers.tick(applied, now);
     }
 
     /// Notifies the observers of the state at index `applied`, unless they saw a later state before a disk
@@ -286,7 +274,7 @@ impl RunningMachine {
             self.not_reproduced_at.get_or_insert(base.index);
             let text = not_reproduced(self.machine_type, base.index);
             warn_throttled(node, LOG_TARGET, "replay", &text);
-            self.check.iter().for_each(|check| check.fail(&text));
+            self.verifier().iter().for_each(|check| check.fail(&text));
         }
         let len = base.head.len() + base.state.len() as usize;
         if len > self.machine_type.max_bytes {

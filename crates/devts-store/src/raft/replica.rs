@@ -82,6 +82,8 @@ pub(crate) struct Replica {
     /// The highest round that each follower has echoed.
     confirmed: BTreeMap<DiskId, Round>,
     broadcasts: Broadcasts,
+    /// The commit index in the last broadcast.
+    announced_commit: u64,
     /// The round of the last catch-up message to each follower.
     catch_up_rounds: BTreeMap<DiskId, Round>,
     /// For each follower, the current round at the time its match index last advanced.
@@ -140,6 +142,7 @@ impl Replica {
             caught_up_at: Position::default(),
             confirmed: BTreeMap::new(),
             broadcasts: Broadcasts::default(),
+            announced_commit: 0,
             catch_up_rounds: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             under_repair: BTreeSet::new(),
@@ -284,9 +287,11 @@ impl Replica {
         })
     }
 
-    /// Broadcasts the commit index now, instead of with the next heartbeat.
+    /// Broadcasts the commit index now instead of with the next heartbeat, unless an append has carried it.
     pub(crate) fn broadcast_commit(&mut self) {
-        self.raft.heartbeat();
+        if self.announced_commit < self.applied {
+            self.raft.heartbeat();
+        }
     }
 
     /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.

@@ -167,8 +167,8 @@ pub(crate) fn write(
     reply: Reply<ClientResponse>,
     cx: &mut Cx,
 ) -> Option<Position> {
-    if reply.is_awaited() || server.would_append(&write.clone().into()) {
-        return server.propose(write.into(), reply, cx);
+    if reply.is_awaited() || server.would_append(&write) {
+        return server.propose(write, reply, cx);
     }
     // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,
     // so this node does that on its behalf.

@@ -3,10 +3,10 @@
 //! `stored` is the part of a replica's map that has every command after the index of its base.
 
 use crate::disk_machine::position::FilePosition;
-use crate::machine::format::CommandEnvelope;
+use crate::machine::envelope::Envelope;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::record::DiskId;
-use devts::codecs::Codec;
+use bytes::Bytes;
 
 /// Returns whether the stored commands can continue the files without a gap.
 pub(crate) fn are_usable(files: FilePosition, founder: DiskId, stored: &EncodedMachine) -> bool {
@@ -18,10 +18,7 @@ pub(crate) fn are_usable(files: FilePosition, founder: DiskId, stored: &EncodedM
 /// If the store's directories were put back from older copies, the Raft log reuses the indexes of the files
 /// for other commands. Only the id distinguishes the two histories.
 pub(crate) fn match_log(files: FilePosition, stored: &EncodedMachine) -> bool {
-    let has_id = |payload: &[u8]| match Codec::Cbor.decode(payload) {
-        Ok(CommandEnvelope::Command { id, .. }) => id == files.id,
-        _ => false,
-    };
+    let has_id = |payload: &Bytes| Envelope::decode(payload).is_some_and(|envelope| envelope.id == files.id);
     stored.base().index == files.index
         || stored.commands().flatten().any(|(index, payload)| index == files.index && has_id(&payload))
 }
@@ -41,7 +38,6 @@ pub(crate) fn next_base(synced: FilePosition, founder: DiskId, stored: &EncodedM
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::format::encode;
     use crate::storage::encoded::BaseState;
 
     const FOUNDER: DiskId = 1;
@@ -55,9 +51,8 @@ mod tests {
         let mut stored = EncodedMachine::default();
         stored.replace_base(BaseState { index: 5, ..BaseState::default() });
         for index in [7, 9] {
-            let command =
-                CommandEnvelope::Command { id: index * 10, time: Default::default(), command: "".into() };
-            stored.push(index, &encode(&command).unwrap());
+            let command = Envelope { id: index * 10, time: Default::default(), command: Some("".into()) };
+            stored.push(index, &command.encode());
         }
         stored
     }

@@ -6,7 +6,7 @@ use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
 use crate::raft::message::Packet;
-use crate::raft::replica::Effects;
+use crate::raft::replica::{Effect, Effects};
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
@@ -58,22 +58,29 @@ impl Member {
         let replica = &mut self.replica;
         let mut bytes = 0;
         let started = (replica.applied() < commit && common.host.applies_in_turns()).then(|| cx.now());
+        let before = replica.applied_at();
         let last_command = replica.map().machine.last();
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
             establish(&mut self.known.vocabulary, &applied.effect, &common.machine);
             common.host.apply(&applied, replica, &mut common.machine, cx)?;
-            self.writers.respond(&applied);
-            common.watchers.applied(&applied);
             bytes += applied.len.max(MIN_ENTRY_BYTES);
+            let is_last = replica.applied() == commit || bytes >= TURN_BYTES;
+            if is_last || !matches!(applied.effect, Effect::Command(_)) {
+                self.writers.respond(&applied);
+                common.watchers.applied(&applied);
+            }
         }
+        let applied = replica.applied();
         if replica.map().machine.last() > last_command {
             started.inspect(|started| common.latencies.apply.record(cx.now() - *started));
-            replica.broadcast_commit(); // callers on followers get their reply only once their node applies the command
         }
-        common.machine.notify_observers_at(replica.applied(), cx);
-        common.readers.applied(replica.applied());
+        if applied > before.index {
+            self.announce_commit(before, cx);
+        }
+        common.machine.notify_observers_at(applied, cx);
+        common.readers.applied(applied);
         Ok(())
     }
 

@@ -74,9 +74,11 @@ impl Cx {
     }
 }
 
-/// The object-safe counterpart of [`devts::NodeHandle::with`].
+/// The object-safe counterparts of the ways to run a turn through a [`devts::NodeHandle`].
 pub(crate) trait ErasedHandle: Deref<Target = Cluster> + Send + Sync {
     fn with_boxed(&self, turn: Callback<AnyValue>) -> BoxFuture<'static, Result<AnyValue, TurnError>>;
+    fn check_can_wait(&self) -> Result<(), TurnError>;
+    fn post(&self, turn: Callback<()>);
 }
 
 /// A handle to the node, for use from tasks.
@@ -96,6 +98,16 @@ impl Handle {
     {
         let done = self.0.with_boxed(Box::new(move |server, cx| Box::new(turn(server, cx))));
         async move { done.await.map(downcast) }
+    }
+
+    /// Fails if the node is stopping, or if waiting for it here would deadlock.
+    pub(crate) fn check_can_wait(&self) -> Result<(), TurnError> {
+        self.0.check_can_wait()
+    }
+
+    /// Queues a turn without waiting for it. It is dropped if the node stops first.
+    pub(crate) fn post(&self, turn: impl FnOnce(&mut Server, &mut Cx) + Send + 'static) {
+        self.0.post(Box::new(turn));
     }
 }
 

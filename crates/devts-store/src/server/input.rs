@@ -40,8 +40,8 @@ impl Server {
 
     /// Times out the local callers, and lets the host do its periodic work.
     fn review_machine(&mut self, cx: &mut Cx) {
+        self.review_calls(cx);
         let Common { machine, host, replacement, .. } = &mut self.common;
-        machine.tick(host.applied_at(self.phase.replica()), cx.now());
         if let Err(fault) = host.review(self.phase.member(), machine, replacement, cx) {
             self.on_fault(fault, cx);
         }

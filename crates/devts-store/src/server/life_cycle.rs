@@ -217,7 +217,7 @@ impl Server {
         // Leases and commands in progress refer to the old Raft log, and mean nothing in the new one.
         let held = self.common.ownerships.iter().filter(|ownership| !ownership.has_ended());
         held.for_each(|ownership| ownership.give_up());
-        self.common.machine.callers().expire_all();
+        self.expire_calls(cx);
         let stored = unblock_disk(cx, move || {
             file.keep(lost.as_ref())?;
             // The reopening completes the step if only the fsync of its marker has failed.

@@ -1,10 +1,13 @@
 //! `Member`: the phase in which a node's disk is open and belongs to a store.
 
+use super::announcement::Announcement;
 use super::common::Common;
 use super::context::Cx;
 use super::epoch::{Epoch, MemberTurn};
 use super::known::Known;
 use super::machine::timers::Ticker;
+use super::persistence::JournalWrite;
+use super::polled::Polled;
 use super::retention::Retention;
 use super::rollback::Reports;
 use crate::machine::replay::DecodedMachine;
@@ -32,6 +35,7 @@ pub(super) struct Member {
 
     pub(super) journal: SharedJournal,
     pub(super) journal_state: JournalState,
+    pub(super) journal_write: Polled<JournalWrite>,
     /// Whether the disk has persisted which store it belongs to.
     pub(super) has_joined_store: bool,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
@@ -46,6 +50,7 @@ pub(super) struct Member {
     pub(super) transfers: Transfers,
     pub(super) reconfiguration: Reconfiguration,
     pub(super) writers: Writers,
+    pub(super) announcement: Announcement,
     pub(super) ticker: Ticker,
     pub(super) stuck: StuckDetector,
     pub(super) lag: Lag,
@@ -78,6 +83,7 @@ impl Member {
             replica,
             journal,
             journal_state: JournalState::Idle,
+            journal_write: Polled::default(),
             has_joined_store,
             writes_checkpoint: false,
             latency: DiskLatency::default(),
@@ -88,6 +94,7 @@ impl Member {
             transfers: Transfers::default(),
             reconfiguration: Reconfiguration::default(),
             writers: Writers::default(),
+            announcement: Announcement::default(),
             ticker: Ticker::default(),
             stuck: StuckDetector::default(),
             lag: Lag::default(),

@@ -18,12 +18,7 @@ impl Server {
     pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &Cx) {
         let known = self.phase.known_mut();
         match event {
-            PeerEvent::Joined(peer) => {
-                known.members.forget(peer.id);
-                if peer.kind == self.common.machine_type.kind {
-                    self.common.machine.callers().on_newcomer(peer.id);
-                }
-            }
+            PeerEvent::Joined(peer) => known.members.forget(peer.id),
             PeerEvent::Left(peer) => {
                 known.members.mark_left(peer.id);
                 self.on_peer_gone(peer.id, cx);
@@ -58,9 +53,6 @@ impl Server {
         }
         self.phase.known_mut().comparisons.on_hello(hello.disk);
         let members = &mut self.phase.known_mut().members;
-        if members.disk(cx.from()).is_none() {
-            self.common.machine.callers().on_newcomer(cx.from());
-        }
         let wants_response = hello.wants_response;
         members.record(cx.from(), cx.view().member(cx.from()), hello);
         if wants_response {

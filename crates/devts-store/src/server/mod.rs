@@ -10,6 +10,7 @@
 //!
 //! The same goes for the completion of background work. See [`epoch`].
 
+mod announcement;
 mod apply;
 mod availability;
 mod clones;
@@ -37,6 +38,7 @@ mod open;
 mod persistence;
 mod phase;
 pub(crate) mod pieces;
+mod polled;
 mod quorum;
 mod readiness;
 mod requests;

@@ -5,12 +5,14 @@ use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
 use super::phase::Fault;
+use super::polled::Polled;
 use crate::raft::replica::Effects;
 use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::support::logging::{log_line, warn_throttled};
 use crate::waiters::writers::Writers;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
+use futures_util::FutureExt;
 use log::Level;
 use std::io;
 use std::time::Duration;
@@ -20,10 +22,23 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 /// The delay before a write is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
+/// The result of a write to the journal, and the effects that have waited for it.
+pub(super) struct JournalWrite {
+    result: io::Result<Option<StartedCheckpoint>>,
+    effects: Effects,
+}
+
 impl Server {
     /// See [`Member::advance`].
     pub(crate) fn advance(&mut self, cx: &mut Cx) {
         self.as_member(cx, Member::advance);
+    }
+
+    fn poll_journal_write(&mut self, cx: &mut Cx) {
+        self.as_member(cx, |member, common, cx| match member.journal_write.take_output() {
+            Some(written) => member.on_written(written, common, cx),
+            None => Ok(()),
+        });
     }
 }
 
@@ -46,6 +61,7 @@ impl Member {
             self.retain_log(common, cx);
             common.host.advance(self, &mut common.machine, cx)?;
             common.readers.respond(&self.replica, cx.now());
+            self.schedule_next_batch(common, cx);
             Ok(())
         })
     }
@@ -64,23 +80,26 @@ impl Member {
             self.latency.begin(cx.now());
             let journal = self.journal.clone();
             let written = unblock_disk(cx, move || write(&journal, output.records, state));
-            self.then(cx, written, |member, common, cx, written| {
-                member.on_written(written, output.after_write, common, cx)
-            });
+            self.await_write(written, output.after_write, cx);
             _ = self.perform(output.during_write, common, cx)?; // the write ends this loop anyway
         }
         Ok(())
     }
 
-    /// Handles the result of a journal write. `effects` are performed only once the records are durable.
-    fn on_written(
+    /// Starts a journal write. `effects` are performed only once the records are durable.
+    fn await_write(
         &mut self,
-        written: io::Result<Option<StartedCheckpoint>>,
+        write: impl Future<Output = io::Result<Option<StartedCheckpoint>>> + Send + 'static,
         effects: Effects,
-        common: &mut Common,
-        cx: &mut Cx,
-    ) -> Result<(), Fault> {
-        match written {
+        cx: &Cx,
+    ) {
+        let written = write.map(|result| JournalWrite { result, effects });
+        self.journal_write = Polled::start(cx, written, Server::poll_journal_write);
+    }
+
+    fn on_written(&mut self, written: JournalWrite, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        let JournalWrite { result, effects } = written;
+        match result {
             Ok(Some(checkpoint)) => self.write_checkpoint(checkpoint, cx),
             Ok(None) => {}
             Err(error) if is_full(&error) => {
@@ -119,7 +138,7 @@ impl Member {
             delay.await;
             retry.await
         };
-        self.then(cx, written, |member, common, cx, written| member.on_written(written, effects, common, cx));
+        self.await_write(written, effects, cx);
     }
 
     /// Writes a checkpoint concurrently with further appends, so that it does not hold up the leader's

@@ -1,11 +1,10 @@
 //! Reads and writes at the leader.
 
 use super::Server;
-use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
 use crate::raft::message::{ClientResponse, Refusal};
-use crate::storage::proposal::Proposal;
+use crate::storage::map::Write;
 use crate::storage::record::Position;
 use crate::waiters::writers::Writer;
 use devts::handlers::Reply;
@@ -16,48 +15,30 @@ impl Member {
         self.replica.is_ready() && self.accepts_calls()
     }
 
-    /// Returns the reason why this node cannot append a proposal.
-    fn refusal(&self, proposal: &Proposal, common: &Common) -> Option<Refusal> {
+    /// Returns the reason why this node can append neither a write nor a command.
+    pub(super) fn refusal_of_any_proposal(&self) -> Option<Refusal> {
         if !self.serves_as_leader() {
             return Some(Refusal::NotLeader);
         }
-        if self.is_journal_full() {
-            return Some(Refusal::StorageFull);
-        }
-        let of_host = common.host.backlog_refusal().filter(|_| matches!(proposal, Proposal::Command(_)));
-        of_host.or_else(|| self.writers.refusal(proposal, self.replica.map()))
+        self.is_journal_full().then_some(Refusal::StorageFull)
     }
 
-    /// Appends a proposal, and returns its log position. `reply` gets the refusal, or else the outcome once
-    /// the entry is applied.
-    pub(super) fn append(
-        &mut self,
-        proposal: Proposal,
-        reply: Option<Reply<ClientResponse>>,
-        common: &Common,
-    ) -> Result<Position, Refusal> {
-        if let Some(refusal) = self.refusal(&proposal, common) {
-            reply.into_iter().for_each(|reply| reply.send(ClientResponse::Refused(refusal)));
-            return Err(refusal);
-        }
-        let writer = Writer::new(&proposal, reply);
-        let at = self.replica.propose(proposal).expect("only a leader admits proposals");
-        self.writers.add(at, writer);
-        Ok(at)
+    fn refusal(&self, write: &Write) -> Option<Refusal> {
+        self.refusal_of_any_proposal().or_else(|| self.writers.refusal(write, self.replica.map()))
     }
 }
 
 impl Server {
-    /// Returns whether [`Server::propose`] would append this proposal.
-    pub(crate) fn would_append(&self, proposal: &Proposal) -> bool {
-        self.phase.member().is_some_and(|member| member.refusal(proposal, &self.common).is_none())
+    /// Returns whether [`Server::propose`] would append this write.
+    pub(crate) fn would_append(&self, write: &Write) -> bool {
+        self.phase.member().is_some_and(|member| member.refusal(write).is_none())
     }
 
-    /// Appends a proposal, and returns its position in the log unless it is refused. `reply` gets the
-    /// outcome.
+    /// Appends a write, and returns its position in the log unless it is refused. `reply` gets the refusal,
+    /// or else the outcome once the entry is applied.
     pub(crate) fn propose(
         &mut self,
-        proposal: Proposal,
+        write: Write,
         reply: Reply<ClientResponse>,
         cx: &mut Cx,
     ) -> Option<Position> {
@@ -65,7 +46,13 @@ impl Server {
             reply.send(ClientResponse::Refused(Refusal::NotLeader));
             return None;
         };
-        let at = member.append(proposal, Some(reply), &self.common).ok()?;
+        if let Some(refusal) = member.refusal(&write) {
+            reply.send(ClientResponse::Refused(refusal));
+            return None;
+        }
+        let writer = Writer::new(&write, reply);
+        let at = member.replica.propose(write.into()).expect("only a leader admits proposals");
+        member.writers.add(at, writer);
         self.advance(cx);
         Some(at)
     }

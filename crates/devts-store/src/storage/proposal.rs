@@ -20,7 +20,7 @@ pub(crate) struct Command {
     /// The term for which the command was sent. If it is appended in another term, it is void. Its sender
     /// relies on this: once it has applied an entry of a later term, it may resend the command.
     pub(crate) term: u64,
-    /// An encoded `machine::format::CommandEnvelope`.
+    /// An encoded `machine::envelope::Envelope`.
     pub(crate) payload: Bytes,
 }
 

@@ -3,12 +3,11 @@
 use crate::raft::message::{ClientResponse, Refusal};
 use crate::raft::replica::{Applied, Effect};
 use crate::storage::map::{Map, Namespace, Write};
-use crate::storage::proposal::Proposal;
 use crate::storage::record::Position;
 use devts::Feed;
 use devts::handlers::Reply;
 use devts::toolkit::FeedSender;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
 /// limited only by size, because they hold no request open.
@@ -32,6 +31,8 @@ pub(crate) struct Writers {
     placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
     write_loads: [Load; Namespace::COUNT],
+    /// The batches of commands that this node has appended as the leader, each with its last position.
+    batches: VecDeque<(Position, Load)>,
     command_load: Load,
 }
 
@@ -43,36 +44,43 @@ struct Sent {
     unapplied: Option<(Write, u64)>,
 }
 
-/// The number and total size of uncommitted writes.
+/// The number and total size of uncommitted writes or commands.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     writes: usize,
     bytes: usize,
 }
 
-/// An uncommitted proposal of this leader, and its caller.
+impl Load {
+    fn add(&mut self, other: Load) {
+        self.writes += other.writes;
+        self.bytes += other.bytes;
+    }
+
+    fn subtract(&mut self, other: Load) {
+        self.writes -= other.writes;
+        self.bytes -= other.bytes;
+    }
+}
+
+/// An uncommitted write of this leader, and its caller.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    /// The namespace of a write, or `None` for a command.
-    namespace: Option<Namespace>,
-    len: usize,
-    reply: Option<Reply<ClientResponse>>,
+    namespace: Namespace,
+    load: Load,
+    reply: Reply<ClientResponse>,
 }
 
 impl Writer {
-    pub(crate) fn new(proposal: &Proposal, reply: Option<Reply<ClientResponse>>) -> Writer {
-        let namespace = match proposal {
-            Proposal::Write(write) => Some(Namespace::of(&write.key)),
-            Proposal::Command(_) => None,
-        };
-        Writer { namespace, len: proposal.len(), reply }
+    pub(crate) fn new(write: &Write, reply: Reply<ClientResponse>) -> Writer {
+        Writer { namespace: Namespace::of(&write.key), load: Load { writes: 1, bytes: write.len() }, reply }
     }
 }
 
 #[derive(Debug)]
 enum Caller {
-    /// A request that this node received as the leader. Commands have no reply handle.
-    Request(Option<Reply<ClientResponse>>),
+    /// A request that this node received as the leader.
+    Request(Reply<ClientResponse>),
     /// A local task, which is also waiting for the leader's response.
     Task(FeedSender<ClientResponse>),
 }
@@ -80,24 +88,21 @@ enum Caller {
 impl Caller {
     fn respond(self, response: ClientResponse) {
         match self {
-            Caller::Request(Some(reply)) => reply.send(response),
-            Caller::Request(None) => {}
+            Caller::Request(reply) => reply.send(response),
             Caller::Task(task) => _ = task.send(response),
         }
     }
 }
 
 impl Writers {
-    /// Returns the number of uncommitted writes. Forwarded writes are counted on the leader, not here.
+    /// Returns the number of uncommitted writes and commands. Forwarded ones are counted on the leader, not
+    /// here.
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.command_load.writes
     }
 
-    /// Returns the reason to refuse a proposal, if too many are in flight or the map would be too large.
-    pub(crate) fn refusal(&self, proposal: &Proposal, map: &Map) -> Option<Refusal> {
-        let Proposal::Write(write) = proposal else {
-            return (self.command_load.bytes + proposal.len() > MAX_WAITING.bytes).then_some(Refusal::Busy);
-        };
+    /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
+    pub(crate) fn refusal(&self, write: &Write, map: &Map) -> Option<Refusal> {
         let namespace = Namespace::of(&write.key);
         let load = self.write_loads[namespace as usize];
         let limit = MAX_BYTES[namespace as usize];
@@ -114,19 +119,30 @@ impl Writers {
         }
     }
 
-    /// Registers a proposal that was appended at this position.
+    /// Registers a write that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, writer: Writer) {
-        let load = self.load_mut(writer.namespace);
-        load.writes += 1;
-        load.bytes += writer.len;
+        self.write_loads[writer.namespace as usize].add(writer.load);
         self.waiting.insert(at, writer);
     }
 
-    fn load_mut(&mut self, namespace: Option<Namespace>) -> &mut Load {
-        match namespace {
-            Some(namespace) => &mut self.write_loads[namespace as usize],
-            None => &mut self.command_load,
+    /// Returns how many further bytes of commands may be appended.
+    pub(crate) fn capacity_for_commands(&self) -> usize {
+        MAX_WAITING.bytes.saturating_sub(self.command_load.bytes)
+    }
+
+    /// Registers a batch of commands that ends at the position `last`.
+    pub(crate) fn add_commands(&mut self, last: Position, count: usize, bytes: usize) {
+        if count > 0 {
+            let load = Load { writes: count, bytes };
+            self.command_load.add(load);
+            self.batches.push_back((last, load));
         }
+    }
+
+    /// Removes the batches of commands that end at or before `until`.
+    fn release_commands(&mut self, until: Position) {
+        let count = self.batches.partition_point(|(last, _)| *last <= until);
+        self.batches.drain(..count).for_each(|(_, load)| self.command_load.subtract(load));
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
@@ -161,18 +177,17 @@ impl Writers {
         if let Some((at, task)) = take_first(&mut self.placed, until) {
             return Some((at, Caller::Task(task)));
         }
-        let (at, Writer { namespace, len, reply }) = take_first(&mut self.waiting, until)?;
-        let load = self.load_mut(namespace);
-        load.writes -= 1;
-        load.bytes -= len;
+        let (at, Writer { namespace, load, reply }) = take_first(&mut self.waiting, until)?;
+        self.write_loads[namespace as usize].subtract(load);
         Some((at, Caller::Request(reply)))
     }
 
-    /// Responds to the caller of an applied entry.
+    /// Responds to the caller of an applied entry. Of consecutive commands, only the last has to be passed.
     ///
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
     pub(crate) fn respond(&mut self, applied: &Applied) {
+        self.release_commands(applied.position);
         self.refuse_lost_writes(applied);
         while let Some((at, caller)) = self.take(applied.position) {
             caller.respond(match &applied.effect {
@@ -204,6 +219,7 @@ impl Writers {
     /// A write at an index that the snapshot covers has an unknown outcome, which its caller sees as a
     /// dropped reply. A write from an earlier term at a later index can never be committed, so it is refused.
     pub(crate) fn forget(&mut self, until: Position) {
+        self.release_commands(until);
         self.sent.values_mut().for_each(|sent| sent.unapplied = None);
         while let Some((at, caller)) = self.take(until) {
             if at.index > until.index {

@@ -32,6 +32,7 @@ mod mixed_versions;
 mod names;
 mod new_commands;
 mod observers;
+mod order;
 mod raft_core;
 mod runs;
 mod scaling;

@@ -8,7 +8,7 @@ use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreError, StoreHandle};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 
 /// Starts a store on the previous version. It has applied no command yet.
@@ -65,6 +65,19 @@ fn new_command_waits_for_a_paused_node() {
             Ok(())
         });
     }
+}
+
+/// The three commands share one query, which the old node rejects as a whole.
+#[test]
+fn rejected_command_neither_fails_nor_reorders_the_others_of_its_batch() {
+    with_hosts(1, async |world, hosts| {
+        let old = deploy(world, &hosts[..3]).await?;
+        let new = upgrade::<Later>(&old[..2], hosts).await?;
+        let orders = [LaterOrder::Tea(1), LaterOrder::Rice(1), LaterOrder::Tea(10)];
+        let replies = join_all(orders.map(|order| new[0].apply(order))).await;
+        assert_eq!(replies, [Ok(1), Err(StoreError::NotYet { node: old[2].node().id() }), Ok(11)]);
+        Ok(())
+    });
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod layers;
 mod leases;
 mod logs;
 mod machine;
+mod order;
 mod schedule;
 mod sources;
 mod store;

@@ -334,7 +334,7 @@ impl<N: Send + 'static> NodeHandle<N> {
         Err(panic_text.await.map_or(TurnError::Stopped, |text| TurnError::Panicked { text }))
     }
 
-    fn check_can_wait(&self) -> std::result::Result<(), TurnError> {
+    pub(crate) fn check_can_wait(&self) -> std::result::Result<(), TurnError> {
         if self.cluster.core.in_turn() {
             return Err(TurnError::Deadlock);
         }

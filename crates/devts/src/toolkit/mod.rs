@@ -36,6 +36,7 @@ mod seeds;
 mod shared_reader;
 mod shared_state;
 mod standby;
+mod turns;
 mod usage;
 
 #[cfg(doc)]
@@ -69,4 +70,5 @@ pub use {
     old_names::{StateReader, feed_from_queue, feed_from_ring, open_when_unlocked, share_state},
     schema::schema_of,
     seeds::{InvalidSeed, validate_seeds},
+    turns::{check_can_wait, post_turn},
 };

@@ -25,6 +25,7 @@ impl Replica {
                         Record::Committed { until: after }.add_to(&mut self.pending.records.encoded);
                     }
                     let entries = self.entries(&list, usize::MAX);
+                    self.pending.records.encoded.reserve(entries.iter().map(payload_len).sum());
                     Record::Append { after, entries }.add_to(&mut self.pending.records.encoded);
                 }
                 Action::BroadcastMessage(message) => self.broadcast(message),
@@ -45,6 +46,9 @@ impl Replica {
     /// a follower would reject every later broadcast after a gap. Entries beyond [`MAX_BURST`] are left
     /// to catch-up.
     fn broadcast(&mut self, mut message: Message) {
+        if let Message::AppendEntriesCall { commit_index, .. } = &message {
+            self.announced_commit = commit_index.get();
+        }
         let mut bytes = 0;
         while bytes < MAX_BURST {
             self.round += 1;

@@ -2,12 +2,13 @@
 
 use crate::storage::proposal::Proposal;
 use crate::storage::record::Position;
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 /// The payloads by position. Those of truncated entries stay until the start of the log has moved past them.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    proposals: BTreeMap<Position, Proposal>,
+    /// Ordered by position. Nearly all are added at the end and have consecutive indexes.
+    proposals: VecDeque<(Position, Proposal)>,
     bytes: usize,
 }
 
@@ -19,7 +20,7 @@ impl Proposals {
 
     /// Returns the payload of an entry, which must be in the log.
     pub(super) fn get(&self, at: Position) -> &Proposal {
-        &self.proposals[&at]
+        &self.proposals[self.find(at).expect("every command in the log has a payload")].1
     }
 
     /// Returns the index and the size of each payload, oldest first.
@@ -29,15 +30,31 @@ impl Proposals {
 
     pub(super) fn insert(&mut self, at: Position, proposal: Proposal) {
         self.bytes += proposal.len();
-        self.bytes -= self.proposals.insert(at, proposal).map_or(0, |same| same.len());
+        match self.find(at) {
+            Ok(slot) => self.bytes -= std::mem::replace(&mut self.proposals[slot].1, proposal).len(),
+            Err(slot) => self.proposals.insert(slot, (at, proposal)),
+        }
+    }
+
+    /// Returns the slot of a position, or else the slot at which it would be inserted.
+    fn find(&self, at: Position) -> Result<usize, usize> {
+        let len = self.proposals.len();
+        let Some((last, _)) = self.proposals.back().filter(|(last, _)| at <= *last) else { return Err(len) };
+        let distance = last.index.checked_sub(at.index).and_then(|distance| usize::try_from(distance).ok());
+        match distance.and_then(|distance| (len - 1).checked_sub(distance)) {
+            Some(slot) if self.proposals[slot].0 == at => Ok(slot),
+            _ => self.proposals.binary_search_by_key(&at, |(position, _)| *position),
+        }
     }
 
     /// Drops the payloads that cannot be in a log that starts after `start`: those of earlier terms, and
     /// those at or before its index.
     pub(super) fn forget(&mut self, start: Position) {
         let is_before = |at: &Position| at.term < start.term || at.index <= start.index;
-        while let Some(first) = self.proposals.first_entry().filter(|first| is_before(first.key())) {
-            self.bytes -= first.remove().len();
+        let count = self.proposals.iter().take_while(|(at, _)| is_before(at)).count();
+        self.bytes -= self.proposals.drain(..count).map(|(_, proposal)| proposal.len()).sum::<usize>();
+        if self.proposals.len() < self.proposals.capacity() / 4 {
+            self.proposals.shrink_to(2 * self.proposals.len());
         }
     }
 }

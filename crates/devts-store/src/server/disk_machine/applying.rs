@@ -178,7 +178,7 @@ impl Server {
                 worker.full_disk_retry = None;
                 worker.unsynced_bytes += bytes;
                 worker.sample_after_batch(bytes, starts_period, cx);
-                replies.into_iter().for_each(|(id, reply)| self.common.machine.callers().end(id, Ok(reply)));
+                replies.into_iter().for_each(|(id, reply)| self.common.machine.callers.on_applied(id, reply));
             }
             Err(Postponed(why)) => {
                 worker.sampler.on_disk_full(cx);

@@ -114,7 +114,7 @@ impl Worker {
 impl Server {
     pub(super) fn on_files_replaced(&mut self, cx: &Cx) {
         // The image can contain commands of local callers even if the replica does not need its map.
-        self.common.machine.callers().on_state_replaced();
+        self.common.machine.callers.on_state_replaced();
         self.common.machine.samples = Samples::default();
         let worker = self.common.host.worker();
         worker.sampler.cancel();

@@ -10,6 +10,7 @@ use crate::server::context::{Callback, Cx};
 use crate::server::epoch::Turn;
 use crate::server::loading::watch_loading;
 use crate::server::phase::Fault;
+use crate::server::polled::Polled;
 use crate::storage::activity::Activity;
 use crate::storage::temporary::Purpose;
 use crate::support::logging::{log_line, with_store_name};
@@ -40,6 +41,7 @@ pub(super) struct Jobs {
     engine: Arc<Mutex<Option<Engine>>>,
     /// Only transfers and backups wait here. A batch or a sync starts when the machine is idle.
     waiting: VecDeque<Job>,
+    running: Polled<Outcome<(Callback<()>, Files)>>,
     /// Stays set after a failure or a close, so that no further job starts.
     is_busy: bool,
 }
@@ -78,7 +80,8 @@ impl Jobs {
         {
             self.is_busy = true;
             let engine = self.engine.clone();
-            cx.then(unblock_disk(cx, move || operate(&engine, job)), Server::finish_job);
+            let outcome = unblock_disk(cx, move || operate(&engine, job));
+            self.running = Polled::start(cx, outcome, Server::poll_job);
         }
     }
 }
@@ -153,8 +156,9 @@ impl Worker {
 }
 
 impl Server {
-    fn finish_job(&mut self, cx: &mut Cx, outcome: Outcome<(Callback<()>, Files)>) {
+    fn poll_job(&mut self, cx: &mut Cx) {
         let worker = self.common.host.worker();
+        let Some(outcome) = worker.jobs.running.take_output() else { return };
         let (then, files) = match outcome {
             Ok(finished) => finished,
             Err(why) => {

@@ -1,119 +1,109 @@
-//! Admission control: decides whether this node accepts a command, and gives it an id and a timestamp.
+//! Admission control: decides which of the waiting commands this node sends to the leader.
+//!
+//! A command is admitted just before each time that it is sent, so no decision can become outdated in a
+//! queue.
 
-use super::upgrades::Obstacle;
+use super::confirmation::Queries;
 use crate::error::StoreError;
-use crate::machine::callers::ReplyReceiver;
-use crate::machine::check::Verifier;
+use crate::machine::callers::Verdict;
+use crate::machine::callers::call::Call;
+use crate::machine::callers::inbox::Arrivals;
 use crate::machine::clock::Clocks;
-use crate::machine::erased::AnyReply;
-use crate::machine::format::{CommandEnvelope, encode};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::host::condition::Hold;
 use crate::server::member::Member;
-use crate::support::logging::warn_throttled;
-use bytes::Bytes;
-use devts::NodeId;
-use devts::membership::Life;
-use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::admission";
-
-/// A command that a local caller wants to submit.
-#[derive(Clone)]
-pub(crate) struct Call {
-    pub(crate) command: Bytes,
-    pub(crate) makes_room: bool,
-    /// The processes that have confirmed that they can decode this command.
-    pub(crate) confirmed: Vec<Life>,
-    /// The deadline of the call.
-    pub(crate) deadline: Duration,
+/// Why commands cannot be sent now, apart from an upgrade.
+struct Holds {
+    of_all: Option<Hold>,
+    /// The hold of a command that does not only remove data.
+    of_growth: Option<Hold>,
 }
 
-/// The result of admission control.
-pub(crate) enum Admission {
-    Accepted {
-        id: u64,
-        receiver: ReplyReceiver<Box<dyn AnyReply>>,
-        check: Option<Arc<dyn Verifier>>,
-    },
-    /// Retry shortly, or return this error if the deadline has passed.
-    Retry(StoreError),
-    /// These processes may not be able to decode the command. The permit is for the queries to them.
-    Unconfirmed {
-        peers: Vec<Life>,
-        permit: Arc<()>,
-    },
+impl Holds {
+    fn new(member: Option<&Member>, common: &Common, now: Duration) -> Holds {
+        Holds { of_all: hold(member, common, true, now), of_growth: hold(member, common, false, now) }
+    }
+
+    fn of(&self, call: &Call) -> Option<&Hold> {
+        if call.request.makes_room { self.of_all.as_ref() } else { self.of_growth.as_ref() }
+    }
+}
+
+fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duration) -> Option<Hold> {
+    if member.is_some_and(Member::is_journal_full) || common.host.is_disk_full() {
+        // This node could not apply the command to get its reply.
+        return Some(Hold::Refuse(StoreError::StorageFull));
+    }
+    // A peer reports its clock together with its vocabulary, so this node also knows which commands are new.
+    let is_ready =
+        |member: &Member| member.is_quorum_present() && member.has_quorum_of_clocks(&common.clocks);
+    match common.host.hold(member, &common.machine, makes_room, now) {
+        None if !common.machine.callers.has_capacity() => Some(Hold::Retry(StoreError::Busy)),
+        None if !member.is_some_and(is_ready) => Some(Hold::Retry(StoreError::NoMajority)),
+        of_host => of_host,
+    }
 }
 
 impl Server {
-    pub(crate) fn begin_call(&mut self, call: Call, cx: &mut Cx) -> Result<Admission, StoreError> {
+    /// The turn that follows the first request in an empty inbox.
+    pub(crate) fn on_arrivals(&mut self, arrivals: Arrivals, cx: &mut Cx) {
+        self.common.machine.callers.on_arrivals(arrivals);
         if self.is_disk_full() {
-            return Err(StoreError::StorageFull); // this node could not apply the command to get its reply
+            self.review_calls(cx);
         }
-        let common = &mut self.common;
-        match common.host.hold(self.phase.member(), &common.machine, call.makes_room, cx.now()) {
-            Some(Hold::Retry(error)) => return Ok(Admission::Retry(error)),
-            Some(Hold::Refuse(error)) => return Err(error),
-            None if !common.machine.callers().has_capacity() => {
-                return Ok(Admission::Retry(StoreError::Busy));
-            }
-            None => {}
-        }
-        // The clock readings arrive together with what the peers know about new commands.
-        let is_ready =
-            |member: &&Member| member.is_quorum_present() && member.has_quorum_of_clocks(&common.clocks);
-        let Some(member) = self.phase.member().filter(is_ready) else {
-            return Ok(Admission::Retry(StoreError::NoMajority));
-        };
-        if let Some(obstacle) = member.obstacle(std::slice::from_ref(&call.command), &call.confirmed, cx) {
-            return Ok(member.hold_call(obstacle, common, cx));
-        }
-        let time = common.clocks.median(cx.wall(), cx.now(), common.machine.time());
-        let id = cx.random();
-        let check = common.machine.verifier().cloned();
-        check.iter().for_each(|check| check.call_started(id));
-        let sent = CommandEnvelope::Command { id, time, command: call.command };
-        let payload = encode(&sent).expect("numbers and bytes always encode");
-        let receiver = common.machine.callers().add(id, payload, call.deadline);
         self.advance(cx);
-        Ok(Admission::Accepted { id, receiver, check })
     }
 
-    /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode
-    /// its command.
-    pub(crate) fn unresponsive_error(&self, unresponsive: &[NodeId]) -> StoreError {
-        let known = self.phase.known();
-        let responds = |disk| {
-            disk == known.me || known.members.node(disk).is_some_and(|node| !unresponsive.contains(&node))
-        };
-        match unresponsive.first() {
-            Some(node) if self.phase.replica().is_some_and(|replica| replica.is_quorum(responds)) => {
-                StoreError::Unresponsive { node: *node }
-            }
-            _ => StoreError::NoMajority,
-        }
+    /// Fails the calls that are refused, or have been held back or pending for too long.
+    pub(in crate::server) fn review_calls(&mut self, cx: &mut Cx) {
+        let now = cx.now();
+        let holds = Holds::new(self.phase.member(), &self.common, now);
+        let callers = &mut self.common.machine.callers;
+        callers.take_arrivals(|| cx.random());
+        callers.on_progress(self.common.host.applied_at(self.phase.replica()));
+        callers.fail_waiting(|call| match holds.of(call) {
+            Some(Hold::Refuse(error)) => Some(error.clone()),
+            _ if now < call.request.held_until => None,
+            Some(Hold::Retry(error)) => Some(error.clone()),
+            None => call.confirmation.as_ref()?.error.clone(),
+        });
+        callers.tick(now);
+    }
+
+    /// Fails all calls as their deadlines would.
+    pub(in crate::server) fn expire_calls(&mut self, cx: &mut Cx) {
+        let callers = &mut self.common.machine.callers;
+        callers.take_arrivals(|| cx.random());
+        callers.tick(Duration::MAX);
     }
 }
 
 impl Member {
-    fn hold_call(&self, obstacle: Obstacle, common: &Common, cx: &Cx) -> Admission {
-        match obstacle {
-            Obstacle::Unconfirmed(peers) => match common.permit() {
-                Some(permit) => Admission::Unconfirmed { peers, permit },
-                None => Admission::Retry(StoreError::Busy),
-            },
-            Obstacle::Absent(disk) => {
-                let text = format!("a command is held back: {}", self.describe_absence(disk));
-                warn_throttled(cx, LOG_TARGET, "held command", text);
-                let node = self.known.members.last_node(disk).or(NodeId::new(disk));
-                Admission::Retry(
-                    node.map_or(StoreError::NoMajority, |node| StoreError::Unresponsive { node }),
-                )
-            }
+    /// Returns the calls of the next batch.
+    pub(super) fn admit_calls(&self, common: &mut Common, cx: &mut Cx) -> Vec<Call> {
+        let holds = Holds::new(Some(self), common, cx.now());
+        if holds.of_all.is_some() {
+            return Vec::new();
         }
+        let may_be_unknown = self.may_a_command_be_unknown();
+        let mut queries = Queries::default();
+        let callers = &mut common.machine.callers;
+        callers.take_arrivals(|| cx.random());
+        let admitted = callers.admit(|call| match holds.of(call) {
+            Some(Hold::Refuse(error)) => Verdict::Fail(error.clone()),
+            Some(Hold::Retry(_)) => Verdict::StepAside,
+            None if may_be_unknown => self.check_peers(call, &mut queries, cx),
+            None => {
+                call.confirmation = None;
+                Verdict::Send
+            }
+        });
+        queries.start(common, cx);
+        admitted
     }
 
     /// Returns whether this node has read enough clocks that one wrong clock cannot move their median.

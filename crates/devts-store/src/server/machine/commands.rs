@@ -1,15 +1,19 @@
 //! Forwards commands: the caller's node sends them in batches, and the leader appends them to the Raft log.
 
 use crate::error::StoreError;
-use crate::machine::callers::Batch;
-use crate::machine::running::RunningMachine;
+use crate::machine::callers::Callers;
+use crate::machine::callers::call::Call;
+use crate::machine::callers::sent::{Batch, Sendable};
+use crate::machine::envelope;
 use crate::raft::message::Refusal;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
+use crate::storage::journal::JournalState;
 use crate::storage::proposal::{Command, Proposal};
-use bytes::Bytes;
+use crate::support::sync::yield_once;
+use bytes::{Bytes, BytesMut};
 use devts::Event;
 use devts::errors::RequestError;
 use serde::{Deserialize, Serialize};
@@ -31,7 +35,7 @@ pub(crate) struct CommandBatch {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BatchResponse {
     /// How many commands from the start of the batch were appended.
-    count: usize,
+    pub(super) count: usize,
     /// Why the remaining commands were refused.
     refused: Option<Refusal>,
     /// The receiver's last log index, if it is the leader of the batch's term.
@@ -54,7 +58,9 @@ impl Server {
         let sender = self.phase.known().members.disk(cx.from());
         let response = match self.phase.member_mut() {
             Some(member) if !sender.is_some_and(|disk| member.replica.is_far_behind(disk)) => {
-                member.append_batch(commands, &self.common)
+                let response = member.append_commands(commands.term, commands.values, &self.common);
+                response.last.inspect(|last| member.announcement.on_forwarded(*last));
+                response
             }
             _ => BatchResponse::refused(Refusal::NotLeader),
         };
@@ -66,57 +72,107 @@ impl Server {
 impl Member {
     /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
     /// [`Command::term`]).
-    fn append_batch(
+    pub(super) fn append_commands(
         &mut self,
-        CommandBatch { term, values }: CommandBatch,
+        term: u64,
+        payloads: Vec<Bytes>,
         common: &Common,
     ) -> BatchResponse {
-        let mut response = BatchResponse { count: 0, refused: None, last: None };
-        for payload in values {
-            response.refused = self.append(Proposal::Command(Command { term, payload }), None, common).err();
-            if response.refused.is_some() {
+        let mut refused = self.refusal_of_any_proposal().or_else(|| common.host.backlog_refusal());
+        let mut count = 0;
+        let mut bytes = 0;
+        // The last command may exceed the capacity, or small ones could keep a large one out.
+        let capacity = self.writers.capacity_for_commands();
+        for payload in payloads {
+            let proposal = Proposal::Command(Command { term, payload });
+            if refused.is_some() || bytes >= capacity {
+                refused.get_or_insert(Refusal::Busy);
                 break;
             }
-            response.count += 1;
+            count += 1;
+            bytes += proposal.len();
+            self.replica.propose(proposal).expect("only a leader admits proposals");
         }
-        let replica = &self.replica;
-        let is_leader = replica.is_leader() && replica.term() == term;
-        BatchResponse { last: is_leader.then(|| replica.last().index), ..response }
+        let last = self.replica.last();
+        self.writers.add_commands(last, count, bytes);
+        let is_leader = self.replica.is_leader() && self.replica.term() == term;
+        BatchResponse { count, refused, last: is_leader.then_some(last.index) }
     }
 
-    /// Sends the queued commands to the leader, unless a batch is already in flight.
-    pub(in crate::server) fn send_commands(&mut self, common: &mut Common, cx: &Cx) {
+    /// Sends the commands of local callers to the leader, as far as they are admitted and no batch is in
+    /// flight.
+    pub(in crate::server) fn send_commands(&mut self, common: &mut Common, cx: &mut Cx) {
+        if common.machine.callers.is_idle() {
+            return;
+        }
         let term = self.replica.term();
         while let Some(leader) = self.leader(cx.id())
-            && let Some((batch, values)) = common.machine.callers().next(term)
+            && let Some(calls) = self.next_calls(common, cx)
         {
-            let commands = CommandBatch { term, values };
+            let now = cx.now();
+            let values = seal(&calls, common.clocks.median(cx.wall(), now, common.machine.time()));
+            let batch = common.machine.callers.begin_batch(term, calls, now);
             if leader == cx.id() {
-                let response = self.append_batch(commands, common);
-                on_batch_response(&mut common.machine, batch, Ok(response));
+                let response = self.append_commands(term, values, common);
+                on_batch_response(&mut common.machine.callers, batch, Ok(response));
                 continue;
             }
             let node = cx.handle();
+            let commands = CommandBatch { term, values };
             let response = async move { node.request(leader, commands).timeout(TIMEOUT).await };
             // The callers outlast this member, and send no further batch of this term without the response.
             cx.then(response, |server, cx, response| {
-                on_batch_response(&mut server.common.machine, batch, response);
+                on_batch_response(&mut server.common.machine.callers, batch, response);
+                server.advance(cx);
+            });
+        }
+    }
+
+    /// Returns the calls of the next batch, or `None` if no batch is due.
+    fn next_calls(&self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
+        let callers = &common.machine.callers;
+        // A leader could neither write nor replicate the commands before its current write has completed.
+        let is_writing = self.replica.is_leader() && self.journal_state != JournalState::Idle;
+        match callers.sendable(self.replica.term()) {
+            Sendable::Nothing => None,
+            Sendable::EmptyBatch => Some(Vec::new()),
+            Sendable::Commands if is_writing || callers.is_gathering() => None,
+            Sendable::Commands => Some(self.admit_calls(common, cx)).filter(|calls| !calls.is_empty()),
+        }
+    }
+
+    /// Schedules another turn if the entries that this turn has applied allow a further batch. The callers
+    /// that have just received replies run first, so that their next commands join that batch.
+    pub(in crate::server) fn schedule_next_batch(&self, common: &mut Common, cx: &Cx) {
+        let callers = &mut common.machine.callers;
+        let is_unblocked =
+            !callers.is_idle() && callers.on_progress(common.host.applied_at(Some(&self.replica)));
+        if callers.end_turn(|| cx.now()) || is_unblocked {
+            cx.then(yield_once(), |server, cx, ()| {
+                server.common.machine.callers.on_callers_ran();
                 server.advance(cx);
             });
         }
     }
 }
 
-fn on_batch_response(
-    machine: &mut RunningMachine,
-    batch: Batch,
-    response: Result<BatchResponse, RequestError>,
-) {
+/// Returns the payloads of the log entries. They share one buffer, because they also leave the log together.
+fn seal(calls: &[Call], time: Duration) -> Vec<Bytes> {
+    let capacity = calls.iter().map(|call| call.request.command.len() + envelope::MAX_OVERHEAD).sum();
+    let mut buffer = BytesMut::with_capacity(capacity);
+    let payload = |call: &Call| {
+        envelope::write(&mut buffer, call.id, time, Some(&call.request.command));
+        buffer.split().freeze()
+    };
+    calls.iter().map(payload).collect()
+}
+
+fn on_batch_response(callers: &mut Callers, batch: Batch, response: Result<BatchResponse, RequestError>) {
     let BatchResponse { count, refused, last } = match response {
         Ok(response) => response,
         Err(RequestError::Busy { .. } | RequestError::Full { .. }) => BatchResponse::refused(Refusal::Busy),
         Err(error) if !error.may_have_run() => BatchResponse::refused(Refusal::NotLeader),
-        Err(_) => return machine.callers().lost(batch),
+        Err(_) => return callers.lost(batch),
     };
-    machine.callers().on_batch_response(batch, count, refused.map(StoreError::of), last);
+    callers.on_batch_response(batch, count, refused.map(StoreError::of), last);
 }

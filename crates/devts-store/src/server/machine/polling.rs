@@ -108,7 +108,7 @@ impl MachineInfoRequest {
 
 /// Asks peers whether they can decode these commands, and adds those that can to `confirmed`. Returns the
 /// peers that did not respond, or fails with one that cannot.
-pub(crate) async fn confirm(
+pub(super) async fn confirm(
     node: &Cluster,
     commands: &[Bytes],
     peers: Vec<Life>,

@@ -7,7 +7,7 @@
 use super::polling::confirm;
 use super::upgrades::Obstacle;
 use crate::machine::clock::Stall;
-use crate::machine::format::{CommandEnvelope, encode};
+use crate::machine::envelope::Envelope;
 use crate::machine::running::RunningMachine;
 use crate::raft::members::short;
 use crate::server::Server;
@@ -15,7 +15,6 @@ use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
-use crate::storage::proposal::{Command, Proposal};
 use crate::storage::record::Position;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
@@ -151,14 +150,9 @@ impl Member {
         common: &mut Common,
         cx: &mut Cx,
     ) -> Result<(), Fault> {
-        let term = self.replica.term();
-        for _ in 0..count {
-            let payload =
-                encode(&CommandEnvelope::Tick { id: cx.random(), time }).expect("numbers always encode");
-            let Ok(at) = self.append(Proposal::Command(Command { term, payload }), None, common) else {
-                break;
-            };
-            self.ticker.last_tick = at;
+        let ticks = (0..count).map(|_| Envelope { id: cx.random(), time, command: None }.encode()).collect();
+        if self.append_commands(self.replica.term(), ticks, common).count > 0 {
+            self.ticker.last_tick = self.replica.last();
         }
         self.advance(common, cx)
     }

@@ -7,7 +7,7 @@
 //! * A new command waits for every absent node that may return. What such a node ran before proves nothing,
 //!   because it may return with the previous binary.
 
-use crate::machine::format::CommandEnvelope;
+use crate::machine::envelope::Envelope;
 use crate::machine::running::RunningMachine;
 use crate::machine::vocabulary::{Novelty, Vocabulary};
 use crate::raft::replica::Effect;
@@ -17,7 +17,6 @@ use crate::server::known::{Known, is_peer};
 use crate::server::member::Member;
 use crate::storage::record::{Configuration, DiskId};
 use bytes::Bytes;
-use devts::codecs::Codec;
 use devts::membership::Life;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,6 +64,15 @@ impl Member {
     pub(super) fn obstacle(&self, commands: &[Bytes], confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let novelty =
             commands.iter().map(|command| self.known.vocabulary.novelty(command)).max().unwrap_or_default();
+        self.obstacle_for(novelty, confirmed, cx)
+    }
+
+    /// Returns false if no command can have an obstacle.
+    pub(super) fn may_a_command_be_unknown(&self) -> bool {
+        self.known.vocabulary.has_novel_names() || !self.known.members.are_all_verified()
+    }
+
+    pub(super) fn obstacle_for(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         if novelty == Novelty::Known && self.known.members.are_all_verified() {
             return None;
         }
@@ -134,14 +142,14 @@ pub(in crate::server) fn establish(vocabulary: &mut Vocabulary, effect: &Effect,
     if !vocabulary.has_novel_names() {
         return;
     }
-    match Codec::Cbor.decode(payload) {
-        Ok(CommandEnvelope::Command { command, .. }) => vocabulary.mark_used(&command),
-        Ok(CommandEnvelope::Tick { time, .. }) => {
+    match Envelope::decode(payload) {
+        Some(Envelope { command: Some(command), .. }) => vocabulary.mark_used(&command),
+        Some(Envelope { command: None, time, .. }) => {
             let first = machine.timers().iter().next();
             if let Some((_, timer)) = first.filter(|(_, timer)| timer.due <= time.max(machine.time())) {
                 vocabulary.mark_used(&timer.command);
             }
         }
-        Err(_) => {} // the machine stops the node
+        None => {} // the machine stops the node
     }
 }

@@ -1,0 +1,259 @@
+//! Tracks the commands of this node's callers until they are applied.
+//!
+//! A command enters the [`inbox`], *waits* for admission, and is then [`sent`] to the leader in a batch. One
+//! that the leader has refused or lost waits again in its old place, and must be admitted again.
+
+pub(crate) mod call;
+mod gathering;
+pub(crate) mod inbox;
+pub(crate) mod sent;
+#[cfg(test)]
+mod tests;
+
+use super::check::Verifier;
+use super::erased::AnyReply;
+use crate::error::StoreError;
+use crate::storage::record::Position;
+use call::{Call, Pause};
+use gathering::Gathering;
+use inbox::{Arrivals, Outcome};
+use sent::{Batch, Sendable, Sent, SentCommand};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of the sent commands beyond which further ones wait.
+const MAX_SENT_BYTES: usize = 8 << 20;
+/// The target size of a batch. The last command may exceed it.
+const BATCH_BYTES: usize = 256 << 10;
+/// The size that is charged against a batch per command, in addition to the command itself.
+const OVERHEAD: usize = 64;
+
+/// What admission does with a waiting call.
+pub(crate) enum Verdict {
+    Send,
+    /// The call keeps waiting, and so do all later ones.
+    Block,
+    /// The call waits for an upgrade or for space, and later ones may overtake it.
+    StepAside,
+    Fail(StoreError),
+}
+
+#[derive(Default)]
+pub(crate) struct Callers {
+    arrivals: Option<Arrivals>,
+    /// Ordered by number.
+    waiting: VecDeque<Call>,
+    sent: Sent,
+    gathering: Gathering,
+    /// The id of the first call, by which a `Check` distinguishes this process from others.
+    first_id: Option<u64>,
+    last_number: u64,
+    /// Why the leader refused part of the last batch.
+    refused: Option<StoreError>,
+    /// Whether the next batch has to wait for a tick, because the last one was refused or lost.
+    is_paused: bool,
+    applied_term: u64,
+    pub(super) check: Option<Arc<dyn Verifier>>,
+}
+
+impl Callers {
+    pub(crate) fn on_arrivals(&mut self, arrivals: Arrivals) {
+        self.arrivals = Some(arrivals);
+    }
+
+    /// Returns whether no command is pending.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.has_waiting() && self.sent.is_empty()
+    }
+
+    fn has_waiting(&self) -> bool {
+        self.arrivals.is_some() || !self.waiting.is_empty()
+    }
+
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.sent.bytes() < MAX_SENT_BYTES
+    }
+
+    /// Empties the inbox, and gives each call a random id.
+    pub(crate) fn take_arrivals(&mut self, mut random: impl FnMut() -> u64) {
+        for request in self.arrivals.take().map(Arrivals::take).unwrap_or_default() {
+            let id = random();
+            let sequence = *self.first_id.get_or_insert(id);
+            self.last_number += 1;
+            self.check.iter().for_each(|check| check.call_started(id, sequence));
+            self.waiting.push_back(Call { request, id, number: self.last_number, confirmation: None });
+        }
+    }
+
+    /// Returns what may be sent to the leader of this term now.
+    pub(crate) fn sendable(&self, term: u64) -> Sendable {
+        match self.sent.sendable(term) {
+            _ if self.is_paused => Sendable::Nothing,
+            Sendable::Commands if !self.has_waiting() => Sendable::Nothing,
+            sendable => sendable,
+        }
+    }
+
+    /// Returns whether a larger batch is worth waiting for. See [`gathering`].
+    pub(crate) fn is_gathering(&self) -> bool {
+        // Commands that have left the inbox did not fit into a batch, or have already waited for long.
+        let arrived_bytes = || self.arrivals.as_ref().map_or(0, Arrivals::bytes);
+        self.waiting.is_empty() && self.gathering.should_wait(!self.sent.is_empty(), arrived_bytes)
+    }
+
+    /// See [`Gathering::end_turn`].
+    pub(crate) fn end_turn(&mut self, now: impl FnOnce() -> Duration) -> bool {
+        self.gathering.end_turn(self.has_waiting(), now)
+    }
+
+    pub(crate) fn on_callers_ran(&mut self) {
+        self.gathering.on_callers_ran();
+    }
+
+    /// Shows the waiting calls to `judge` in order, and removes those of the next batch.
+    pub(crate) fn admit(&mut self, mut judge: impl FnMut(&mut Call) -> Verdict) -> Vec<Call> {
+        let mut admitted = Vec::with_capacity(self.waiting.len().min(BATCH_BYTES / OVERHEAD));
+        let mut kept = Vec::new();
+        let mut is_blocked = false;
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES
+            && let Some(mut call) = self.waiting.pop_front()
+        {
+            if call.request.reply.is_canceled() {
+                continue;
+            }
+            match judge(&mut call) {
+                Verdict::Send if !is_blocked => {
+                    bytes += call.request.command.len() + OVERHEAD;
+                    admitted.push(call);
+                }
+                Verdict::Send | Verdict::Block => {
+                    is_blocked = true;
+                    kept.push(call);
+                }
+                Verdict::StepAside => {
+                    self.check.iter().for_each(|check| check.call_stepped_aside(call.id));
+                    kept.push(call);
+                }
+                Verdict::Fail(error) => self.end(call, Err(error)),
+            }
+        }
+        kept.into_iter().rev().for_each(|call| self.waiting.push_front(call));
+        admitted
+    }
+
+    /// Returns the waiting call with this number.
+    pub(crate) fn waiting_mut(&mut self, number: u64) -> Option<&mut Call> {
+        let index = self.waiting.binary_search_by_key(&number, |call| call.number).ok()?;
+        self.waiting.get_mut(index)
+    }
+
+    /// Fails the waiting calls for which `error_of` returns an error.
+    pub(crate) fn fail_waiting(&mut self, mut error_of: impl FnMut(&Call) -> Option<StoreError>) {
+        for call in std::mem::take(&mut self.waiting) {
+            match error_of(&call) {
+                Some(error) => self.end(call, Err(error)),
+                None if call.request.reply.is_canceled() => {}
+                None => self.waiting.push_back(call),
+            }
+        }
+    }
+
+    /// Records that these calls are sent to the leader of `term`.
+    pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
+        self.sent.begin_batch(term, calls, now)
+    }
+
+    /// Handles the response to a batch: the first `appended` commands were appended, and the rest waits
+    /// again. `last` is the receiver's last log index, if it is the leader of the batch's term.
+    pub(crate) fn on_batch_response(
+        &mut self,
+        batch: Batch,
+        appended: usize,
+        refused: Option<StoreError>,
+        last: Option<u64>,
+    ) {
+        let Some(calls) = self.sent.on_response(batch, appended, last) else { return };
+        self.requeue(calls);
+        self.is_paused = last.is_none() || refused.is_some();
+        self.refused = refused;
+    }
+
+    /// Handles a batch whose response was lost. Any of its commands may have been appended.
+    pub(crate) fn lost(&mut self, batch: Batch) {
+        self.on_batch_response(batch, usize::MAX, None, None);
+    }
+
+    /// Completes a call, if the command with this id was submitted on this node.
+    pub(crate) fn on_applied(&mut self, id: u64, reply: Box<dyn AnyReply>) {
+        if !self.sent.contains(id) {
+            return;
+        }
+        while let Some(SentCommand { call, sent_at, .. }) = self.sent.pop_first() {
+            if call.id == id {
+                self.gathering.on_reply(sent_at);
+                return self.end(call, Ok(reply));
+            }
+            self.end(call, Err(StoreError::Unknown)); // it was in a snapshot, or an operator has skipped it
+        }
+    }
+
+    /// Takes the position up to which the state machine has applied the log. Returns whether that has
+    /// unblocked the waiting commands.
+    pub(crate) fn on_progress(&mut self, applied: Position) -> bool {
+        // A new leader refuses commands until it has committed an entry of its term.
+        let has_new_leader = std::mem::replace(&mut self.applied_term, applied.term) != applied.term;
+        let has_resumed = has_new_leader && std::mem::take(&mut self.is_paused);
+        let is_resolved = !self.sent.is_empty() && self.sent.is_passed_by(applied);
+        if is_resolved {
+            self.requeue_lost();
+        }
+        has_resumed || is_resolved
+    }
+
+    fn requeue_lost(&mut self) {
+        let mut lost = Vec::new();
+        while let Some(SentCommand { call, may_be_skipped, .. }) = self.sent.pop_first() {
+            match may_be_skipped {
+                true => self.end(call, Err(StoreError::Unknown)),
+                false => lost.push(call),
+            }
+        }
+        self.requeue(lost);
+    }
+
+    fn requeue(&mut self, calls: Vec<Call>) {
+        if !calls.is_empty() {
+            self.waiting.extend(calls);
+            self.waiting.make_contiguous().sort_by_key(|call| call.number);
+        }
+    }
+
+    /// Fails the calls that have timed out, drops those that were cancelled, and ends all pauses.
+    pub(crate) fn tick(&mut self, now: Duration) {
+        let has_ended = |call: &Call| now >= call.request.deadline || call.request.reply.is_canceled();
+        for call in self.sent.remove_if(has_ended) {
+            self.end(call, Err(StoreError::Unknown));
+        }
+        let error = self.refused.clone().unwrap_or(StoreError::NoMajority);
+        self.fail_waiting(|call| has_ended(call).then(|| error.clone()));
+        for confirmation in self.waiting.iter_mut().filter_map(|call| call.confirmation.as_mut()) {
+            confirmation.pause.take_if(|pause| *pause == Pause::Tick);
+        }
+        self.is_paused = false;
+    }
+
+    /// A snapshot has replaced the state, so not seeing a command no longer proves that it was not applied.
+    ///
+    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
+    /// waiting, because a command can still arrive after the snapshot.
+    pub(crate) fn on_state_replaced(&mut self) {
+        self.sent.on_state_replaced();
+    }
+
+    fn end(&self, call: Call, outcome: Outcome) {
+        self.check.iter().for_each(|check| check.call_ended(call.id, outcome.as_ref().err()));
+        _ = call.request.reply.send(outcome);
+    }
+}

@@ -1,0 +1,174 @@
+//! The commands that were sent to a leader and are not applied yet. Decides when one may be sent again, so
+//! that none is applied twice or out of order.
+//!
+//! A command is resent only after this node has applied the Raft log past the last position that the command
+//! could have. Two invariants bound that position:
+//!
+//! * A command is valid only in the term for which it was sent. So it cannot follow an entry of a later term.
+//! * Calls between two nodes are delivered in order. So if the command is in the leader's log at all, it is
+//!   at or before the last index that the leader reports for the same batch or any later one.
+//!
+//! A further batch is sent only while the leader of its term is known to have appended all earlier commands.
+//! The applied commands are then a prefix of the sent ones, and the rest can be resent in order. A call that
+//! times out no longer holds back later ones: by the same invariants, its command precedes them or is lost.
+
+use super::call::Call;
+use crate::storage::record::Position;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+pub(super) struct SentCommand {
+    pub(super) call: Call,
+    pub(super) sent_at: Duration,
+    /// A snapshot was installed after the command was sent, and may contain it.
+    pub(super) may_be_skipped: bool,
+}
+
+/// A batch that is in flight to a leader.
+pub(crate) struct Batch {
+    /// Distinguishes a late response from that to the current batch.
+    serial: u64,
+    ids: Vec<u64>,
+    /// The bound on the positions of the commands before this batch.
+    previous_bound: Position,
+}
+
+/// What is known about the commands in the leader's log.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Knowledge {
+    #[default]
+    Appended,
+    /// A response was lost. An empty batch has to query the leader's last index.
+    Unanswered,
+    /// That index is known, and applying the log up to it will show which commands the leader has.
+    Bounded,
+}
+
+/// What may be sent to the leader of a term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sendable {
+    Nothing,
+    EmptyBatch,
+    Commands,
+}
+
+#[derive(Default)]
+pub(super) struct Sent {
+    /// In the order in which they were sent. All were sent for `term`.
+    commands: VecDeque<SentCommand>,
+    ids: BTreeSet<u64>,
+    bytes: usize,
+    term: u64,
+    /// The last log position that any of the commands can have.
+    bound: Position,
+    knowledge: Knowledge,
+    /// The serial number of the last batch.
+    serial: u64,
+    awaits_response: bool,
+}
+
+/// Returns a position that sorts after all entries of `term`, and before all entries of later terms.
+fn end_of(term: u64) -> Position {
+    Position { term: term + 1, index: 0 }
+}
+
+impl Sent {
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn sendable(&self, term: u64) -> Sendable {
+        match self.knowledge {
+            _ if term == self.term && self.awaits_response => Sendable::Nothing,
+            _ if self.is_empty() => Sendable::Commands,
+            _ if term != self.term => Sendable::Nothing,
+            Knowledge::Appended => Sendable::Commands,
+            Knowledge::Unanswered => Sendable::EmptyBatch,
+            Knowledge::Bounded => Sendable::Nothing,
+        }
+    }
+
+    /// Records a batch that [`sendable`](Sent::sendable) allows.
+    pub(super) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
+        if self.is_empty() {
+            self.knowledge = Knowledge::Appended;
+        }
+        let ids: Vec<u64> = calls.iter().map(|call| call.id).collect();
+        self.ids.extend(&ids);
+        self.bytes += calls.iter().map(|call| call.request.command.len()).sum::<usize>();
+        let commands =
+            calls.into_iter().map(|call| SentCommand { call, sent_at: now, may_be_skipped: false });
+        self.commands.extend(commands);
+        self.term = term;
+        self.serial += 1;
+        self.awaits_response = true;
+        Batch { serial: self.serial, ids, previous_bound: std::mem::replace(&mut self.bound, end_of(term)) }
+    }
+
+    /// Handles the response to a batch, of whose commands at most the first `appended` are in the log. `last`
+    /// is the receiver's last log index, if it is the leader of the batch's term.
+    ///
+    /// Returns the calls that were refused, or `None` if a later batch has been sent since.
+    pub(super) fn on_response(
+        &mut self,
+        batch: Batch,
+        appended: usize,
+        last: Option<u64>,
+    ) -> Option<Vec<Call>> {
+        if batch.serial != self.serial {
+            return None;
+        }
+        self.awaits_response = false;
+        let appended = appended.min(batch.ids.len());
+        match last {
+            Some(index) => {
+                self.bound = Position { term: self.term, index };
+                if self.knowledge == Knowledge::Unanswered {
+                    self.knowledge = Knowledge::Bounded;
+                }
+            }
+            None if appended == 0 => self.bound = batch.previous_bound,
+            None => self.knowledge = Knowledge::Unanswered,
+        }
+        let refused = batch.ids[appended..].iter().filter(|id| self.ids.contains(id)).count();
+        let refused = self.commands.split_off(self.commands.len() - refused);
+        Some(refused.into_iter().map(|command| self.forget(command).call).collect())
+    }
+
+    pub(super) fn contains(&self, id: u64) -> bool {
+        self.ids.contains(&id)
+    }
+
+    pub(super) fn pop_first(&mut self) -> Option<SentCommand> {
+        self.commands.pop_front().map(|command| self.forget(command))
+    }
+
+    /// Returns whether none of the commands can appear after this position.
+    pub(super) fn is_passed_by(&self, applied: Position) -> bool {
+        self.bound <= applied
+    }
+
+    /// Removes the calls for which `has_ended` returns true.
+    pub(super) fn remove_if(&mut self, has_ended: impl Fn(&Call) -> bool) -> Vec<Call> {
+        if !self.commands.iter().any(|command| has_ended(&command.call)) {
+            return Vec::new();
+        }
+        let (ended, kept) = self.commands.drain(..).partition(|command| has_ended(&command.call));
+        self.commands = kept;
+        VecDeque::into_iter(ended).map(|command| self.forget(command).call).collect()
+    }
+
+    pub(super) fn on_state_replaced(&mut self) {
+        self.commands.iter_mut().for_each(|command| command.may_be_skipped = true);
+    }
+
+    fn forget(&mut self, command: SentCommand) -> SentCommand {
+        self.ids.remove(&command.call.id);
+        self.bytes -= command.call.request.command.len();
+        command
+    }
+}

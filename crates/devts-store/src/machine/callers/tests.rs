@@ -1,0 +1,132 @@
+//! Tests of when commands are sent and resent, and of the errors of their callers.
+
+use super::inbox::tests::{DEADLINE, request};
+use super::inbox::{Inbox, Outcome};
+use super::{Batch, Callers, Position, Sendable, StoreError, Verdict};
+use futures_channel::oneshot::Receiver;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Submits a command of one letter, which is also its id.
+fn submit(callers: &mut Callers, letter: char) -> Receiver<Outcome> {
+    let (request, outcome) = request(letter.to_string());
+    callers.on_arrivals(Arc::new(Inbox::default()).push(request).unwrap());
+    callers.take_arrivals(|| letter.into());
+    outcome
+}
+
+fn error_of(outcome: &mut Receiver<Outcome>) -> Option<StoreError> {
+    outcome.try_recv().unwrap()?.err()
+}
+
+/// Advances the applied position, and returns the next batch for `term` with its concatenated commands.
+fn sent_at(callers: &mut Callers, term: u64, applied: (u64, u64)) -> Option<(Batch, String)> {
+    callers.on_progress(Position { term: applied.0, index: applied.1 });
+    callers.tick(Duration::ZERO);
+    let calls = match callers.sendable(term) {
+        Sendable::Nothing => return None,
+        Sendable::EmptyBatch => Vec::new(),
+        Sendable::Commands => callers.admit(|_| Verdict::Send),
+    };
+    let letters = calls.iter().map(|call| char::from(call.request.command[0])).collect();
+    Some((callers.begin_batch(term, calls, Duration::ZERO), letters))
+}
+
+#[test]
+fn lost_batch_holds_back_later_commands_until_the_leaders_last_index_is_applied() {
+    let mut callers = Callers::default();
+    let _outcomes = ['a', 'b'].map(|letter| submit(&mut callers, letter));
+    let (batch, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    assert_eq!(letters, "ab");
+    let _later = submit(&mut callers, 'c');
+    assert!(sent_at(&mut callers, 1, (1, 5)).is_none(), "only one batch may be in flight");
+    callers.lost(batch);
+    let (batch, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    assert_eq!(letters, "");
+    callers.on_batch_response(batch, 0, None, Some(8));
+    callers.on_applied('a'.into(), Box::new(()));
+    assert!(sent_at(&mut callers, 1, (1, 7)).is_none());
+    assert_eq!(sent_at(&mut callers, 1, (1, 8)).unwrap().1, "bc");
+}
+
+#[test]
+fn new_leader_gets_no_command_until_those_of_the_previous_term_are_resolved() {
+    let mut callers = Callers::default();
+    let _first = submit(&mut callers, 'a');
+    let (batch, _) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    callers.on_batch_response(batch, 1, None, Some(6));
+    let _second = submit(&mut callers, 'b');
+    assert!(sent_at(&mut callers, 2, (1, 5)).is_none());
+    assert_eq!(sent_at(&mut callers, 2, (2, 6)).unwrap().1, "ab");
+}
+
+#[test]
+fn refusal_pauses_commands_only_until_a_new_leader_is_ready() {
+    let mut callers = Callers::default();
+    let _outcome = submit(&mut callers, 'a');
+    let (batch, _) = sent_at(&mut callers, 2, (1, 5)).unwrap();
+    callers.on_batch_response(batch, 0, Some(StoreError::NoMajority), Some(6));
+    assert!(!callers.on_progress(Position { term: 1, index: 5 }));
+    assert_eq!(callers.sendable(2), Sendable::Nothing);
+    assert!(callers.on_progress(Position { term: 2, index: 6 }));
+    assert_eq!(callers.sendable(2), Sendable::Commands);
+}
+
+#[test]
+fn late_response_from_an_earlier_term_is_ignored() {
+    let mut callers = Callers::default();
+    let _outcome = submit(&mut callers, 'a');
+    let (early, _) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    let (late, letters) = sent_at(&mut callers, 2, (2, 6)).unwrap();
+    assert_eq!(letters, "a");
+    callers.on_batch_response(early, 0, Some(StoreError::Busy), Some(5));
+    callers.on_batch_response(late, 1, None, Some(7));
+    assert!(sent_at(&mut callers, 2, (2, 6)).is_none());
+}
+
+#[test]
+fn snapshot_leaves_only_accepted_commands_in_doubt() {
+    let mut callers = Callers::default();
+    let mut accepted = submit(&mut callers, 'a');
+    let _refused = submit(&mut callers, 'b');
+    let (batch, _) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    callers.on_state_replaced();
+    callers.on_batch_response(batch, 1, Some(StoreError::Busy), Some(6));
+    assert_eq!(sent_at(&mut callers, 1, (1, 6)).unwrap().1, "b");
+    assert_eq!(error_of(&mut accepted), Some(StoreError::Unknown));
+}
+
+#[test]
+fn command_without_a_reply_is_never_resent_after_a_later_one_is_applied() {
+    let mut callers = Callers::default();
+    let [mut skipped, _applied] = ['a', 'b'].map(|letter| submit(&mut callers, letter));
+    let (batch, _) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    callers.on_batch_response(batch, 2, None, Some(7));
+    callers.on_applied('b'.into(), Box::new(()));
+    assert_eq!(error_of(&mut skipped), Some(StoreError::Unknown));
+    assert!(callers.is_idle());
+}
+
+#[test]
+fn timeout_is_unknown_only_for_commands_that_the_leader_accepted() {
+    let mut callers = Callers::default();
+    let mut outcomes = ['a', 'b'].map(|letter| submit(&mut callers, letter));
+    let (batch, _) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    callers.on_batch_response(batch, 1, Some(StoreError::Busy), Some(6));
+    callers.tick(DEADLINE);
+    assert_eq!(outcomes.each_mut().map(error_of), [StoreError::Unknown, StoreError::Busy].map(Some));
+    assert_eq!(callers.sent.bytes(), 0);
+}
+
+#[test]
+fn only_a_call_that_steps_aside_is_overtaken() {
+    let mut callers = Callers::default();
+    let _outcomes = ['a', 'b', 'c', 'd'].map(|letter| submit(&mut callers, letter));
+    let admitted = callers.admit(|call| match call.request.command[0] {
+        b'a' => Verdict::StepAside,
+        b'c' => Verdict::Block,
+        _ => Verdict::Send,
+    });
+    assert_eq!(Vec::from_iter(admitted.iter().map(|call| call.id)), [u64::from('b')]);
+    assert_eq!(sent_at(&mut callers, 1, (1, 5)).unwrap().1, "acd");
+}
