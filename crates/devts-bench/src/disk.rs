@@ -102,7 +102,7 @@ pub(crate) fn count_syncs(path: &Path) -> Result<f64> {
 /// Measures puts per second with `tasks` concurrent tasks, each of which issues one put at a time.
 ///
 /// `put` receives the task's index and a counter that wraps at 100.
-pub(crate) async fn count_puts<P, F>(runtime: &Arc<dyn Runtime>, tasks: usize, put: P) -> Result<f64>
+async fn count_puts<P, F>(runtime: &Arc<dyn Runtime>, tasks: usize, put: P) -> Result<f64>
 where
     P: Fn(usize, usize) -> F + Clone + Send + 'static,
     F: Future<Output = Result> + Send + 'static,

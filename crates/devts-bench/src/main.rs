@@ -6,7 +6,7 @@
 //! cargo run --release -p devts-bench              # five pairs of runs per size and runtime (minutes)
 //! cargo run --release -p devts-bench -- --quick   # two pairs of short runs
 //! cargo run --release -p devts-bench -- disk DIR  # persistent `Kv`: put throughput and startup time
-//! cargo run --release -p devts-bench -- store DIR # three-node `Store` writes
+//! cargo run --release -p devts-bench -- store DIR # commits of a `Store`, against a bare replicated log
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
 //!
@@ -66,6 +66,7 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == child::SUBCOMMAND => child::run(rest),
         Some((first, rest)) if first == disk::SUBCOMMAND => disk::run(rest),
         Some((first, rest)) if first == store::SUBCOMMAND => store::run(rest),
+        Some((first, rest)) if first == store::member::SUBCOMMAND => store::member::run(rest),
         Some((first, rest)) if first == state::SUBCOMMAND => state::run(rest),
         Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
         Some((first, rest)) if first == queue::SUBCOMMAND => queue::run(rest),

@@ -61,7 +61,12 @@ impl Process {
 
     /// Writes an empty line to the process's stdin and returns its next line of output.
     pub(crate) fn ask(&mut self) -> Result<String> {
-        self.child.stdin.as_mut().ok_or("the child's stdin is not piped")?.write_all(b"\n")?;
+        self.query("")
+    }
+
+    /// Writes a line to the process's stdin and returns its next line of output.
+    pub(crate) fn query(&mut self, line: &str) -> Result<String> {
+        writeln!(self.child.stdin.as_mut().ok_or("the child's stdin is not piped")?, "{line}")?;
         self.line()
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
     }
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
-        let trio = Trio::start(&runtime, &directory, true).await?;
+        let trio = Trio::start(&runtime, &directory).await?;
         let rows = (mib << 20) / row_bytes as u64;
         let mut writer = Writer { trio, value: vec![7; row_bytes].into(), rows, next: 0 };
         println!("| phase | duration | commands/s | max command latency | max wait for a turn | peak MiB |");

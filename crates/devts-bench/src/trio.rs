@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 /// The subcommand that starts one of the other members.
 pub(crate) const SUBCOMMAND: &str = "store-member";
-/// The maximum number of attempts to start a cluster in which this process has the desired role. The first
-/// leader is random.
+/// The maximum number of attempts to start a cluster in which this process is the leader. The first leader
+/// is random.
 const TRIES: usize = 50;
 /// The interval between two probes of the turn latency.
 const PROBE: Duration = Duration::from_millis(5);
@@ -128,9 +128,8 @@ pub(crate) struct Trio {
 }
 
 impl Trio {
-    /// Starts a fresh cluster, retrying until this process is the leader if `leads` is set, or a follower
-    /// otherwise.
-    pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path, leads: bool) -> Result<Trio> {
+    /// Starts a fresh cluster, retrying until this process is the leader.
+    pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path) -> Result<Trio> {
         for _ in 0..TRIES {
             let directory = directory.join("devts");
             let ports = free_ports()?;
@@ -141,12 +140,12 @@ impl Trio {
             trio.store.put("first", "").await?;
             let node = trio.store.node();
             let own = status(node).await.into_iter().find(|(id, _)| *id == node.id());
-            if own.ok_or("this member is missing from its own view")?.1?.leads == leads {
+            if own.ok_or("this member is missing from its own view")?.1?.leads {
                 return Ok(trio);
             }
             trio.stop().await?;
         }
-        Err("cannot start a cluster in which this process has the desired role".into())
+        Err("cannot start a cluster in which this process is the leader".into())
     }
 
     /// Returns a member's data directory. This process is member 0.

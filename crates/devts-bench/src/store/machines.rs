@@ -1,0 +1,63 @@
+//! State machines that only count bytes, so that the measured time is that of the library.
+
+use devts::Result;
+use devts_nodes::store::{At, DiskMachine, Machine, Snapshot};
+use serde::{Deserialize, Serialize};
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Count(u64);
+
+impl Count {
+    fn add(&mut self, text: &str) -> u64 {
+        self.0 += text.len() as u64;
+        self.0
+    }
+}
+
+impl Machine for Count {
+    const NAME: &'static str = "count";
+    type Command = String;
+    type Reply = u64;
+
+    fn apply(&mut self, text: String, _: &mut At) -> u64 {
+        self.add(&text)
+    }
+}
+
+/// A storage engine that costs nothing. It persists nothing either, so it must not be restarted.
+#[derive(Default)]
+pub(super) struct NoEngine {
+    count: Count,
+    position: Option<Vec<u8>>,
+}
+
+impl DiskMachine for NoEngine {
+    const NAME: &'static str = "no-engine";
+    type Command = String;
+    type Reply = u64;
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        Ok(self.position.clone())
+    }
+
+    fn apply(&mut self, batch: Vec<(String, At)>, position: &[u8]) -> Result<Vec<u64>> {
+        self.position = Some(position.into());
+        Ok(batch.iter().map(|(text, _)| self.count.add(text)).collect())
+    }
+
+    fn sync(&mut self) -> Result {
+        Ok(())
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        Ok(Snapshot::new([Ok(self.count.0.to_string().into_bytes())].into_iter()))
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        for record in snapshot {
+            self.count = Count(String::from_utf8(record?)?.parse()?);
+        }
+        self.position = Some(position.into());
+        Ok(())
+    }
+}

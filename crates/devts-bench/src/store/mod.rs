@@ -1,0 +1,116 @@
+//! Measures durable commits of a three-process `Store`, as a share of what a bare replicated log achieves.
+//!
+//! Each side has its own three processes, which are idle while another side is measured.
+
+mod floor;
+mod machines;
+pub(crate) mod member;
+
+use crate::Result;
+use crate::process::{Process, free_ports};
+use crate::rounds::Spread;
+use member::{Load, Sample, Side};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "store";
+
+const ROUNDS: usize = 5;
+/// Lets the background work of the previous side complete.
+const PAUSE: Duration = Duration::from_millis(300);
+const WARM_UP: Load = Load { writers: 8, bytes: 128 };
+
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Leader,
+    Follower,
+}
+
+const ROWS: [(Load, Place); 5] = [
+    (Load { writers: 1, bytes: 128 }, Place::Leader),
+    (Load { writers: 64, bytes: 128 }, Place::Leader),
+    (Load { writers: 64, bytes: 128 }, Place::Follower),
+    (Load { writers: 1024, bytes: 128 }, Place::Leader),
+    (Load { writers: 8, bytes: 16_000 }, Place::Leader),
+];
+
+/// Runs `store DIRECTORY [ROUNDS]`.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let directory = PathBuf::from(arguments.first().ok_or("store requires a directory, see --help")?);
+    let rounds = arguments.get(1).map_or(Ok(ROUNDS), |rounds| rounds.parse());
+    let rounds = rounds.ok().filter(|rounds| *rounds > 0).ok_or("ROUNDS must be a positive number")?;
+    let directory = directory.join("devts");
+    std::fs::create_dir_all(directory.parent().unwrap_or(&directory))?;
+    std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    let measured = measure(&directory, rounds);
+    std::fs::remove_dir_all(directory)?;
+    measured
+}
+
+fn measure(directory: &Path, rounds: usize) -> Result {
+    let mut clusters =
+        Side::ALL.iter().map(|side| Cluster::start(*side, directory)).collect::<Result<Vec<_>>>()?;
+    println!("| Writers | Bytes | At | Side | Per second | Share of the floor | Median, µs | p99, µs |");
+    println!("|---:|---:|---|---|---:|---:|---:|---:|");
+    for (load, place) in ROWS {
+        let mut samples = Side::ALL.map(|_| Vec::new());
+        for round in 1..=rounds {
+            eprintln!("{round}/{rounds}  {} writers with {} bytes", load.writers, load.bytes);
+            for (cluster, samples) in clusters.iter_mut().zip(&mut samples) {
+                std::thread::sleep(PAUSE);
+                samples.push(cluster.run(load, place)?);
+            }
+        }
+        for (side, of_side) in Side::ALL.iter().zip(&samples) {
+            print_row(load, place, *side, of_side, &samples[0]);
+        }
+    }
+    Ok(())
+}
+
+fn print_row(Load { writers, bytes }: Load, place: Place, side: Side, samples: &[Sample], floor: &[Sample]) {
+    let median = |figure: fn(&Sample) -> f64| Spread::of(samples.iter().map(figure)).median;
+    let share = Spread::of(samples.iter().zip(floor).map(|(sample, floor)| sample.rate / floor.rate)).median;
+    let place = if place == Place::Follower && side != Side::Floor { "a follower" } else { "the leader" };
+    println!(
+        "| {writers} | {bytes} | {place} | {} | {:.0} | {share:.2} | {:.0} | {:.0} |",
+        side.name(),
+        median(|sample| sample.rate),
+        median(|sample| sample.median_micros),
+        median(|sample| sample.p99_micros),
+    );
+}
+
+/// The three processes of one side.
+struct Cluster {
+    side: Side,
+    members: Vec<Process>,
+}
+
+impl Cluster {
+    fn start(side: Side, directory: &Path) -> Result<Cluster> {
+        let ports = free_ports()?;
+        let spawn = |index: usize| {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args([member::SUBCOMMAND, side.name(), &index.to_string()]);
+            command.arg(directory.join(format!("{}-{index}", side.name()))).args(&ports);
+            Process::spawn(command)
+        };
+        let mut members = (0..ports.len()).map(spawn).collect::<Result<Vec<_>>>()?;
+        members[0].query(&WARM_UP.to_string())?;
+        Ok(Cluster { side, members })
+    }
+
+    /// The floor takes commands only at its leader.
+    fn run(&mut self, load: Load, place: Place) -> Result<Sample> {
+        let wants_leader = place == Place::Leader || self.side == Side::Floor;
+        for process in &mut self.members {
+            if process.query(member::LEADS)?.parse::<bool>()? == wants_leader {
+                return process.query(&load.to_string())?.parse();
+            }
+        }
+        Err(format!("the side `{}` has lost its leader", self.side.name()).into())
+    }
+}
