@@ -1,7 +1,7 @@
-//! Counts the CPU instructions per event, per request and per `Kv` operation, and fails if a count exceeds
-//! its reference or its baseline in `kept.md`.
+//! Counts the CPU instructions per event, per request, per `Kv` operation and per command of a `Store`, and
+//! fails if a count exceeds its reference or its baseline in `kept.md`.
 //!
-//! Two nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
+//! The nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
 //! events, so that the difference excludes setup costs. The counts include the simulated network.
 //!
 //! The counts depend on the profile, the features and the rustc version, so use exactly these commands. They
@@ -17,6 +17,7 @@
 
 mod kept;
 mod kv;
+mod store;
 
 use devts::{Bytes, Error, Event, Node, Result};
 use devts_sim::{Mode, Settings, World};
@@ -30,7 +31,7 @@ use std::time::Duration;
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/instructions/kept.md");
 
 /// The name of each workload and its number of operations per run.
-const LOADS: [(&str, u64); 7] = [
+const LOADS: [(&str, u64); 9] = [
     ("emit of 16 bytes, without another node", 20_000),
     ("event of 16 bytes to one node", 20_000),
     ("event of 4 KiB to one node", 2_000),
@@ -38,6 +39,8 @@ const LOADS: [(&str, u64); 7] = [
     ("request of 16 bytes, 64 at a time", 10_000),
     ("Kv read of 200 bytes", 2_000),
     ("Kv write of 200 bytes with a TTL, to one replica", 1_000),
+    ("command of 128 bytes on three nodes", 500),
+    ("command of 128 bytes on three nodes, 1024 at a time", 20 * 1024),
 ];
 
 fn main() -> Result {
@@ -113,7 +116,7 @@ fn instructions(process: Child) -> Result<f64> {
     Ok(counted.replace([',', ' '], "").parse()?)
 }
 
-/// Runs a workload between two nodes whose latency resembles that of loopback.
+/// Runs a workload between nodes whose latency resembles that of loopback.
 fn play(load: usize, count: u64) -> Result {
     let mut settings = Settings::default();
     settings.tick = Duration::from_micros(10);
@@ -124,6 +127,8 @@ fn play(load: usize, count: u64) -> Result {
         match load {
             5 => return kv::read(here, there, count).await,
             6 => return kv::write(here, there, count).await,
+            7 => return store::apply(&world, 1, count).await,
+            8 => return store::apply(&world, 1024, count).await,
             _ => {}
         }
         let (done, ended) = async_channel::bounded(1);
