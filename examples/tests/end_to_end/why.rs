@@ -41,6 +41,11 @@ fn why_distinguishes_a_killed_process_from_a_frozen_one() {
     let mut others: Vec<Member> = (2..=4).map(|id| Member::start(id, &[], "127.0.0.1:0", &seed)).collect();
     others.iter_mut().for_each(|member| member.wait_all(4));
     let frozen = others.pop().unwrap();
+    // A member enters the view through gossip, possibly before there is a connection to lose.
+    for member in &mut others {
+        member.ask(&killed);
+        member.ask(&frozen);
+    }
     killed.process.kill();
     frozen.process.signal("STOP");
     for member in &mut others {
