@@ -13,7 +13,7 @@ const COMMAND_KEY: &str = "\0machine";
 /// No entry has this term, so a command that is sent for it is void.
 const NO_TERM: u64 = 0;
 
-/// Is encoded like a [`Write`], but borrows its value.
+/// Has the encoding of a [`Write`], but borrows its value.
 #[derive(Serialize)]
 #[serde(rename = "Write")]
 struct CommandAsWrite<'a> {
@@ -23,7 +23,7 @@ struct CommandAsWrite<'a> {
     precondition: Precondition,
 }
 
-/// Is decoded like a [`Write`], but does not allocate the key of a command.
+/// Decodes a [`Write`] without allocating the key of a command.
 #[derive(Deserialize)]
 #[serde(rename = "Write")]
 struct AnyWrite {

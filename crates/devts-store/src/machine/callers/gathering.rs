@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-/// The longest time from sending a batch to its replies that is still worth waiting for.
+/// The maximum commit latency at which a small batch waits for the previous one.
 const QUICK: Duration = Duration::from_millis(5);
 /// The size of the waiting requests at which a batch is large enough to be sent at once.
 const ENOUGH_BYTES: usize = 128 << 10;

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The size of the requests beyond which the cancelled ones are removed.
+/// Cancelled requests are removed once the inbox exceeds this size.
 const PRUNED_BYTES: usize = 8 << 20;
 /// The size that is charged per request in addition to its command.
 const OVERHEAD: usize = 256;
@@ -20,7 +20,7 @@ pub(crate) type Outcome = Result<Box<dyn AnyReply>, StoreError>;
 pub(crate) struct Request {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
-    /// When the call fails if its command is still being held back.
+    /// The call fails at this time if its command has not been admitted by then.
     pub(crate) held_until: Duration,
     pub(crate) deadline: Duration,
     /// Dropped without an outcome if the node stops.
@@ -72,7 +72,7 @@ impl Inbox {
     }
 }
 
-/// The right to empty an inbox. Exactly one exists while the inbox has requests.
+/// A token for draining an inbox. Exactly one exists while the inbox has requests.
 ///
 /// The node keeps it until it can send a batch, so later callers need no turn. A node that has stopped drops
 /// it, which fails the requests.

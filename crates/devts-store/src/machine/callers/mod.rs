@@ -97,7 +97,7 @@ impl Callers {
 
     /// Returns whether a larger batch is worth waiting for. See [`gathering`].
     pub(crate) fn is_gathering(&self) -> bool {
-        // Commands that have left the inbox did not fit into a batch, or have already waited for long.
+        // Calls in `waiting` were already delayed once, by a full batch, a refusal or a tick.
         let arrived_bytes = || self.arrivals.as_ref().map_or(0, Arrivals::bytes);
         self.waiting.is_empty() && self.gathering.should_wait(!self.sent.is_empty(), arrived_bytes)
     }
@@ -111,7 +111,7 @@ impl Callers {
         self.gathering.on_callers_ran();
     }
 
-    /// Shows the waiting calls to `judge` in order, and removes those of the next batch.
+    /// Passes each waiting call to `judge` in order, and removes and returns the calls of the next batch.
     pub(crate) fn admit(&mut self, mut judge: impl FnMut(&mut Call) -> Verdict) -> Vec<Call> {
         let mut admitted = Vec::with_capacity(self.waiting.len().min(BATCH_BYTES / OVERHEAD));
         let mut kept = Vec::new();

@@ -26,10 +26,10 @@ pub(super) struct SentCommand {
 
 /// A batch that is in flight to a leader.
 pub(crate) struct Batch {
-    /// Distinguishes a late response from that to the current batch.
+    /// Identifies the batch, so that a late response to an earlier one is ignored.
     serial: u64,
     ids: Vec<u64>,
-    /// The bound on the positions of the commands before this batch.
+    /// The last possible position of the earlier commands. It applies again if this batch is refused.
     previous_bound: Position,
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// Why commands cannot be sent now, apart from an upgrade.
 struct Holds {
     of_all: Option<Hold>,
-    /// The hold of a command that does not only remove data.
+    /// Why a command that may grow the state cannot be sent.
     of_growth: Option<Hold>,
 }
 
