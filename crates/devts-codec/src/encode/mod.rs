@@ -4,6 +4,7 @@
 mod cbor;
 mod depth;
 mod lossless;
+mod scratch;
 mod unknown_fields;
 mod verify;
 mod writer;
@@ -172,9 +173,9 @@ impl<T: Serialize> WithCodec<'_, T> {
 
     /// Encodes the value into a new buffer.
     pub fn to_vec(&self) -> Result<Vec<u8>, CodecError> {
-        let mut out = Vec::new();
-        self.write(LimitedBuffer { out: &mut out, limit: usize::MAX, over: 0, depth: depth::limit() })?;
-        Ok(out)
+        scratch::to_vec(&|out| {
+            self.write(LimitedBuffer { out, limit: usize::MAX, over: 0, depth: depth::limit() })
+        })
     }
 }
 
