@@ -81,7 +81,7 @@ async fn query(
     let permit = permit.map_err(|_| unavailable("too many queries are running: retry later"))?;
     let read = move || {
         let _permit = permit;
-        match files.pin().and_then(Session::reader).map_err(unavailable)?.run(&request, None) {
+        match files.pin().and_then(Session::reader).map_err(unavailable)?.query(&request) {
             Ok(results) => Ok(respond(results)),
             Err(Failure::Aborted(reason)) => {
                 Ok(respond(vec![json!({ "error": format!("the query failed: {reason}") })]))

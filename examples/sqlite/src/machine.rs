@@ -2,13 +2,14 @@
 
 use crate::contents::{self, Scans};
 use crate::files::{Files, has_position_table, store_position, store_revision, stored_revision};
+use crate::prepared::Prepared;
 use crate::request::Request;
 use crate::rules::on_large_stack;
 use crate::session::{Failure, Session};
 use crate::{damage, import, pages};
 use devts::{Error, Result};
 use devts_store::{At, DiskMachine, Snapshot};
-use rusqlite::{Connection, ErrorCode};
+use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io;
@@ -21,6 +22,15 @@ use std::time::Duration;
 const LOG_BYTES: u64 = 32 << 20;
 /// How many pages a request may add, so that an endless `INSERT` fails before it fills all disks.
 const MAX_NEW_PAGES: i64 = 65_536;
+
+/// Which requests of a batch may add [`MAX_NEW_PAGES`].
+#[derive(Clone, Copy, PartialEq)]
+enum PageLimit {
+    /// All together, which saves two statements per request. This limit is stricter, and depends on the batch,
+    /// so exceeding it must lead to another attempt and never to a reply.
+    Shared,
+    PerRequest,
+}
 
 pub(crate) struct Sqlite {
     files: Arc<Files>,
@@ -45,18 +55,19 @@ impl DiskMachine for Sqlite {
             minimum = minimum.max(request.use_revision.unwrap_or_default());
             request.revision = request.revision.max(minimum);
         }
-        match on_large_stack(|| self.commit(&batch, position)) {
-            // SQLite has one error code for a full disk, which is local, and for `MAX_NEW_PAGES` or an
-            // exhausted AUTOINCREMENT, which are the caller's errors. Without spilling, only COMMIT writes to
-            // the disk, so a second attempt distinguishes them.
-            Err(error) if is_full(&error) => {
-                self.writer.set_spilling(false)?;
-                let replies = on_large_stack(|| self.commit(&batch, position));
-                self.writer.set_spilling(true)?;
-                replies.map_err(retry_if_full)
+        // SQLite has one error code for a full disk, which is local, and for `MAX_NEW_PAGES` or an exhausted
+        // AUTOINCREMENT, which are the caller's errors. Each further attempt narrows down the cause.
+        for limit in [PageLimit::Shared, PageLimit::PerRequest] {
+            match on_large_stack(|| self.commit(&batch, position, limit)) {
+                Err(error) if is_full(&error) => {}
+                replies => return replies,
             }
-            replies => replies,
         }
+        // Without spilling, only COMMIT writes to the disk.
+        self.writer.set_spilling(false)?;
+        let replies = on_large_stack(|| self.commit(&batch, position, PageLimit::PerRequest));
+        self.writer.set_spilling(true)?;
+        replies.map_err(retry_if_full)
     }
 
     fn sync(&mut self) -> Result {
@@ -116,11 +127,15 @@ impl Sqlite {
     }
 
     /// Stores the effects of the batch and the position in one transaction.
-    fn commit(&self, batch: &[(Request, At)], position: &[u8]) -> Result<Vec<Vec<Value>>> {
+    fn commit(&self, batch: &[(Request, At)], position: &[u8], limit: PageLimit) -> Result<Vec<Vec<Value>>> {
         let mut aborted = vec![None; batch.len()];
         'attempt: loop {
-            let transaction = self.writer.connection.unchecked_transaction()?;
+            // A transaction that starts by reading would fail, instead of waiting, if a query held the lock.
+            let transaction =
+                Transaction::new_unchecked(&self.writer.connection, TransactionBehavior::Immediate)?;
+            let prepared = Prepared::new(&self.writer.connection);
             let mut replies = Vec::new();
+            limit_growth(&transaction)?;
             for ((request, at), aborted) in batch.iter().zip(&mut aborted) {
                 if let Some(reason) = aborted {
                     replies.push(vec![json!({ "error": format!("the request was rolled back: {reason}") })]);
@@ -132,9 +147,10 @@ impl Sqlite {
                 // This write resets `last_insert_rowid()` and `changes()`, which would otherwise depend on
                 // how this node has cut its batches.
                 store_position(&transaction, None)?;
-                let max_pages = i64::from(pages::count(&transaction)?) + MAX_NEW_PAGES;
-                transaction.pragma_update(None, "max_page_count", max_pages)?;
-                match self.writer.run(request, Some(at.clone())) {
+                if limit == PageLimit::PerRequest {
+                    limit_growth(&transaction)?;
+                }
+                match self.writer.run(request, Some(at.clone()), &prepared) {
                     Ok(results) => replies.push(results),
                     // The rollback also undoes the earlier requests of the batch, so they run again.
                     Err(failure) => {
@@ -164,6 +180,11 @@ impl Sqlite {
             },
         }
     }
+}
+
+fn limit_growth(connection: &Connection) -> Result {
+    let max_pages = i64::from(pages::count(connection)?) + MAX_NEW_PAGES;
+    Ok(connection.pragma_update(None, "max_page_count", max_pages)?)
 }
 
 fn open_writer(files: &Files) -> Result<Session> {

@@ -9,6 +9,7 @@
 //! So `load_schema` must also follow every such rollback.
 
 use crate::functions::Functions;
+use crate::prepared::Prepared;
 use crate::request::Request;
 use crate::rules::{self, Running, Shared};
 use crate::statement::{self, Parameters};
@@ -76,14 +77,25 @@ impl Session {
         functions.allowing_indexes(&self.connection, || self.connection.execute_batch(load))
     }
 
+    /// Runs a request that only reads, and returns a result per item.
+    pub(crate) fn query(&self, request: &Request) -> Result<Vec<Value>, Failure> {
+        self.run(request, None, &Prepared::new(&self.connection))
+    }
+
     /// Runs a request within the open transaction of the connection, and returns a result per item.
-    pub(crate) fn run(&self, request: &Request, at: Option<At>) -> Result<Vec<Value>, Failure> {
+    pub(crate) fn run(
+        &self,
+        request: &Request,
+        at: Option<At>,
+        prepared: &Prepared<'_>,
+    ) -> Result<Vec<Value>, Failure> {
         let items: Vec<Value> = serde_json::from_str(&request.statements)
             .map_err(|error| Failure::Aborted(format!("it is not a JSON array: {error}")))?;
         *self.running.lock() = Running { at, revision: request.revision, ..Running::default() };
         let mut results = Vec::new();
-        let run =
-            |item, results: &mut Vec<_>| self.run_item(item, request).map(|result| results.push(result));
+        let run = |item, results: &mut Vec<_>| {
+            self.run_item(item, request, prepared).map(|result| results.push(result))
+        };
         if request.is_transaction {
             let outcome =
                 self.in_savepoint(true, || items.iter().try_for_each(|item| run(item, &mut results)));
@@ -111,11 +123,13 @@ impl Session {
     /// Runs the statements of an item until the first error, and returns the result of the last one.
     ///
     /// [`Request::parse`] has given `BEGIN`, `COMMIT` and `ROLLBACK` these exact spellings.
-    fn run_item(&self, item: &Value, request: &Request) -> Result<Value, Stop> {
+    fn run_item(&self, item: &Value, request: &Request, prepared: &Prepared<'_>) -> Result<Value, Stop> {
         let (statements, mut parameters) =
             statement::of_item(item, request.revision).map_err(Stop::Statement)?;
-        let mut result = statement::summary(&self.connection, 0);
-        let mut run = |statement| self.run_statement(statement, &mut parameters).map(|last| result = last);
+        let mut result = None;
+        let mut run = |statement| {
+            self.run_statement(statement, &mut parameters, prepared).map(|last| result = Some(last))
+        };
         let mut remaining = &statements[..];
         while let [statement, rest @ ..] = remaining {
             remaining = rest;
@@ -133,7 +147,7 @@ impl Session {
                 self.in_savepoint(true, || run(statement))?;
             }
         }
-        Ok(result)
+        Ok(result.unwrap_or_else(|| statement::summary(&self.connection, 0)))
     }
 
     /// Keeps the effects of `work` only if it succeeds and `commits` is set.
@@ -153,9 +167,18 @@ impl Session {
         outcome
     }
 
-    fn run_statement(&self, statement: &str, parameters: &mut Parameters<'_>) -> Result<Value, Stop> {
+    fn run_statement(
+        &self,
+        statement: &str,
+        parameters: &mut Parameters<'_>,
+        prepared: &Prepared<'_>,
+    ) -> Result<Value, Stop> {
         self.running.lock().is_restricted = true;
-        let mut run = || statement::run(&self.connection, &self.running, statement, parameters);
+        let mut run = || {
+            prepared.with(statement, &self.running, |statement| {
+                statement::run(&self.connection, &self.running, statement, parameters)
+            })
+        };
         let outcome = match &self.functions {
             Some(functions) if self.is_checked_schema_change(statement) => {
                 schema::change(&self.connection, functions, statement, run)

@@ -3,8 +3,7 @@
 use crate::request::Revision;
 use crate::rules::{Shared, invalid};
 use crate::values;
-use rusqlite::fallible_iterator::FallibleIterator;
-use rusqlite::{Batch, Connection, Error, Result, Statement};
+use rusqlite::{Connection, Error, Result, Statement};
 use serde_json::{Value, json};
 
 const MAX_RESULT_BYTES: usize = 16 << 20;
@@ -34,16 +33,15 @@ pub(crate) fn of_item(item: &Value, revision: Revision) -> Result<(Vec<&str>, Pa
 pub(crate) fn run(
     connection: &Connection,
     running: &Shared,
-    sql: &str,
+    statement: &mut Statement<'_>,
     parameters: &mut Parameters<'_>,
 ) -> Result<Value> {
-    let mut statement = prepare(connection, sql)?;
     if !statement.readonly() && running.lock().at.is_none() {
         return Err(invalid("cannot write in a query: use /db/execute"));
     }
-    parameters.bind(&mut statement)?;
+    parameters.bind(statement)?;
     let changes_before = connection.total_changes();
-    let rows = rows(&mut statement, running)?;
+    let rows = rows(statement, running)?;
     if statement.column_count() > 0 {
         return Ok(rows);
     }
@@ -53,14 +51,6 @@ pub(crate) fn run(
 /// Returns the result of a statement that has no columns.
 pub(crate) fn summary(connection: &Connection, rows_affected: u64) -> Value {
     json!({ "last_insert_id": connection.last_insert_rowid(), "rows_affected": rows_affected })
-}
-
-/// `Connection::prepare` would recurse for each further statement in the text, and a cached statement would
-/// carry its step count into the next request.
-fn prepare<'a>(connection: &'a Connection, sql: &str) -> Result<Statement<'a>> {
-    let mut batch = Batch::new(connection, sql);
-    let statement = batch.next()?.ok_or_else(|| invalid("the statement is empty"))?;
-    if batch.next()?.is_some() { Err(Error::MultipleStatement) } else { Ok(statement) }
 }
 
 impl Parameters<'_> {

@@ -22,6 +22,8 @@ mod example {
     pub(crate) mod functions;
     pub(crate) mod import;
     pub(crate) mod machine;
+    pub(crate) mod pages;
+    pub(crate) mod prepared;
     pub(crate) mod request;
     pub(crate) mod rules;
     pub(crate) mod schema;
@@ -34,7 +36,8 @@ mod example {
 use cluster::Cluster;
 use devts::Result;
 use example::{
-    contents, damage, files, functions, import, request, rules, schema, session, sql, statement, values,
+    contents, damage, files, functions, import, pages, prepared, request, rules, schema, session, sql,
+    statement, values,
 };
 use replica::{Load, Outcome};
 use std::path::Path;

@@ -78,7 +78,7 @@ fn a_query_can_use_the_pragmas_with_which_clients_inspect_a_schema() {
     replica.run("CREATE TABLE child (v REFERENCES t (v)); INSERT INTO child VALUES (1)");
     let query = |sql| {
         let reader = Session::reader(replica.machine.files.pin().unwrap()).unwrap();
-        reader.run(&command(1, &json!([sql])).0, None).ok().unwrap().remove(0)
+        reader.query(&command(1, &json!([sql])).0).ok().unwrap().remove(0)
     };
     assert_eq!(query("PRAGMA read_uncommitted")["values"], json!([[0]]));
     assert_eq!(query("PRAGMA main.foreign_key_list(child)")["values"][0][2], "t");
