@@ -15,6 +15,8 @@
 //! cargo run --release -p devts-bench --features redis -- traffic # bytes per login, by number of instances
 //! cargo run --release -p devts-bench --features redis -- web     # single nodes without HTTP, against Redis
 //! ```
+//!
+//! With `--features allocations`, the first two commands also count the allocations of an event.
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
 mod bars;
@@ -52,9 +54,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Instant;
 
-// Threads contend for the counters of this allocator. That would distort `web`, whose tasks allocate on all
-// cores.
-#[cfg_attr(not(feature = "redis"), global_allocator)]
+#[cfg_attr(feature = "allocations", global_allocator)]
 static ALLOCATOR: &stats_alloc::StatsAlloc<System> = &stats_alloc::INSTRUMENTED_SYSTEM;
 
 /// The benchmark's result type. Any error aborts the run.

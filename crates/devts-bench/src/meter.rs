@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 /// Whether the counting allocator is installed. All allocation counts are zero otherwise.
-pub(crate) const COUNTS_ALLOCATIONS: bool = !cfg!(feature = "redis");
+pub(crate) const COUNTS_ALLOCATIONS: bool = cfg!(feature = "allocations");
 
 /// The resources used during a measurement.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

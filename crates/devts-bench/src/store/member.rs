@@ -45,7 +45,7 @@ impl Side {
 }
 
 /// Concurrent writers, each of which has one command in flight.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) struct Load {
     pub(super) writers: usize,
     pub(super) bytes: usize,

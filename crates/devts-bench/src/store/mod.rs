@@ -22,19 +22,27 @@ const ROUNDS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(300);
 const WARM_UP: Load = Load { writers: 8, bytes: 128 };
 
+const LOADS: [Load; 4] = [
+    Load { writers: 1, bytes: 128 },
+    BUSY,
+    Load { writers: 1024, bytes: 128 },
+    Load { writers: 8, bytes: 16_000 },
+];
+/// The load that also runs at a follower.
+const BUSY: Load = Load { writers: 64, bytes: 128 };
+
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     Leader,
     Follower,
 }
 
-const ROWS: [(Load, Place); 5] = [
-    (Load { writers: 1, bytes: 128 }, Place::Leader),
-    (Load { writers: 64, bytes: 128 }, Place::Leader),
-    (Load { writers: 64, bytes: 128 }, Place::Follower),
-    (Load { writers: 1024, bytes: 128 }, Place::Leader),
-    (Load { writers: 8, bytes: 16_000 }, Place::Leader),
-];
+/// The rounds of one load on one side.
+#[derive(Default)]
+struct Samples {
+    at_leader: Vec<Sample>,
+    at_follower: Vec<Sample>,
+}
 
 /// Runs `store DIRECTORY [ROUNDS]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
@@ -52,31 +60,46 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 fn measure(directory: &Path, rounds: usize) -> Result {
     let mut clusters =
         Side::ALL.iter().map(|side| Cluster::start(*side, directory)).collect::<Result<Vec<_>>>()?;
-    println!("| Writers | Bytes | At | Side | Per second | Share of the floor | Median, µs | p99, µs |");
-    println!("|---:|---:|---|---|---:|---:|---:|---:|");
-    for (load, place) in ROWS {
-        let mut samples = Side::ALL.map(|_| Vec::new());
+    println!("| Writers | Bytes | Side | Per second | Share | Of | Median, µs | p99, µs |");
+    println!("|---:|---:|---|---:|---:|---|---:|---:|");
+    for load in LOADS {
+        let mut samples = Side::ALL.map(|_| Samples::default());
         for round in 1..=rounds {
             eprintln!("{round}/{rounds}  {} writers with {} bytes", load.writers, load.bytes);
             for (cluster, samples) in clusters.iter_mut().zip(&mut samples) {
-                std::thread::sleep(PAUSE);
-                samples.push(cluster.run(load, place)?);
+                samples.at_leader.push(cluster.run(load, Place::Leader)?);
+                if load == BUSY && cluster.side != Side::Floor {
+                    samples.at_follower.push(cluster.run(load, Place::Follower)?);
+                }
             }
         }
-        for (side, of_side) in Side::ALL.iter().zip(&samples) {
-            print_row(load, place, *side, of_side, &samples[0]);
+        for (side, Samples { at_leader, at_follower }) in Side::ALL.iter().zip(&samples) {
+            print_row(load, side.name(), at_leader, "the floor", &samples[0].at_leader);
+            if !at_follower.is_empty() {
+                print_row(
+                    load,
+                    &format!("{}, at a follower", side.name()),
+                    at_follower,
+                    "its leader",
+                    at_leader,
+                );
+            }
         }
     }
     Ok(())
 }
 
-fn print_row(Load { writers, bytes }: Load, place: Place, side: Side, samples: &[Sample], floor: &[Sample]) {
+fn print_row(
+    Load { writers, bytes }: Load,
+    name: &str,
+    samples: &[Sample],
+    base_name: &str,
+    base: &[Sample],
+) {
     let median = |figure: fn(&Sample) -> f64| Spread::of(samples.iter().map(figure)).median;
-    let share = Spread::of(samples.iter().zip(floor).map(|(sample, floor)| sample.rate / floor.rate)).median;
-    let place = if place == Place::Follower && side != Side::Floor { "a follower" } else { "the leader" };
+    let share = Spread::of(samples.iter().zip(base).map(|(sample, base)| sample.rate / base.rate)).median;
     println!(
-        "| {writers} | {bytes} | {place} | {} | {:.0} | {share:.2} | {:.0} | {:.0} |",
-        side.name(),
+        "| {writers} | {bytes} | {name} | {:.0} | {share:.2} | {base_name} | {:.0} | {:.0} |",
         median(|sample| sample.rate),
         median(|sample| sample.median_micros),
         median(|sample| sample.p99_micros),
@@ -103,11 +126,10 @@ impl Cluster {
         Ok(Cluster { side, members })
     }
 
-    /// The floor takes commands only at its leader.
     fn run(&mut self, load: Load, place: Place) -> Result<Sample> {
-        let wants_leader = place == Place::Leader || self.side == Side::Floor;
+        std::thread::sleep(PAUSE);
         for process in &mut self.members {
-            if process.query(member::LEADS)?.parse::<bool>()? == wants_leader {
+            if process.query(member::LEADS)?.parse::<bool>()? == (place == Place::Leader) {
                 return process.query(&load.to_string())?.parse();
             }
         }
