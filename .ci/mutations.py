@@ -532,7 +532,7 @@ TESTED = [
      "in block.chunks(PIECE) {", "in block.rchunks(PIECE) {",
      "the pieces of a snapshot are put together in another order",
      "-p devts-store --test it large_snapshot_is_sent_only_once_under_continuous_writes"),
-    ("log-not-kept-for-a-snapshot", f"{STORE}/server/retention.rs",
+    ("log-not-kept-for-a-snapshot", f"{STORE}/server/retention/mod.rs",
      "needed.unwrap_or(u64::MAX)", "needed.map_or(u64::MAX, |_| u64::MAX)",
      "a follower that has got a long state is missing the entries of that time, and gets the state again",
      "-p devts-store --test it log_is_held_from_the_start_of_a_snapshot_until_the_follower_has_caught_up"),

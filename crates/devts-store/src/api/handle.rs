@@ -153,7 +153,7 @@ impl<M: Machine> StoreHandle<M> {
     }
 
     /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
-    /// prefix.
+    /// prefix. A follower of an idle store learns of a change with the next heartbeat, within 200 ms.
     ///
     /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
     /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is

@@ -26,6 +26,7 @@ use crate::server::pieces::ResumeSnapshot;
 use crate::server::restore::replace::Replace;
 use crate::server::restore::survey::{Survey, SurveyRequest};
 use crate::server::restore::upload::{CheckUpload, Upload};
+use crate::server::retention::horizon::HorizonNotice;
 use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
 use crate::server::second_store::Reinstate;
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
@@ -251,6 +252,11 @@ impl<M: Machine> devts::Node for Store<M> {
     #[on]
     fn divergence_notice(&mut self, notice: DivergenceNotice) {
         self.server().on_divergence_notice(notice);
+    }
+
+    #[on]
+    fn horizon_notice(&mut self, notice: HorizonNotice) {
+        self.server().on_horizon_notice(notice);
     }
 
     #[on]

@@ -3,6 +3,7 @@
 use super::Client;
 use crate::error::StoreError;
 use crate::server::Server;
+use crate::server::context::Cx;
 use futures_util::future::BoxFuture;
 
 impl Client {
@@ -14,7 +15,11 @@ impl Client {
                 let last = server.map_at(0).map_or(0, |map| map.machine.last());
                 server.wait_for_command(last)
             };
-            let applied = self.read_linearizable(wait_for_last_command).await?;
+            let mut applied = self.read_linearizable(wait_for_last_command).await?;
+            if let Some(outcome) = applied.try_recv().map_err(|_| StoreError::Stopped)? {
+                return outcome.map(drop);
+            }
+            self.node.with(Server::advance).await?; // a follower may be gathering the commands
             match self.node.with_timeout(deadline.saturating_sub(self.node.now()), applied).await {
                 Ok(applied) => applied.unwrap_or(Err(StoreError::Stopped)).map(drop),
                 Err(_) => Err(self.node.with(|server, _| server.machine_timeout()).await?),
@@ -24,9 +29,12 @@ impl Client {
 
     pub(crate) fn applied_after(&self, index: u64) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            let applied =
-                self.node.with(move |server, _| server.wait_for_command(index.saturating_add(1))).await?;
-            applied.await.unwrap_or(Err(StoreError::Stopped))
+            let wait = move |server: &mut Server, cx: &mut Cx| {
+                let applied = server.wait_for_command(index.saturating_add(1));
+                server.advance(cx); // a follower may be gathering the commands
+                applied
+            };
+            self.node.with(wait).await?.await.unwrap_or(Err(StoreError::Stopped))
         })
     }
 }

@@ -9,6 +9,6 @@ pub(crate) mod head;
 pub(crate) mod ledger;
 pub(crate) mod machine_entries;
 mod names;
-mod proposal;
+pub(crate) mod proposal;
 mod record;
 pub(crate) mod unrecorded_run;

@@ -3,15 +3,17 @@
 
 use crate::storage::map::{Precondition, Write};
 use crate::storage::proposal::{Command, Proposal};
-use bytes::Bytes;
-use serde::de::Visitor;
+use crate::storage::record::Entry;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
-use std::fmt;
 
 const COMMAND_KEY: &str = "\0machine";
 /// No entry has this term, so a command that is sent for it is void.
 const NO_TERM: u64 = 0;
+/// The maximum size of a buffer that commands share. Any one of them keeps all of it in memory, as after a
+/// retransmission that has replaced the others.
+const SHARED_BYTES: usize = 32 << 10;
 
 /// Has the encoding of a [`Write`], but borrows its value.
 #[derive(Serialize)]
@@ -23,33 +25,40 @@ struct CommandAsWrite<'a> {
     precondition: Precondition,
 }
 
-/// Decodes a [`Write`] without allocating the key of a command.
+/// Decodes a [`Write`] without copying it.
 #[derive(Deserialize)]
 #[serde(rename = "Write")]
-struct AnyWrite {
-    #[serde(deserialize_with = "key")]
-    key: Cow<'static, str>,
-    value: Option<Bytes>,
+struct BorrowedWrite<'a> {
+    #[serde(borrow)]
+    key: Cow<'a, str>,
+    #[serde(borrow)]
+    value: Option<BorrowedBytes<'a>>,
     #[serde(rename = "only")]
     precondition: Precondition,
 }
 
-fn key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'static, str>, D::Error> {
-    struct KeyVisitor;
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct BorrowedBytes<'a>(#[serde(borrow)] Cow<'a, [u8]>);
 
-    impl Visitor<'_> for KeyVisitor {
-        type Value = Cow<'static, str>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a string")
-        }
-
-        fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
-            Ok(if key == COMMAND_KEY { COMMAND_KEY.into() } else { key.to_owned().into() })
-        }
+impl BorrowedWrite<'_> {
+    fn command_len(&self) -> usize {
+        self.value.as_ref().filter(|_| self.key == COMMAND_KEY).map_or(0, |payload| payload.0.len())
     }
 
-    deserializer.deserialize_string(KeyVisitor)
+    /// `copy` stores the payload of a command.
+    fn into_proposal(self, copy: impl FnOnce(&[u8]) -> Bytes) -> Proposal {
+        match self {
+            BorrowedWrite { key, value: Some(payload), precondition } if key == COMMAND_KEY => {
+                let term = if let Precondition::Version(term) = precondition { term } else { NO_TERM };
+                Proposal::Command(Command { term, payload: copy(&payload.0) })
+            }
+            BorrowedWrite { key, value, precondition } => {
+                Write { key: key.into(), value: value.map(|value| value.0.into_owned().into()), precondition }
+                    .into()
+            }
+        }
+    }
 }
 
 impl Serialize for Proposal {
@@ -66,14 +75,37 @@ impl Serialize for Proposal {
 
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
-        Ok(match AnyWrite::deserialize(deserializer)? {
-            AnyWrite { key, value: Some(payload), precondition } if key == COMMAND_KEY => {
-                let term = if let Precondition::Version(term) = precondition { term } else { NO_TERM };
-                Proposal::Command(Command { term, payload })
-            }
-            AnyWrite { key, value, precondition } => Write { key: key.into(), value, precondition }.into(),
-        })
+        Ok(BorrowedWrite::deserialize(deserializer)?.into_proposal(Bytes::copy_from_slice))
     }
+}
+
+/// Decodes the entries of a message. Its commands share buffers, because they also leave the log together.
+pub(crate) fn deserialize_entries<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Entry>, D::Error> {
+    let entries = Vec::<Entry<BorrowedWrite<'de>>>::deserialize(deserializer)?;
+    let command_len = |entry: &Entry<BorrowedWrite<'_>>| match entry {
+        Entry::Proposal(write) => write.command_len(),
+        Entry::Term(_) | Entry::Configuration(_) => 0,
+    };
+    let mut remaining: usize = entries.iter().map(command_len).sum();
+    let mut buffer = BytesMut::new();
+    let mut copy = |payload: &[u8]| {
+        if buffer.capacity() < payload.len() {
+            // The buffer has a whole number of such commands, so that little of it stays unused.
+            let fitting = SHARED_BYTES - SHARED_BYTES % payload.len();
+            buffer = BytesMut::with_capacity(remaining.min(fitting).max(payload.len()));
+        }
+        remaining -= payload.len();
+        buffer.extend_from_slice(payload);
+        buffer.split().freeze()
+    };
+    let convert = |entry: Entry<BorrowedWrite<'_>>| match entry {
+        Entry::Term(term) => Entry::Term(term),
+        Entry::Configuration(configuration) => Entry::Configuration(configuration),
+        Entry::Proposal(write) => Entry::Proposal(write.into_proposal(&mut copy)),
+    };
+    Ok(entries.into_iter().map(convert).collect())
 }
 
 #[cfg(test)]
@@ -89,5 +121,16 @@ mod tests {
         assert_eq!(encode(&command), BYTES);
         assert_eq!(postcard::from_bytes::<Write>(BYTES).unwrap().len(), command.len());
         assert_eq!(postcard::from_bytes(BYTES), Ok(command));
+    }
+
+    #[test]
+    fn entries_of_a_message_are_decoded_unchanged() {
+        let command = |len| Proposal::Command(Command { term: 7, payload: vec![len as u8; len].into() });
+        let write = Write { key: "a".into(), value: Some("1".into()), precondition: Precondition::Always };
+        let lens = [0, 1, SHARED_BYTES - 1, 2, SHARED_BYTES + 1, 0, 300, 300];
+        let mut entries = vec![Entry::Term(7), Entry::Proposal(write.into())];
+        entries.extend(lens.map(command).map(Entry::Proposal));
+        let bytes = encode(&entries);
+        assert_eq!(deserialize_entries(&mut postcard::Deserializer::from_bytes(&bytes)), Ok(entries));
     }
 }

@@ -6,11 +6,20 @@ use crate::machine::envelope::Envelope;
 use crate::machine::samples::starts_period;
 use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::time::Duration;
 
-pub(super) struct Batch {
-    /// Each command with the id of its call. Skipped commands are left out.
-    commands: Vec<(u64, Bytes, At)>,
+struct Command<'a> {
+    /// The id of its call.
+    id: u64,
+    index: u64,
+    time: Duration,
+    encoded: Cow<'a, [u8]>,
+}
+
+pub(super) struct Batch<'a> {
+    /// Skipped commands are left out.
+    commands: Vec<Command<'a>>,
     /// The position of the files after the batch.
     pub(super) position: FilePosition,
     /// The size of the log entries that the batch covers.
@@ -19,19 +28,19 @@ pub(super) struct Batch {
     pub(super) starts_period: bool,
 }
 
-impl Batch {
+impl<'a> Batch<'a> {
     /// Takes the first of the log entries that follow `position`. The batch ends early at a command that
     /// starts a `period`, and at one that must be applied by itself.
     pub(super) fn cut(
-        entries: Vec<(u64, Bytes)>,
+        entries: &'a [(u64, Bytes)],
         position: FilePosition,
         period: Option<Duration>,
         triage: &Triage,
-    ) -> Result<Batch, String> {
+    ) -> Result<Batch<'a>, String> {
         let commands = Vec::with_capacity(entries.len());
         let mut batch = Batch { commands, position, bytes: 0, starts_period: false };
-        for (index, payload) in entries {
-            let Some(Envelope { id, time, command: Some(command) }) = Envelope::decode(&payload) else {
+        for &(index, ref payload) in entries {
+            let Some(Envelope { id, time, command: Some(encoded) }) = Envelope::decode(payload) else {
                 return Err(format!("a newer release of devts has written command {index}"));
             };
             let before = batch.position.time;
@@ -40,7 +49,7 @@ impl Batch {
             batch.bytes += payload.len();
             batch.starts_period = period.is_some_and(|period| starts_period(before, time, period));
             if !triage.skips.skip(id, index) {
-                batch.commands.push((id, command, At::without_timers(index, time, id)));
+                batch.commands.push(Command { id, index, time, encoded });
             }
             if batch.starts_period || triage.trace.isolates(index) {
                 break;
@@ -50,16 +59,18 @@ impl Batch {
     }
 
     pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = u64> {
-        self.commands.iter().map(|(id, ..)| *id)
+        self.commands.iter().map(|command| command.id)
     }
 
-    pub(super) fn commands(&self) -> Vec<(Bytes, At)> {
-        self.commands.iter().map(|(_, command, at)| (command.clone(), at.clone())).collect()
+    pub(super) fn commands(&self) -> impl Iterator<Item = (&[u8], At)> {
+        self.commands
+            .iter()
+            .map(|Command { id, index, time, encoded }| (&**encoded, At::without_timers(*index, *time, *id)))
     }
 
     fn only_command(&self) -> Option<Suspect<'_>> {
-        let [(id, command, at)] = &self.commands[..] else { return None };
-        Some(Suspect { id: *id, index: at.index(), command })
+        let [Command { id, index, encoded, .. }] = &self.commands[..] else { return None };
+        Some(Suspect { id: *id, index: *index, command: encoded })
     }
 
     /// Runs `apply`, so that the next process knows about this batch if this one ends meanwhile.
@@ -79,13 +90,12 @@ impl Batch {
         if let Some(suspect) = self.only_command() {
             return format!("{why}. The command that fails is {}. {}", suspect.index, triage.advice(suspect));
         }
-        let Some((_, _, first)) = self.commands.first() else { return why.into() };
+        let Some(first) = self.commands.first() else { return why.into() };
         triage.trace.mark_batch(self.position.index);
         format!(
             "{why}. The batch had the commands {} to {}. The next start applies them one at a time, and names \
              the one that fails",
-            first.index(),
-            self.position.index
+            first.index, self.position.index
         )
     }
 }

@@ -117,7 +117,7 @@ impl Engine {
     /// Makes the present files the initial state of the store of `founder`, or else of no store.
     pub(crate) fn assign_to(&mut self, founder: Option<DiskId>) -> Outcome<()> {
         let position = FilePosition { founder, ..FilePosition::default() };
-        self.machine.apply(Vec::new(), &position.encode()).map_err(failed("apply"))?;
+        self.machine.apply(&mut std::iter::empty(), &position.encode()).map_err(failed("apply"))?;
         self.files.applied = position;
         self.sync()
     }
@@ -126,12 +126,12 @@ impl Engine {
     /// entry.
     pub(crate) fn apply(
         &mut self,
-        entries: Vec<(u64, Bytes)>,
+        entries: &[(u64, Bytes)],
         period: Option<Duration>,
         triage: &Triage,
     ) -> Outcome<Result<AppliedBatch, Postponed>> {
         let batch = Batch::cut(entries, self.files.applied, period, triage)?;
-        let apply = || catch(|| self.machine.apply(batch.commands(), &batch.position.encode()));
+        let apply = || catch(|| self.machine.apply(&mut batch.commands(), &batch.position.encode()));
         let replies = match batch.traced(triage, apply) {
             Ok(Ok(replies)) => replies,
             Ok(Err(error)) if is_disk_full(&error) => return self.postpone(failed("apply")(error)).map(Err),

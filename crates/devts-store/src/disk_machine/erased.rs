@@ -5,14 +5,15 @@ use super::snapshot::Snapshot;
 use crate::machine::At;
 use crate::machine::erased::AnyReply;
 use crate::machine::format::decode;
-use bytes::Bytes;
 use devts::{Error, Result};
 use std::fmt;
+
+pub(crate) type EncodedCommands<'a, 'b> = &'a mut dyn Iterator<Item = (&'b [u8], At)>;
 
 /// The object-safe counterpart of [`DiskMachine`].
 pub(crate) trait AnyDiskMachine: Send {
     fn applied(&mut self) -> Result<Option<Vec<u8>>>;
-    fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>>;
+    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>>;
     fn sync(&mut self) -> Result;
     fn snapshot(&mut self) -> Result<Snapshot>;
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
@@ -39,12 +40,12 @@ impl<D: DiskMachine> AnyDiskMachine for D {
         DiskMachine::applied(self)
     }
 
-    fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>> {
-        let batch = batch.into_iter().map(|(command, at)| match decode(&command) {
-            Ok(command) => Ok((command, at)),
-            Err(why) => Err(Undecodable { index: at.index(), why }.into()),
-        });
-        let replies = DiskMachine::apply(self, batch.collect::<Result<_>>()?, position)?;
+    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>> {
+        let mut decoded = Vec::with_capacity(batch.size_hint().0);
+        for (command, at) in batch {
+            decoded.push((decode(command).map_err(|why| Undecodable { index: at.index(), why })?, at));
+        }
+        let replies = DiskMachine::apply(self, decoded, position)?;
         Ok(replies.into_iter().map(|reply| Box::new(reply) as Box<dyn AnyReply>).collect())
     }
 

@@ -59,7 +59,8 @@ pub trait DiskMachine: Send + 'static {
     /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
     /// `raft-store/<NAME>`.
     const NAME: &'static str;
-    /// How much of the Raft log each node keeps on disk. A follower that has missed more receives a snapshot.
+    /// How much of the Raft log each node keeps on disk for an absent follower. One that has missed more
+    /// receives a snapshot.
     const LOG_BYTES: u64 = 512 << 20;
     /// The input that changes the state. It is encoded as CBOR, and can have up to 1 MiB.
     ///

@@ -86,7 +86,8 @@ impl<D: DiskMachine, S: State, F: Fn(&mut D) -> Result<S> + Send + Sync> Engine 
 
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<String>> {
         let len = batch.len();
-        let replies = erased::AnyDiskMachine::apply(&mut self.machine, batch, position)?;
+        let mut commands = batch.iter().map(|(command, at)| (&command[..], at.clone()));
+        let replies = erased::AnyDiskMachine::apply(&mut self.machine, &mut commands, position)?;
         if replies.len() != len {
             return Err(Rule::REPLIES.broken(format!("{len} commands have {} replies", replies.len())));
         }

@@ -127,7 +127,7 @@ pub(crate) trait Verifier: Send + Sync {
     /// The command waits for an upgrade or for space, so later ones may overtake it.
     fn call_stepped_aside(&self, id: u64);
     /// The node has applied a command or a tick.
-    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply);
+    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply);
     /// A caller has received its reply, or this error.
     fn call_ended(&self, id: u64, error: Option<&StoreError>);
     /// A read that started when `highest_seen` was the highest index seen has observed the state at `index`.
@@ -155,7 +155,7 @@ impl<M: Machine> Verifier for Check<M> {
         self.lock().places.remove(&id);
     }
 
-    fn applied(&self, input: &Input, machine: &DecodedMachine, reply: &dyn AnyReply) {
+    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply) {
         let Input { id, index, .. } = *input;
         let mut record = self.lock();
         let result = result(downcast_state::<M>(&*machine.state), &machine.timers, reply);

@@ -6,6 +6,7 @@
 use bytes::{BufMut, Bytes};
 use devts::codecs::Codec;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::time::Duration;
 
 const COMMAND: &[u8] = b"\xa1\x67Command\xa3\x62id";
@@ -23,13 +24,13 @@ pub(crate) const MAX_OVERHEAD: usize =
     COMMAND.len() + SECONDS_KEY.len() + NANOS_KEY.len() + COMMAND_KEY.len() + 9 + 9 + 5 + 5;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Envelope {
+pub(crate) struct Envelope<'a> {
     /// A random number that identifies the call, and seeds the random numbers of the command.
     pub(crate) id: u64,
     pub(crate) time: Duration,
     /// The user's command, encoded as CBOR. `None` in a *tick*, which advances the time, and fires the first
     /// timer if it is due then. Only a store with timers has ticks.
-    pub(crate) command: Option<Bytes>,
+    pub(crate) command: Option<Cow<'a, [u8]>>,
 }
 
 /// New fields need `#[serde(default)]`, and older releases ignore them. A new variant makes older releases
@@ -40,7 +41,7 @@ enum General {
     Tick { id: u64, time: Duration },
 }
 
-impl Envelope {
+impl Envelope<'_> {
     pub(crate) fn encode(&self) -> Bytes {
         let mut payload = Vec::new();
         write(&mut payload, self.id, self.time, self.command.as_deref());
@@ -48,9 +49,11 @@ impl Envelope {
     }
 
     /// Returns `None` if a newer release has written the entry in a way that this one cannot read.
-    pub(crate) fn decode(payload: &Bytes) -> Option<Envelope> {
+    pub(crate) fn decode(payload: &[u8]) -> Option<Envelope<'_>> {
         read_usual_layout(payload).or_else(|| match Codec::Cbor.decode(payload).ok()? {
-            General::Command { id, time, command } => Some(Envelope { id, time, command: Some(command) }),
+            General::Command { id, time, command } => {
+                Some(Envelope { id, time, command: Some(Vec::from(command).into()) })
+            }
             General::Tick { id, time } => Some(Envelope { id, time, command: None }),
         })
     }
@@ -81,31 +84,35 @@ fn write_item(out: &mut impl BufMut, prefix: &[u8], major: u8, argument: u64) {
     out.put_slice(&argument.to_be_bytes()[8 - width..]);
 }
 
-fn read_usual_layout(payload: &Bytes) -> Option<Envelope> {
-    let mut rest = &payload[..];
+fn read_usual_layout(mut rest: &[u8]) -> Option<Envelope<'_>> {
     let id = read_item(&mut rest, COMMAND, UNSIGNED)?;
     let seconds = read_item(&mut rest, SECONDS_KEY, UNSIGNED)?;
     let nanos = read_item(&mut rest, NANOS_KEY, UNSIGNED).filter(|nanos| *nanos < 1_000_000_000)?;
     let len = read_item(&mut rest, COMMAND_KEY, BYTE_STRING)?;
     let time = Duration::new(seconds, nanos as u32);
-    (len == rest.len() as u64).then(|| Envelope { id, time, command: Some(payload.slice_ref(rest)) })
+    (len == rest.len() as u64).then(|| Envelope { id, time, command: Some(rest.into()) })
 }
 
 /// Reverses [`write_item`], and returns the argument.
-#[inline]
+#[inline(always)] // so that each prefix is compared as a constant
 fn read_item(rest: &mut &[u8], prefix: &[u8], major: u8) -> Option<u64> {
     let (first, tail) = rest.strip_prefix(prefix)?.split_first()?;
-    let (mut argument, width) = match first.checked_sub(major)? {
-        small @ 0..24 => (small.into(), 0),
-        information @ 24..28 => (0, 1 << (information - 24)),
+    let (argument, tail) = match first.checked_sub(major)? {
+        small @ 0..24 => (small.into(), tail),
+        24 => read_number::<1>(tail)?,
+        25 => read_number::<2>(tail)?,
+        26 => read_number::<4>(tail)?,
+        27 => read_number::<8>(tail)?,
         _ => return None,
     };
-    let (bytes, tail) = tail.split_at_checked(width)?;
-    for byte in bytes {
-        argument = argument << 8 | u64::from(*byte);
-    }
     *rest = tail;
     Some(argument)
+}
+
+/// Returns the big-endian number at the start of `bytes`, and the rest.
+fn read_number<const WIDTH: usize>(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk::<WIDTH>()?;
+    Some((number.iter().fold(0, |high, byte| high << 8 | u64::from(*byte)), rest))
 }
 
 #[cfg(test)]
@@ -125,12 +132,12 @@ mod tests {
             b"\xa1\x67Command\xa4\x62id\x07\x63new\x01\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05\x67command\x46\xa1\x63tea\x01";
         let envelope = Envelope { id: 7, time: TIME, command: Some(b"\xa1\x63tea\x01"[..].into()) };
         assert_eq!(envelope.encode(), BYTES);
-        assert_eq!(Envelope::decode(&BYTES.into()).as_ref(), Some(&envelope));
-        assert_eq!(Envelope::decode(&LATER.into()), Some(envelope));
+        assert_eq!(Envelope::decode(BYTES).as_ref(), Some(&envelope));
+        assert_eq!(Envelope::decode(LATER), Some(envelope));
         for len in 0..BYTES.len() {
-            assert_eq!(Envelope::decode(&BYTES[..len].into()), None, "truncated to {len} bytes");
+            assert_eq!(Envelope::decode(&BYTES[..len]), None, "truncated to {len} bytes");
         }
-        assert_eq!(Envelope::decode(&[BYTES, &[0]].concat().into()), None);
+        assert_eq!(Envelope::decode(&[BYTES, &[0]].concat()), None);
     }
 
     /// All future releases must be able to read these bytes.
@@ -139,7 +146,7 @@ mod tests {
         const BYTES: &[u8] = b"\xa1\x64Tick\xa2\x62id\x07\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
         let tick = Envelope { id: 7, time: TIME, command: None };
         assert_eq!(tick.encode(), BYTES);
-        assert_eq!(Envelope::decode(&BYTES.into()), Some(tick));
+        assert_eq!(Envelope::decode(BYTES), Some(tick));
     }
 
     #[test]
@@ -147,7 +154,7 @@ mod tests {
         for id in [0, 23, 24, 255, 256, 65_535, 65_536, u32::MAX.into(), 1 << 32, u64::MAX] {
             let time = Duration::new(id, id.min(999_999_999) as u32);
             let command = Bytes::from(vec![7; id.min(70_000) as usize]);
-            let envelope = Envelope { id, time, command: Some(command.clone()) };
+            let envelope = Envelope { id, time, command: Some(command.to_vec().into()) };
             let payload = envelope.encode();
             assert!(payload.len() <= command.len() + MAX_OVERHEAD);
             assert_eq!(payload, to_cbor(&General::Command { id, time, command }).unwrap());

@@ -16,7 +16,7 @@ use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
 use crate::triage::{Suspect, Triage};
-use bytes::Bytes;
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
@@ -51,17 +51,17 @@ impl EncodedState {
 }
 
 /// What a log entry gives to the state machine.
-pub(crate) struct Input {
+pub(crate) struct Input<'a> {
     /// The id of its call.
     pub(crate) id: u64,
     pub(crate) index: u64,
     time: Duration,
     /// `None` for a tick, which takes its command from a timer.
-    command: Option<Bytes>,
+    command: Option<Cow<'a, [u8]>>,
     is_skipped: bool,
 }
 
-impl Input {
+impl Input<'_> {
     pub(super) fn apply_to(
         &self,
         state: &mut dyn AnyMachine,
@@ -69,7 +69,7 @@ impl Input {
     ) -> Result<Effects, String> {
         // A skipped tick still removes its timer, or the next tick would fail in the same way.
         let fired = self.command.is_none().then(|| timers.take_due(self.time)).flatten();
-        let Some(command) = self.command.as_ref().or(fired.as_ref()).filter(|_| !self.is_skipped) else {
+        let Some(command) = self.command.as_deref().or(fired.as_deref()).filter(|_| !self.is_skipped) else {
             return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
         };
         let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
@@ -226,12 +226,12 @@ impl DecodedMachine {
     }
 
     /// Applies the command or the tick in the log entry at `index`, unless the operator has given it up.
-    pub(crate) fn apply(
+    pub(crate) fn apply<'a>(
         &mut self,
         index: u64,
-        value: &Bytes,
+        value: &'a [u8],
         triage: &Triage,
-    ) -> Result<(Input, Effects), String> {
+    ) -> Result<(Input<'a>, Effects), String> {
         const RESUMES: &str =
             "The store resumes at this command once the node runs a binary that can apply it";
         let name = self.machine_type.name;
@@ -240,8 +240,9 @@ impl DecodedMachine {
         let input = self.next_input(index, value, triage);
         let input = input.ok_or_else(|| failed("it was written by a newer release of devts", RESUMES))?;
         let first_timer = || Some(self.timers.iter().next()?.1.command.clone());
-        let of_timer = input.command.is_none().then(first_timer).flatten().unwrap_or_default();
-        let suspect = Suspect { id: input.id, index, command: input.command.as_ref().unwrap_or(&of_timer) };
+        let of_timer = input.command.is_none().then(first_timer).flatten();
+        let command = input.command.as_deref().or(of_timer.as_deref()).unwrap_or_default();
+        let suspect = Suspect { id: input.id, index, command };
         let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers));
         let is_traced = triage.trace.isolates(index) && !input.is_skipped;
         match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
@@ -253,7 +254,7 @@ impl DecodedMachine {
     }
 
     /// Decodes a log entry, and advances the time to it.
-    fn next_input(&mut self, index: u64, value: &Bytes, triage: &Triage) -> Option<Input> {
+    fn next_input<'a>(&mut self, index: u64, value: &'a [u8], triage: &Triage) -> Option<Input<'a>> {
         let Envelope { id, time, command } = Envelope::decode(value)?;
         self.time = self.time.max(time);
         let is_skipped = triage.skips.skip(id, index);
@@ -396,7 +397,11 @@ mod tests {
         let mut encoded = EncodedMachine::default();
         encoded.replace_base(BaseState { head: head[..].into(), ..BaseState::default() });
         for (index, boxes) in (1..).zip(commands) {
-            let sent = Envelope { id: index, time: Duration::ZERO, command: encode(boxes).ok() };
+            let sent = Envelope {
+                id: index,
+                time: Duration::ZERO,
+                command: Some(encode(boxes).unwrap().to_vec().into()),
+            };
             encoded.push(index, &sent.encode());
         }
         encoded

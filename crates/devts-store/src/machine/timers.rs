@@ -72,8 +72,14 @@ pub(crate) struct Timer {
 }
 
 /// The timers that have neither fired nor been cancelled.
+///
+/// They move into the [`At`](super::At) of every command, so they are only a pointer, which is `None` without
+/// timers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PendingTimers {
+pub(crate) struct PendingTimers(Option<Box<Indexes>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Indexes {
     by_key: BTreeMap<Arc<str>, Timer>,
     /// The order in which the timers fire.
     by_due: BTreeSet<(Duration, Arc<str>)>,
@@ -81,20 +87,20 @@ pub(crate) struct PendingTimers {
 
 impl PendingTimers {
     pub(crate) fn len(&self) -> usize {
-        self.by_key.len()
+        self.0.as_ref().map_or(0, |timers| timers.by_key.len())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+        self.0.is_none()
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Timer> {
-        self.by_key.get(key)
+        self.0.as_ref()?.by_key.get(key)
     }
 
     /// Returns the timers with their keys, in the order in which they fire.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Timer)> {
-        self.by_due.iter().map(|(_, key)| (&**key, &self.by_key[key]))
+        self.0.iter().flat_map(|timers| timers.by_due.iter().map(|(_, key)| (&**key, &timers.by_key[key])))
     }
 
     /// Adds or replaces a timer, if it is within the limits.
@@ -106,20 +112,23 @@ impl PendingTimers {
             return Err(TimerError::Full);
         }
         let key = Arc::<str>::from(key);
-        self.by_due.insert((timer.due, key.clone()));
-        self.by_key.insert(key, timer);
+        let timers = self.0.get_or_insert_default();
+        timers.by_due.insert((timer.due, key.clone()));
+        timers.by_key.insert(key, timer);
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<Timer> {
-        let (key, timer) = self.by_key.remove_entry(key)?;
-        self.by_due.remove(&(timer.due, key));
+        let timers = self.0.as_mut()?;
+        let (key, timer) = timers.by_key.remove_entry(key)?;
+        timers.by_due.remove(&(timer.due, key));
+        self.0.take_if(|timers| timers.by_key.is_empty());
         Some(timer)
     }
 
     /// Removes the first timer if it is due at `time`, and returns its command.
     pub(super) fn take_due(&mut self, time: Duration) -> Option<Bytes> {
-        let (_, key) = self.by_due.first().filter(|(due, _)| *due <= time)?.clone();
+        let (_, key) = self.0.as_ref()?.by_due.first().filter(|(due, _)| *due <= time)?.clone();
         self.remove(&key).map(|timer| timer.command)
     }
 
@@ -129,7 +138,7 @@ impl PendingTimers {
     /// The commands are left out, because two binaries can encode equal commands differently, for example if
     /// a command contains a `HashMap`. A difference between commands shows once they are applied.
     pub(super) fn extend_digest(&self, state: Digest) -> Digest {
-        self.by_due.iter().fold(state, |digest, (due, key)| {
+        self.0.iter().flat_map(|timers| &timers.by_due).fold(state, |digest, (due, key)| {
             let hash = hash_words(&[hash_bytes(key.as_bytes()), due.as_secs(), due.subsec_nanos().into()]);
             digest.then(Digest { content: hash, order: hash })
         })

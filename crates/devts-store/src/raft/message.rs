@@ -1,5 +1,6 @@
 //! The events that the nodes of a store send each other.
 
+use crate::compat::proposal::deserialize_entries;
 use crate::storage::map::{Map, Write, WriteOutcome};
 use crate::storage::record::{Configuration, DiskId, Entry, Position};
 use devts::Event;
@@ -46,7 +47,13 @@ pub(crate) enum Body {
     RequestVoteResponse { granted: bool },
     /// Replicates entries, or is a heartbeat. The follower echoes `round` in its response.
     #[serde(rename = "Append")]
-    AppendEntries { after: Position, entries: Vec<Entry>, commit: u64, round: u64 },
+    AppendEntries {
+        after: Position,
+        #[serde(deserialize_with = "deserialize_entries")]
+        entries: Vec<Entry>,
+        commit: u64,
+        round: u64,
+    },
     /// The response to `AppendEntries`. `last` is the follower's last log position, and `round` the highest
     /// that it has received in this term.
     #[serde(rename = "Appended")]

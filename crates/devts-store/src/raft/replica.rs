@@ -260,6 +260,11 @@ impl Replica {
         from_config(self.raft.config())
     }
 
+    /// Returns the voters and the learners of the latest configuration.
+    pub(crate) fn disks(&self) -> BTreeSet<DiskId> {
+        self.raft.config().unique_nodes().map(noraft::NodeId::get).collect()
+    }
+
     /// Returns whether a disk votes in the latest configuration, or in either half of a joint one.
     pub(crate) fn is_voter(&self, disk: DiskId) -> bool {
         let config = self.raft.config();

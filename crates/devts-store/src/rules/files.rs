@@ -51,7 +51,8 @@ mod tests {
         let mut stored = EncodedMachine::default();
         stored.replace_base(BaseState { index: 5, ..BaseState::default() });
         for index in [7, 9] {
-            let command = Envelope { id: index * 10, time: Default::default(), command: Some("".into()) };
+            let command =
+                Envelope { id: index * 10, time: Default::default(), command: Some(Vec::new().into()) };
             stored.push(index, &command.encode());
         }
         stored

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The store is busy if commands are committed at shorter intervals than this.
 const BUSY: Duration = Duration::from_millis(5);
-/// How long the commit index then waits for an append.
-const DELAY: Duration = Duration::from_millis(1);
+/// How long the commit index then waits for an append. It spans several commits, because the timer costs a turn.
+const DELAY: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Announcement {

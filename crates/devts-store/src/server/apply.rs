@@ -6,7 +6,7 @@ use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
 use crate::raft::message::Packet;
-use crate::raft::replica::{Effect, Effects};
+use crate::raft::replica::Effects;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
@@ -53,34 +53,37 @@ impl Member {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Applies entries up to `commit`, within the budget of one turn.
+    /// Applies entries up to `commit`, and notifies the readers and the observers.
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
+        if self.replica.applied() < commit {
+            let before = self.replica.applied_at();
+            self.apply_entries(commit, common, cx)?;
+            self.announce_commit(before, cx);
+        }
+        let applied = self.replica.applied();
+        common.machine.notify_observers_at(applied, cx);
+        common.readers.applied(applied);
+        Ok(())
+    }
+
+    /// Applies entries up to `commit`, within the budget of one turn.
+    fn apply_entries(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
         let replica = &mut self.replica;
-        let mut bytes = 0;
-        let started = (replica.applied() < commit && common.host.applies_in_turns()).then(|| cx.now());
-        let before = replica.applied_at();
+        let started = cx.now();
         let last_command = replica.map().machine.last();
+        let mut bytes = 0;
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
             establish(&mut self.known.vocabulary, &applied.effect, &common.machine);
-            common.host.apply(&applied, replica, &mut common.machine, cx)?;
+            common.host.apply(&applied, replica, &mut common.machine, started, cx)?;
             bytes += applied.len.max(MIN_ENTRY_BYTES);
-            let is_last = replica.applied() == commit || bytes >= TURN_BYTES;
-            if is_last || !matches!(applied.effect, Effect::Command(_)) {
-                self.writers.respond(&applied);
-                common.watchers.applied(&applied);
-            }
+            self.writers.respond(&applied);
+            common.watchers.applied(&applied);
         }
-        let applied = replica.applied();
-        if replica.map().machine.last() > last_command {
-            started.inspect(|started| common.latencies.apply.record(cx.now() - *started));
+        if common.host.applies_in_turns() && replica.map().machine.last() > last_command {
+            common.latencies.apply.record(cx.now() - started);
         }
-        if applied > before.index {
-            self.announce_commit(before, cx);
-        }
-        common.machine.notify_observers_at(applied, cx);
-        common.readers.applied(applied);
         Ok(())
     }
 

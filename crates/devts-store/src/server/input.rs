@@ -16,6 +16,7 @@ impl Server {
             member.check_timer(&self.common, cx);
             member.observe_progress(&self.common, cx);
             member.log_new_leader(cx);
+            member.retention.review_horizon(&member.replica);
         }
         self.track_interruption(cx);
         self.review_membership(cx);

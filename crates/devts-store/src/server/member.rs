@@ -73,13 +73,16 @@ impl Member {
         peer_progress: PeerProgress,
     ) -> Member {
         let (has_joined_store, reports, retained) = match origin {
-            Origin::Disk(retained) => (true, Reports::of_reopened_disk(&replica, peer_progress), retained),
-            Origin::Bootstrap => (false, Reports::of_new_disk(peer_progress), RetainedLog::default()),
+            Origin::Disk(retained) => {
+                (true, Reports::of_reopened_disk(&replica, peer_progress), Some(retained))
+            }
+            Origin::Bootstrap => (false, Reports::of_new_disk(peer_progress), None),
         };
         Member {
             epoch: Epoch::default(),
             state_epoch: Epoch::default(),
             known,
+            retention: Retention::new(retained, &replica),
             replica,
             journal,
             journal_state: JournalState::Idle,
@@ -87,7 +90,6 @@ impl Member {
             has_joined_store,
             writes_checkpoint: false,
             latency: DiskLatency::default(),
-            retention: Retention::new(retained),
             spilling: Busy::default(),
             timer: ElectionTimer::default(),
             reports,

@@ -43,7 +43,7 @@ mod quorum;
 mod readiness;
 mod requests;
 pub(crate) mod restore;
-mod retention;
+pub(crate) mod retention;
 pub(crate) mod rollback;
 pub(crate) mod second_store;
 pub(crate) mod shutdown;

@@ -102,8 +102,8 @@ impl EncodedMachine {
         self.last = index;
         self.command_bytes += self.open.len() - before;
         if self.open.len() >= CHUNK {
-            self.chunks.insert(index, Bytes::copy_from_slice(&self.open).into());
-            self.open.clear();
+            let sealed = std::mem::replace(&mut self.open, Vec::with_capacity(CHUNK + CHUNK / 8));
+            self.chunks.insert(index, Bytes::from(sealed.into_boxed_slice()).into());
         }
     }
 

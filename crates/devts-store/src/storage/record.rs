@@ -41,12 +41,12 @@ pub(crate) struct Configuration {
 
 /// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Entry {
+pub(crate) enum Entry<P = Proposal> {
     Term(u64),
     #[serde(rename = "Voters")]
     Configuration(Configuration),
     #[serde(rename = "Write")]
-    Proposal(Proposal),
+    Proposal(P),
 }
 
 /// The full durable state of a replica.

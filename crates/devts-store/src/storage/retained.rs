@@ -125,6 +125,11 @@ impl RetainedLog {
         self.bytes
     }
 
+    /// Returns the index after which the first file starts.
+    pub(crate) fn first_index(&self) -> Option<u64> {
+        self.files.front().map(|file| file.after)
+    }
+
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.files.back().map(|file| file.last)
     }

@@ -34,6 +34,8 @@ pub(crate) struct Writers {
     /// The batches of commands that this node has appended as the leader, each with its last position.
     batches: VecDeque<(Position, Load)>,
     command_load: Load,
+    /// The term of the last applied entry.
+    applied_term: u64,
 }
 
 /// A forwarded write whose log position is not known.
@@ -182,13 +184,18 @@ impl Writers {
         Some((at, Caller::Request(reply)))
     }
 
-    /// Responds to the caller of an applied entry. Of consecutive commands, only the last has to be passed.
+    /// Responds to the caller of an applied entry.
     ///
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
     pub(crate) fn respond(&mut self, applied: &Applied) {
         self.release_commands(applied.position);
-        self.refuse_lost_writes(applied);
+        // A command changes nothing for the forwarded writes, unless it is the first entry of a later term.
+        let starts_term =
+            std::mem::replace(&mut self.applied_term, applied.position.term) != applied.position.term;
+        if starts_term || matches!(applied.effect, Effect::Write(..)) {
+            self.refuse_lost_writes(applied);
+        }
         while let Some((at, caller)) = self.take(applied.position) {
             caller.respond(match &applied.effect {
                 Effect::Write(_, outcome) if at == applied.position => ClientResponse::Write(outcome.clone()),

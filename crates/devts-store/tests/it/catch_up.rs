@@ -100,6 +100,18 @@ impl Trio<'_> {
         Ok(())
     }
 
+    /// Starts a fourth node, and powers it off for so long that the leader removes it from the configuration.
+    async fn lose_spare(&mut self) -> Result {
+        self.hosts.push(self.world.machine("n4"));
+        self.stores.push(start(&self.hosts[3]).await?);
+        self.assert_current(3).await?;
+        self.world.sleep(SECOND).await;
+        self.power_off(3);
+        self.world.sleep(DEPARTURE).await;
+        logs::capture();
+        Ok(())
+    }
+
     fn retained_files(&self, at: usize) -> Vec<sim::File> {
         let disk = self.hosts[at].disk();
         let names = disk.list().into_iter().filter(|name| name.contains("retained-"));
@@ -124,6 +136,94 @@ pub(crate) fn traffic(world: &World) -> u64 {
 
 pub(crate) fn snapshots() -> usize {
     logs::count("sending the state of")
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_log_is_retained_while_all_followers_keep_up() {
+    with_trio(async |trio| {
+        for _ in 0..4 {
+            trio.write(0, 3 * MB).await?;
+            for at in 0..3 {
+                assert_eq!(trio.retained_bytes(at).await, 0);
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn removed_spare_receives_what_it_missed_also_after_a_failover_or_restarts() {
+    for meanwhile in ["nothing", "failover", "restarts"] {
+        with_trio(async |trio| {
+            trio.lose_spare().await?;
+            match meanwhile {
+                "failover" => trio.power_off(0),
+                "restarts" => {
+                    for at in 0..3 {
+                        trio.power_off(at);
+                        trio.start(at).await?;
+                    }
+                }
+                _ => {}
+            }
+            trio.write(1, MISSED).await?;
+            trio.assert_catches_up(3).await
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn log_is_no_longer_retained_once_a_removed_spare_would_need_a_snapshot() {
+    with_trio(async |trio| {
+        trio.lose_spare().await?;
+        trio.write(0, MISSED).await?;
+        assert!(trio.retained_bytes(1).await > 8 * MB);
+        trio.write(0, 3 * STATE).await?;
+        for at in 0..3 {
+            assert_eq!(trio.retained_bytes(at).await, 0);
+        }
+        Ok(())
+    });
+}
+
+/// Without a spare, the absent voter stays in the configuration, and its match index stands still.
+#[test]
+#[ignore = "slow"]
+fn log_for_an_absent_voter_is_bounded_and_is_dropped_after_its_return() {
+    with_trio(async |trio| {
+        trio.power_off(2);
+        trio.world.sleep(DEPARTURE).await;
+        trio.write(0, 4 * STATE).await?;
+        for at in 0..2 {
+            assert!((STATE / 2..3 * STATE).contains(&trio.retained_bytes(at).await));
+        }
+        trio.start(2).await?;
+        trio.assert_current(2).await?;
+        trio.write(0, STATE / 2).await?;
+        assert_eq!((trio.retained_bytes(0).await, trio.retained_bytes(1).await, snapshots()), (0, 0, 1));
+        Ok(())
+    });
+}
+
+/// The other two nodes commit the command, so the commit index arrives while the follower is still writing.
+#[test]
+#[ignore = "slow"]
+fn follower_with_a_slow_disk_applies_a_command_without_waiting_for_a_heartbeat() {
+    with_trio(async |trio| {
+        trio.stores[0].apply(Bytes::new()).await?; // the first small commit preallocates space in the journal
+        trio.world.sleep(5 * SECOND).await;
+        trio.hosts[1].disk().set_speed(Some(4096 * 50)); // an fsync takes 20 ms
+        for number in 1..=10 {
+            trio.stores[0].apply("x".into()).await?;
+            trio.world.sleep(SECOND / 10).await;
+            assert_eq!(trio.stores[1].read_local(|ring| ring.written).await?, STATE + number);
+            trio.world.sleep(SECOND * 103 / 100).await;
+        }
+        Ok(())
+    });
 }
 
 #[test]
@@ -207,6 +307,7 @@ fn damaged_retained_log_is_replaced_by_a_snapshot() {
 fn retained_log_is_given_up_when_the_disk_is_full() {
     with_trio(async |trio| {
         trio.power_off(2);
+        trio.write(0, MISSED).await?;
         assert!(trio.retained_bytes(1).await > 8 * MB);
         let disk = trio.hosts[1].disk();
         disk.set_capacity(Some(disk.used()));
@@ -217,6 +318,23 @@ fn retained_log_is_given_up_when_the_disk_is_full() {
         trio.world.sleep(600 * SECOND).await;
         trio.write(0, STATE + 4 * MB).await?;
         assert!(trio.retained_bytes(1).await > 0);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_log_is_retained_soon_after_a_full_disk_that_had_none() {
+    with_trio(async |trio| {
+        let disk = trio.hosts[1].disk();
+        disk.set_capacity(Some(disk.used()));
+        trio.write(0, MB).await?;
+        disk.set_capacity(None);
+        trio.world.sleep(5 * SECOND).await;
+        trio.power_off(2);
+        trio.write(0, MISSED).await?;
+        assert!(trio.retained_bytes(0).await > 8 * MB);
+        assert_eq!(trio.retained_bytes(1).await, 0);
         Ok(())
     });
 }

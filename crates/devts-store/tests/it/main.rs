@@ -33,6 +33,7 @@ mod names;
 mod new_commands;
 mod observers;
 mod order;
+mod order_after_kills;
 mod raft_core;
 mod runs;
 mod scaling;

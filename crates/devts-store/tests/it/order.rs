@@ -72,6 +72,29 @@ fn order_holds_while_the_leader_is_killed() {
     });
 }
 
+/// One of the senders becomes the leader while its commands are on their way to the previous one.
+#[test]
+#[ignore = "slow"]
+fn order_holds_and_no_call_fails_while_the_leader_stops_gracefully() {
+    seeds(2).check(|sim: &mut Sim<Store<Trail>>| {
+        checked(sim, 3);
+        completes_within(sim, 40, async |run: Run<Store<Trail>>| -> Result {
+            run.sleep(10_000 * MILLISECOND).await;
+            let stopping = leader(&run).await;
+            let node = run.node(stopping).expect("the node is running");
+            let stop = async {
+                run.sleep(100 * MILLISECOND).await;
+                node.stop().await
+            };
+            let clients = (1..3).map(|offset| pipeline(&run, (stopping + offset) % 3, 400, 10 * MILLISECOND));
+            let (succeeded, stopped) = join(join_all(clients), stop).await;
+            assert_eq!(succeeded, [400; 2]);
+            run.start(stopping);
+            Ok(stopped?)
+        });
+    });
+}
+
 /// The calls wait for a quorum, and then for the restarted nodes to report their commands.
 #[test]
 #[ignore = "slow"]

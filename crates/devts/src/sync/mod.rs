@@ -33,7 +33,7 @@ pub(crate) async fn within<T>(
 }
 
 /// Moves the current task to the back of its run queue.
-pub(crate) async fn yield_once() {
+pub async fn yield_once() {
     let mut has_yielded = false;
     std::future::poll_fn(|cx| {
         if std::mem::replace(&mut has_yielded, true) {

@@ -61,6 +61,7 @@ pub use {
     crate::message::backup,
     crate::sync::feed::FeedQueue,
     crate::sync::ring::FeedRing,
+    crate::sync::yield_once,
     crate::text::date::format_utc,
     detached::poll_detached,
     devts_codec::encode::{read_cbor_seed, write_cbor},

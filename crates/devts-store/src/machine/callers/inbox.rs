@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::machine::erased::AnyReply;
 use crate::support::sync::lock;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_channel::oneshot::Sender;
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -13,6 +13,10 @@ use std::time::Duration;
 const PRUNED_BYTES: usize = 8 << 20;
 /// The size that is charged per request in addition to its command.
 const OVERHEAD: usize = 256;
+/// Commands up to this size are moved into shared buffers of [`BUFFER_BYTES`]. Otherwise the node would free
+/// what each caller has allocated, and their threads would contend for the locks of the allocator.
+const SMALL_BYTES: usize = 512;
+const BUFFER_BYTES: usize = 8 << 10;
 
 pub(crate) type Outcome = Result<Box<dyn AnyReply>, StoreError>;
 
@@ -44,6 +48,18 @@ struct Queue {
     bytes: usize,
     /// The size that the last removal of cancelled requests has left.
     kept_bytes: usize,
+    /// The unused part of the latest shared buffer.
+    buffer: BytesMut,
+}
+
+impl Queue {
+    fn copy_to_buffer(&mut self, command: &[u8]) -> Bytes {
+        if self.buffer.capacity() < command.len() {
+            self.buffer = BytesMut::with_capacity(BUFFER_BYTES);
+        }
+        self.buffer.extend_from_slice(command);
+        self.buffer.split().freeze()
+    }
 }
 
 impl fmt::Debug for Inbox {
@@ -54,7 +70,7 @@ impl fmt::Debug for Inbox {
 
 impl Inbox {
     /// Appends a request. If the inbox was empty, the caller must pass the result to the node.
-    pub(crate) fn push(self: &Arc<Inbox>, request: Request) -> Option<Arrivals> {
+    pub(crate) fn push(self: &Arc<Inbox>, mut request: Request) -> Option<Arrivals> {
         let mut queue = lock(&self.0);
         let was_empty = queue.requests.is_empty();
         if queue.bytes > PRUNED_BYTES.max(2 * queue.kept_bytes) {
@@ -62,13 +78,20 @@ impl Inbox {
             queue.bytes = queue.requests.iter().map(Request::cost).sum();
             queue.kept_bytes = queue.bytes;
         }
+        if request.command.len() <= SMALL_BYTES {
+            request.command = queue.copy_to_buffer(&request.command);
+        }
         queue.bytes += request.cost();
         queue.requests.push(request);
         was_empty.then(|| Arrivals(Some(self.clone())))
     }
 
     fn take(&self) -> Vec<Request> {
-        std::mem::take(&mut *lock(&self.0)).requests
+        let mut queue = lock(&self.0);
+        queue.bytes = 0;
+        queue.kept_bytes = 0;
+        let next = Vec::with_capacity(queue.requests.len()); // the same callers tend to return
+        std::mem::replace(&mut queue.requests, next)
     }
 }
 

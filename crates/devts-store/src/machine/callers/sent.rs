@@ -14,12 +14,16 @@
 
 use super::call::Call;
 use crate::storage::record::Position;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
+use std::ops::Range;
 use std::time::Duration;
 
 pub(super) struct SentCommand {
     pub(super) call: Call,
     pub(super) sent_at: Duration,
+    /// The number of commands that were sent before this one.
+    slot: u64,
     /// A snapshot was installed after the command was sent, and may contain it.
     pub(super) may_be_skipped: bool,
 }
@@ -28,7 +32,7 @@ pub(super) struct SentCommand {
 pub(crate) struct Batch {
     /// Identifies the batch, so that a late response to an earlier one is ignored.
     serial: u64,
-    ids: Vec<u64>,
+    slots: Range<u64>,
     /// The last possible position of the earlier commands. It applies again if this batch is refused.
     previous_bound: Position,
 }
@@ -56,7 +60,9 @@ pub(crate) enum Sendable {
 pub(super) struct Sent {
     /// In the order in which they were sent. All were sent for `term`.
     commands: VecDeque<SentCommand>,
-    ids: BTreeSet<u64>,
+    /// Never iterated, so its order cannot affect a simulation.
+    ids: HashSet<u64, BuildHasherDefault<IdHasher>>,
+    next_slot: u64,
     bytes: usize,
     term: u64,
     /// The last log position that any of the commands can have.
@@ -65,6 +71,20 @@ pub(super) struct Sent {
     /// The serial number of the last batch.
     serial: u64,
     awaits_response: bool,
+}
+
+/// Ids are random numbers that this node has drawn, so each can be its own hash.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |high, byte| high << 8 | u64::from(*byte));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 /// Returns a position that sorts after all entries of `term`, and before all entries of later terms.
@@ -97,16 +117,16 @@ impl Sent {
         if self.is_empty() {
             self.knowledge = Knowledge::Appended;
         }
-        let ids: Vec<u64> = calls.iter().map(|call| call.id).collect();
-        self.ids.extend(&ids);
+        let slots = self.next_slot..self.next_slot + calls.len() as u64;
+        self.next_slot = slots.end;
+        self.ids.extend(calls.iter().map(|call| call.id));
         self.bytes += calls.iter().map(|call| call.request.command.len()).sum::<usize>();
-        let commands =
-            calls.into_iter().map(|call| SentCommand { call, sent_at: now, may_be_skipped: false });
-        self.commands.extend(commands);
+        let command = |(call, slot)| SentCommand { call, sent_at: now, slot, may_be_skipped: false };
+        self.commands.extend(calls.into_iter().zip(slots.clone()).map(command));
         self.term = term;
         self.serial += 1;
         self.awaits_response = true;
-        Batch { serial: self.serial, ids, previous_bound: std::mem::replace(&mut self.bound, end_of(term)) }
+        Batch { serial: self.serial, slots, previous_bound: std::mem::replace(&mut self.bound, end_of(term)) }
     }
 
     /// Handles the response to a batch, of whose commands at most the first `appended` are in the log. `last`
@@ -123,7 +143,7 @@ impl Sent {
             return None;
         }
         self.awaits_response = false;
-        let appended = appended.min(batch.ids.len());
+        let first_refused = batch.slots.start.saturating_add(appended as u64).min(batch.slots.end);
         match last {
             Some(index) => {
                 self.bound = Position { term: self.term, index };
@@ -131,11 +151,11 @@ impl Sent {
                     self.knowledge = Knowledge::Bounded;
                 }
             }
-            None if appended == 0 => self.bound = batch.previous_bound,
+            None if first_refused == batch.slots.start => self.bound = batch.previous_bound,
             None => self.knowledge = Knowledge::Unanswered,
         }
-        let refused = batch.ids[appended..].iter().filter(|id| self.ids.contains(id)).count();
-        let refused = self.commands.split_off(self.commands.len() - refused);
+        let refused =
+            self.commands.split_off(self.commands.partition_point(|command| command.slot < first_refused));
         Some(refused.into_iter().map(|command| self.forget(command).call).collect())
     }
 

@@ -52,6 +52,23 @@ impl Replica {
         self.raft.peers().filter_map(needed).min()
     }
 
+    /// Returns the index up to which every disk of the configuration has the applied entries, if this replica
+    /// is the leader.
+    pub(crate) fn replicated_everywhere(&self) -> Option<u64> {
+        let matched = self.raft.peers().map(|peer| self.matched(peer.get()));
+        self.is_leader().then(|| matched.fold(self.applied, u64::min))
+    }
+
+    pub(crate) fn unretained_bytes(&self) -> usize {
+        self.unretained
+    }
+
+    /// Counts only the applied entries after `index` as missing from the retained log.
+    pub(crate) fn recount_unretained(&mut self, index: u64) {
+        let applied = self.proposals.lens().rev().skip_while(|(at, _)| *at > self.applied);
+        self.unretained = applied.take_while(|(at, _)| *at > index).map(|(_, len)| len).sum();
+    }
+
     /// Returns the applied entries that continue a retained log, once about `min_bytes` have accumulated.
     pub(crate) fn take_unretained(
         &mut self,

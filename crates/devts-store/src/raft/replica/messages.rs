@@ -7,6 +7,9 @@ use crate::storage::excerpt::payload_len;
 use crate::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
+/// The smallest size of a command, by which the number of entries in a message is estimated.
+const MIN_PAYLOAD: usize = 64;
+
 impl Replica {
     /// Moves the core's pending actions to the output. This must follow every message, because the core's own
     /// queue merges the actions of consecutive messages.
@@ -133,7 +136,7 @@ impl Replica {
 
     /// Returns the entries with their payloads, up to a total of `budget` bytes but at least one entry.
     pub(super) fn entries(&self, list: &LogEntries, mut budget: usize) -> Vec<Entry> {
-        let mut entries = Vec::new();
+        let mut entries = Vec::with_capacity(list.len().min(budget / MIN_PAYLOAD + 1));
         for (at, entry) in list.iter_with_positions() {
             let entry = match entry {
                 LogEntry::Term(term) => Entry::Term(term.get()),

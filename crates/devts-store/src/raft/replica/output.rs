@@ -71,6 +71,7 @@ impl Replica {
         let last = self.last();
         self.on_disk = std::mem::replace(&mut self.being_written, last);
         self.released_commit = self.committed();
+        self.refresh_commit_index();
         let may_overlap = self.may_overlap_write();
         let Pending { records, packets, snapshots, lost_data, .. } = std::mem::take(&mut self.pending);
         self.count_records(&records);
@@ -84,6 +85,22 @@ impl Replica {
             during_write.commit = commit;
         }
         Output { records, during_write, after_write }
+    }
+
+    /// Gives the current commit index to the appends that have waited for the previous write.
+    ///
+    /// A follower takes no further output while it writes an append. If the index came in the next message, its
+    /// callers would therefore wait for the fsync of entries that do not concern them.
+    ///
+    /// A follower that accepts an append has the same log as its sender up to `after`, so committing up to there
+    /// is safe. An append of an earlier term refers to a log that may have been overwritten, and stays as it is.
+    fn refresh_commit_index(&mut self) {
+        let term = self.term();
+        for (_, packet) in self.pending.packets.iter_mut().filter(|(_, packet)| packet.term == term) {
+            if let Body::AppendEntries { after, commit, .. } = &mut packet.body {
+                *commit = self.released_commit.min(after.index).max(*commit);
+            }
+        }
     }
 
     /// Returns the index up to which this replica may have applied its log, given whether the records of the

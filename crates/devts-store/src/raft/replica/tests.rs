@@ -92,6 +92,17 @@ fn entries_in_flight_are_not_retransmitted() {
     assert_eq!(leader.committed(), leader.last().index);
 }
 
+#[test]
+fn append_that_waits_for_a_write_carries_the_commit_index_of_that_write() {
+    let (mut leader, mut follower) = settled_pair();
+    follower.receive(broadcast_write(&mut leader)).unwrap();
+    let acknowledged = leader.last().index;
+    leader.propose(write(None));
+    deliver(&mut follower, &mut leader);
+    follower.receive(leader.persist().packets.remove(0).1).unwrap();
+    assert_eq!((follower.committed(), follower.last().index), (acknowledged, acknowledged + 1));
+}
+
 /// The later message is another broadcast of entries, or a heartbeat if the last broadcast was lost.
 #[test]
 fn lost_entries_are_retransmitted_after_the_response_to_any_later_message() {

@@ -26,6 +26,9 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// It is also synced after commands of this size, because they stay in memory until then.
 const SYNC_BYTES: usize = 8 << 20;
+/// How long, and up to which size, a busy follower collects commands for one batch.
+const GATHERING: Duration = Duration::from_millis(10);
+const GATHERED_BYTES: usize = 512 << 10;
 /// The delay before a batch is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
@@ -98,10 +101,23 @@ impl Worker {
             due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
         }
         machine.set_time(applied.time);
-        if self.jobs.is_idle() && self.full_disk_retry.is_none_or(|retry| cx.now() >= retry) {
+        let is_paused = self.full_disk_retry.is_some_and(|retry| cx.now() < retry);
+        if self.jobs.is_idle() && !is_paused && !self.is_gathering(replica, machine, cx) {
             self.start_next_job(&machine.triage, cx);
         }
         Ok(())
+    }
+
+    /// Returns whether a follower on which no caller waits should let its next batch grow. A batch costs a
+    /// transaction, whatever its size.
+    ///
+    /// It waits only while its log has further entries, whose commit brings another turn. So the last commands
+    /// of a burst are not delayed.
+    fn is_gathering(&self, replica: &Replica, machine: &RunningMachine, cx: &Cx) -> bool {
+        let expects_more = !replica.is_leader() && replica.applied() < replica.last().index;
+        let is_awaited = !self.waiters.is_empty() || !machine.callers.is_idle();
+        let is_small = self.backlog.first().is_some() && self.backlog.bytes() < GATHERED_BYTES;
+        expects_more && !is_awaited && is_small && self.backlog.lag(cx.now()) < GATHERING
     }
 
     /// Fails the callers that wait for the successor of a command which a restore has undone.
@@ -132,7 +148,7 @@ impl Worker {
             let batch = self.backlog.batch();
             let period = self.sampler.next_period(cx.now());
             let triage = triage.clone();
-            let apply = move |engine: &mut Engine| engine.apply(batch, period, &triage);
+            let apply = move |engine: &mut Engine| engine.apply(&batch, period, &triage);
             let started = cx.now();
             self.jobs.run(cx, apply, move |server, cx, applied| {
                 server.common.latencies.apply.record(cx.now() - started);

@@ -111,7 +111,7 @@ impl Host {
     pub(in crate::server) fn log_limits(&self, machine_type: MachineType, replica: &Replica) -> Limits {
         match &self.0 {
             Kind::None | Kind::Memory => Limits::for_state(&replica.map().machine, machine_type.max_bytes),
-            Kind::Disk(worker) => Limits::for_log_bytes(worker.log_bytes()),
+            Kind::Disk(worker) => Limits::for_log_bytes(&replica.map().machine, worker.log_bytes()),
         }
     }
 

@@ -91,13 +91,14 @@ impl Host {
         applied: &Applied,
         replica: &Replica,
         machine: &mut RunningMachine,
+        now: Duration,
         cx: &Cx,
     ) -> Result<(), Fault> {
         match &mut self.0 {
             Kind::None | Kind::Memory => {
                 machine.applied(applied, &replica.map().machine, cx).map_err(Fault::Halt)?
             }
-            Kind::Disk(worker) => worker.enqueue(applied, cx.now()),
+            Kind::Disk(worker) => worker.enqueue(applied, now),
         }
         Ok(())
     }

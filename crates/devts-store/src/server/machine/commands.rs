@@ -12,10 +12,10 @@ use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::journal::JournalState;
 use crate::storage::proposal::{Command, Proposal};
-use crate::support::sync::yield_once;
 use bytes::{Bytes, BytesMut};
 use devts::Event;
 use devts::errors::RequestError;
+use devts::toolkit::yield_once;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The retained log of a disk machine: followers that were absent or are slow, and full disks.
+//! The followers of a disk machine: those that keep up, were absent or are slow, and full disks.
 
 use crate::catch_up::{snapshots, traffic};
 use crate::hosts::SECOND;
@@ -19,6 +19,7 @@ const PAGE: u64 = 100_000;
 struct Files {
     position: Option<Vec<u8>>,
     total: u64,
+    batches: u64,
     /// The total at which the machine reports a full disk.
     capacity: Option<u64>,
 }
@@ -29,6 +30,7 @@ impl Files {
             return Err(io::Error::from(ErrorKind::StorageFull).into());
         }
         self.total = total;
+        self.batches += 1;
         self.position = Some(position.into());
         Ok(())
     }
@@ -130,6 +132,13 @@ impl Trio {
         }
     }
 
+    async fn restart_follower(&self) -> Result {
+        self.power_off(self.follower);
+        self.cluster.start(self.follower)?;
+        self.world.sleep(10 * SECOND).await;
+        Ok(())
+    }
+
     /// Restarts the follower without the files of its machine, so that it needs a snapshot.
     fn lose_files(&self, capacity: Option<u64>) -> Result {
         self.power_off(self.follower);
@@ -155,6 +164,24 @@ fn follower_receives_what_it_missed_from_a_new_leader_that_has_restarted() {
         let sent = traffic(&trio.world) - before;
         assert!(sent < 44 * MB, "{sent} bytes were sent");
         assert_eq!(snapshots(), 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn busy_follower_applies_fewer_batches_and_does_not_delay_the_last_commands() {
+    const COMMANDS: u64 = 300;
+    with_trio(async |trio| {
+        let store = StoreHandle::from(trio.cluster.node(trio.leader).unwrap());
+        let call = async |number| {
+            trio.world.sleep(SECOND / 1000 * number).await;
+            store.apply(vec![1].into()).await
+        };
+        try_join_all((0..COMMANDS as u32).map(call)).await?;
+        trio.world.sleep(SECOND / 100).await;
+        assert_eq!(trio.total(), COMMANDS);
+        let batches = trio.files.with(|files| files.batches);
+        assert!(batches < COMMANDS / 8, "the follower has applied {batches} batches");
         Ok(())
     });
 }
@@ -221,6 +248,7 @@ fn restarted_follower_cannot_serve_until_it_has_caught_up() {
 fn retained_log_is_given_up_if_commands_or_a_snapshot_do_not_fit() {
     for step in ["apply", "install", "spool"] {
         with_trio(async |trio| {
+            trio.restart_follower().await?; // it then retains log, although no node is absent
             trio.write(7 * MB).await?;
             trio.world.sleep(2 * SECOND).await;
             assert!(trio.retains_log());

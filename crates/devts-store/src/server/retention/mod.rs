@@ -1,7 +1,11 @@
 //! Decides how much of the Raft log stays in memory and on disk, and serves lagging followers from the disk.
 //!
-//! Every node retains log, because any of them may be the leader when a follower returns.
+//! Every node retains the log after its [`horizon`], because any of them may be the leader when a follower
+//! returns.
 
+pub(crate) mod horizon;
+
+use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
@@ -11,6 +15,8 @@ use crate::storage::record::{DiskId, DurableState};
 use crate::storage::retained::{RetainedFile, RetainedLog};
 use crate::support::logging::warn_throttled;
 use devts::toolkit::unblock_disk;
+use futures_util::future::join_all;
+use horizon::{Horizon, HorizonNotice};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -18,6 +24,11 @@ const LOG_TARGET: &str = "devts_nodes::store::server::retention";
 
 /// The size to which the in-memory log is trimmed.
 const IN_MEMORY: usize = 4 << 20;
+/// The size of the journal at which a disk machine gets a checkpoint. A checkpoint repeats the commands that the
+/// machine has not synced. Unless they are few, it is deferred, so that it follows the next sync.
+const CHECKPOINT: u64 = 16 << 20;
+const LATE_CHECKPOINT: u64 = 24 << 20;
+const FEW_UNSYNCED: usize = 1 << 20;
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.
 const MAX_FILE: usize = 8 << 20;
@@ -25,6 +36,7 @@ const MAX_FILE: usize = 8 << 20;
 const MAX_REMOVALS: usize = 16;
 /// How long a node retains nothing after its disk was full.
 const SUSPENSION: Duration = Duration::from_secs(600);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The bounds of the Raft log, in bytes.
 pub(super) struct Limits {
@@ -41,9 +53,10 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Returns the limits for a state whose size is unknown, given the `LOG_BYTES` of its machine.
-    pub(super) fn for_log_bytes(log_bytes: u64) -> Limits {
+    pub(super) fn for_log_bytes(machine: &EncodedMachine, log_bytes: u64) -> Limits {
+        let journal = if machine.commands_len() > FEW_UNSYNCED { LATE_CHECKPOINT } else { CHECKPOINT };
         Limits {
-            journal: log_bytes.min(16 << 20) as usize,
+            journal: log_bytes.min(journal) as usize,
             memory: log_bytes.min(IN_MEMORY as u64) as usize,
             memory_if_needed: 32 << 20,
             disk: Some(log_bytes),
@@ -65,19 +78,27 @@ impl Limits {
             disk_if_needed: (4 * snapshot_len).max(grace as u64),
         }
     }
+
+    /// Returns the size of the unretained entries at which a file is written.
+    fn min_file(&self) -> usize {
+        self.memory / 2
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Retention {
     log: RetainedLog,
+    horizon: Horizon,
     /// Whether files are being written or removed.
     is_busy: bool,
     suspended_until: Option<Duration>,
 }
 
 impl Retention {
-    pub(super) fn new(log: RetainedLog) -> Retention {
-        Retention { log, is_busy: false, suspended_until: None }
+    /// `found` has the files of a disk that was reopened.
+    pub(super) fn new(found: Option<RetainedLog>, replica: &Replica) -> Retention {
+        let horizon = Horizon::new(replica, found.is_some());
+        Retention { log: found.unwrap_or_default(), horizon, is_busy: false, suspended_until: None }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -99,7 +120,32 @@ impl Retention {
         let last = self.log.last_index();
         // A follower may still be reading the files of a state that has shrunk.
         let is_wanted = limits.disk.is_some() || last.is_some() && replica.needed_after(|_| false).is_some();
-        (is_wanted && self.suspended_until.is_none()).then(|| last.unwrap_or(0).max(replica.log_start()))
+        let after = last.unwrap_or(0).max(replica.log_start()).max(self.horizon.index());
+        (is_wanted && self.suspended_until.is_none()).then_some(after)
+    }
+
+    pub(super) fn review_horizon(&mut self, replica: &Replica) {
+        self.horizon.review(replica, self.log.first_index().unwrap_or(replica.log_start()));
+    }
+
+    /// Returns whether the horizon has moved.
+    fn advance_horizon(&mut self, index: u64, replica: &mut Replica) -> bool {
+        self.review_horizon(replica);
+        let has_moved = self.horizon.advance(index);
+        if has_moved {
+            replica.recount_unretained(index.max(self.log.last_index().unwrap_or(0)));
+        }
+        has_moved
+    }
+}
+
+impl Server {
+    pub(crate) fn on_horizon_notice(&mut self, notice: HorizonNotice) {
+        if let Some(member) =
+            self.phase.member_mut().filter(|member| member.replica.store_id() == notice.store_id)
+        {
+            member.retention.advance_horizon(notice.index, &mut member.replica);
+        }
     }
 }
 
@@ -132,21 +178,22 @@ impl Member {
 
     /// Writes the next file of the retained log if one is due, and removes the files beyond its bounds.
     pub(super) fn retain_log(&mut self, common: &Common, cx: &Cx) {
+        let limits = common.host.log_limits(common.machine_type, &self.replica);
+        self.announce_horizon(&limits, cx);
         let retention = &mut self.retention;
         let replica = &mut self.replica;
-        let limits = common.host.log_limits(common.machine_type, replica);
         let after = retention.next_after(&limits, replica);
         if after.is_some() && after == retention.log.last_index() {
             let needed = replica.needed_after(|disk| self.known.members.node(disk).is_some());
             retention.log.trim(limits.disk.unwrap_or(0), needed.unwrap_or(u64::MAX));
             retention.log.trim(limits.disk_if_needed, u64::MAX);
         } else {
-            retention.log.clear(); // no log is wanted, or the files no longer reach the log in memory
+            retention.log.clear(); // the files are not wanted, or no longer reach the log in memory
         }
         if retention.is_busy {
             return;
         }
-        let excerpt = after.and_then(|after| replica.take_unretained(after, limits.memory / 2, MAX_FILE));
+        let excerpt = after.and_then(|after| replica.take_unretained(after, limits.min_file(), MAX_FILE));
         let obsolete = retention.log.take_obsolete(MAX_REMOVALS);
         if excerpt.is_none() && obsolete.is_empty() {
             return;
@@ -173,8 +220,29 @@ impl Member {
         });
     }
 
+    /// Moves the horizon of a leader, and notifies its followers. That is due once half a file has
+    /// accumulated, so the notice usually arrives before they would write one.
+    fn announce_horizon(&mut self, limits: &Limits, cx: &Cx) {
+        let is_due = limits.disk.is_some() && self.replica.unretained_bytes() >= limits.min_file() / 2;
+        let Some(index) = is_due.then(|| self.replica.replicated_everywhere()).flatten() else { return };
+        if index <= self.retention.horizon.index()
+            || !self.retention.advance_horizon(index, &mut self.replica)
+        {
+            return;
+        }
+        let notice = HorizonNotice { store_id: self.replica.store_id(), index };
+        let node = cx.handle();
+        let peers: Vec<_> = self.known.members.nodes().collect();
+        let notified = async move {
+            let notify = |peer| node.request(peer, notice.clone()).timeout(NOTICE_TIMEOUT);
+            join_all(peers.into_iter().map(notify)).await;
+        };
+        cx.then(notified, |_, _, ()| {});
+    }
+
     /// Frees the disk space of the retained log, for data that the node cannot do without.
     pub(super) fn give_up_retained_log(&mut self, cause: impl Display, common: &Common, cx: &Cx) {
+        self.retention.suspended_until = Some(cx.now() + SUSPENSION);
         if self.retention.log.bytes() == 0 && !self.retention.is_busy {
             return;
         }
@@ -183,7 +251,6 @@ impl Member {
              disk and its free space"
         );
         warn_throttled(cx, LOG_TARGET, "retain", text);
-        self.retention.suspended_until = Some(cx.now() + SUSPENSION);
         self.retain_log(common, cx);
     }
 
