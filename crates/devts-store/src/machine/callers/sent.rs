@@ -14,7 +14,7 @@
 
 use super::call::Call;
 use crate::storage::record::Position;
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 use std::time::Duration;
@@ -60,8 +60,8 @@ pub(crate) enum Sendable {
 pub(super) struct Sent {
     /// In the order in which they were sent. All were sent for `term`.
     commands: VecDeque<SentCommand>,
-    /// Never iterated, so its order cannot affect a simulation.
-    ids: HashSet<u64, BuildHasherDefault<IdHasher>>,
+    #[expect(clippy::disallowed_types, reason = "the hasher is not random, and the set is never iterated")]
+    ids: std::collections::HashSet<u64, BuildHasherDefault<IdHasher>>,
     next_slot: u64,
     bytes: usize,
     term: u64,
