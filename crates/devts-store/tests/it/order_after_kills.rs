@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TEST: &str = "order_after_kills::pipelines_stay_in_order_while_leaders_are_killed";
 /// Makes the test binary act as an instance.
@@ -88,17 +88,18 @@ impl Drop for Instance {
 }
 
 /// Returns the leader, once every instance has completed further commands.
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "the processes run in real time")]
 fn leader_after_progress(instances: &mut [Instance]) -> Result<usize> {
     let mut reports = || instances.iter_mut().map(Instance::report).collect::<Result<Vec<_>>>();
     let before = reports()?;
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = std::time::Instant::now() + Duration::from_secs(120);
     loop {
         let now = reports()?;
         let has_progress = now.iter().zip(&before).all(|((_, last), (_, before))| *last >= before + PROGRESS);
         if has_progress && let Some(leader) = now.iter().position(|(leads, _)| *leads) {
             return Ok(leader);
         }
-        assert!(Instant::now() < deadline, "the pipelines are stuck: {before:?}, then {now:?}");
+        assert!(std::time::Instant::now() < deadline, "the pipelines are stuck: {before:?}, then {now:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
