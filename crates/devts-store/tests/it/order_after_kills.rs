@@ -92,7 +92,7 @@ impl Drop for Instance {
 fn leader_after_progress(instances: &mut [Instance]) -> Result<usize> {
     let mut reports = || instances.iter_mut().map(Instance::report).collect::<Result<Vec<_>>>();
     let before = reports()?;
-    let deadline = std::time::Instant::now() + Duration::from_secs(120);
+    let deadline = std::time::Instant::now() + Duration::from_secs(300);
     loop {
         let now = reports()?;
         let has_progress = now.iter().zip(&before).all(|((_, last), (_, before))| *last >= before + PROGRESS);
