@@ -26,8 +26,8 @@ const MAX_NEW_PAGES: i64 = 65_536;
 /// Which requests of a batch may add [`MAX_NEW_PAGES`].
 #[derive(Clone, Copy, PartialEq)]
 enum PageLimit {
-    /// All together, which saves two statements per request. This limit is stricter, and depends on the batch,
-    /// so exceeding it must lead to another attempt and never to a reply.
+    /// The whole batch shares one limit, which saves two statements per request. Replicas cut their batches
+    /// differently, so exceeding this limit must cause a retry and never an error reply.
     Shared,
     PerRequest,
 }

@@ -1,7 +1,8 @@
 //! Reuses prepared statements within a batch, where clients tend to repeat them with other parameters.
 //!
-//! Replicas cut their batches differently, so a reused statement must behave exactly like a new one. The cache
-//! of `rusqlite` cannot ensure that. That cache also holds the program's own statements, which clients must not run.
+//! Replicas cut their batches differently, so a reused statement must behave exactly like a new one. The
+//! cache of `rusqlite` cannot ensure that. It is also shared with the program's own statements, so a client
+//! could run one of those without passing the authorizer.
 
 use crate::request::Revision;
 use crate::rules::{Shared, invalid};
@@ -55,7 +56,7 @@ impl<'c> Prepared<'c> {
         if running.lock().may_have_changed_schema {
             kept.clear();
         } else if is_reusable && has_fixed_plan && has_prepared_for_free && kept.len() < CAPACITY {
-            // The count determines when SQLite next checks the step limit.
+            // The progress handler runs at multiples of this counter, which must start at zero.
             entry.statement.reset_status(StatementStatus::VmStep);
             kept.push(entry);
         }

@@ -18,7 +18,7 @@ type Write<'a> = &'a dyn Fn(&mut Vec<u8>) -> Result<usize, CodecError>;
 
 /// Returns the bytes that `write` appends to an empty buffer.
 pub(super) fn to_vec(write: Write<'_>) -> Result<Vec<u8>, CodecError> {
-    // The buffer is gone if a destructor of another thread-local value encodes something.
+    // `try_with`, because the destructor of another thread-local may encode after ours was destroyed.
     let mut buffer = SCRATCH.try_with(Cell::take).unwrap_or_default();
     buffer.clear();
     write(&mut buffer)?;

@@ -11,8 +11,8 @@ use std::borrow::Cow;
 const COMMAND_KEY: &str = "\0machine";
 /// No entry has this term, so a command that is sent for it is void.
 const NO_TERM: u64 = 0;
-/// The maximum size of a buffer that commands share. Any one of them keeps all of it in memory, as after a
-/// retransmission that has replaced the others.
+/// The maximum size of a buffer that commands share. A single command keeps its whole buffer alive, for
+/// example after a retransmission has replaced the other commands.
 const SHARED_BYTES: usize = 32 << 10;
 
 /// Has the encoding of a [`Write`], but borrows its value.
@@ -92,7 +92,7 @@ pub(crate) fn deserialize_entries<'de, D: Deserializer<'de>>(
     let mut buffer = BytesMut::new();
     let mut copy = |payload: &[u8]| {
         if buffer.capacity() < payload.len() {
-            // The buffer has a whole number of such commands, so that little of it stays unused.
+            // Round down to a multiple of this length, so that commands of equal size fill the buffer.
             let fitting = SHARED_BYTES - SHARED_BYTES % payload.len();
             buffer = BytesMut::with_capacity(remaining.min(fitting).max(payload.len()));
         }

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// The store is busy if commands are committed at shorter intervals than this.
 const BUSY: Duration = Duration::from_millis(5);
-/// How long the commit index then waits for an append. It spans several commits, because the timer costs a turn.
+/// How long the commit index then waits for an append. Each expiry of the timer costs a turn, so the delay
+/// spans several commits.
 const DELAY: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]

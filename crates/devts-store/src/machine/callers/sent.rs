@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(super) struct SentCommand {
     pub(super) call: Call,
     pub(super) sent_at: Duration,
-    /// The number of commands that were sent before this one.
+    /// A sequence number over all batches. A command that is resent gets a new one.
     slot: u64,
     /// A snapshot was installed after the command was sent, and may contain it.
     pub(super) may_be_skipped: bool,

@@ -7,7 +7,7 @@ use crate::storage::excerpt::payload_len;
 use crate::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
-/// The smallest size of a command, by which the number of entries in a message is estimated.
+/// A low estimate of the size of an entry. It only limits the capacity that is reserved for a message.
 const MIN_PAYLOAD: usize = 64;
 
 impl Replica {

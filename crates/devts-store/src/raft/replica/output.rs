@@ -89,11 +89,11 @@ impl Replica {
 
     /// Gives the current commit index to the appends that have waited for the previous write.
     ///
-    /// A follower takes no further output while it writes an append. If the index came in the next message, its
-    /// callers would therefore wait for the fsync of entries that do not concern them.
+    /// A follower acts on a new commit index only between its writes. If the index arrived after the append,
+    /// the follower's callers would wait for the fsync of entries that do not concern them.
     ///
-    /// A follower that accepts an append has the same log as its sender up to `after`, so committing up to there
-    /// is safe. An append of an earlier term refers to a log that may have been overwritten, and stays as it is.
+    /// The index is capped at `after`, up to which a follower that accepts the append has the leader's log.
+    /// An append of an earlier term is left unchanged, because its log may have been overwritten since.
     fn refresh_commit_index(&mut self) {
         let term = self.term();
         for (_, packet) in self.pending.packets.iter_mut().filter(|(_, packet)| packet.term == term) {

@@ -111,8 +111,8 @@ impl Worker {
     /// Returns whether a follower on which no caller waits should let its next batch grow. A batch costs a
     /// transaction, whatever its size.
     ///
-    /// It waits only while its log has further entries, whose commit brings another turn. So the last commands
-    /// of a burst are not delayed.
+    /// The follower waits only while its log has unapplied entries, whose commit triggers another turn. The
+    /// last commands of a burst are therefore not delayed.
     fn is_gathering(&self, replica: &Replica, machine: &RunningMachine, cx: &Cx) -> bool {
         let expects_more = !replica.is_leader() && replica.applied() < replica.last().index;
         let is_awaited = !self.waiters.is_empty() || !machine.callers.is_idle();

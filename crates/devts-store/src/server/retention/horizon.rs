@@ -42,7 +42,8 @@ impl Horizon {
         self.index
     }
 
-    /// Notices removed disks, and forgets a removal that precedes `oldest`, the start of the log that this node has.
+    /// Detects disks that were removed from the configuration. A removal is forgotten once it precedes
+    /// `oldest`, the start of this node's log, because the disk would then need a snapshot anyway.
     pub(super) fn review(&mut self, replica: &Replica, oldest: u64) {
         let before = std::mem::replace(&mut self.disks, replica.disks());
         if !before.is_subset(&self.disks) {
@@ -51,7 +52,8 @@ impl Horizon {
         self.removed_at.take_if(|index| *index < oldest);
     }
 
-    /// Returns whether the horizon has moved. A review must precede this call.
+    /// Returns whether the horizon has moved. Call [`review`](Horizon::review) first, so that the horizon
+    /// does not pass the log of a disk that was just removed.
     pub(super) fn advance(&mut self, index: u64) -> bool {
         let moves = self.removed_at.is_none() && index > self.index;
         if moves {

@@ -24,8 +24,9 @@ const LOG_TARGET: &str = "devts_nodes::store::server::retention";
 
 /// The size to which the in-memory log is trimmed.
 const IN_MEMORY: usize = 4 << 20;
-/// The size of the journal at which a disk machine gets a checkpoint. A checkpoint repeats the commands that the
-/// machine has not synced. Unless they are few, it is deferred, so that it follows the next sync.
+/// The size of the journal at which a disk machine gets a checkpoint. A checkpoint contains the commands that
+/// the machine has not synced. While those exceed `FEW_UNSYNCED`, the checkpoint waits for the next sync, or
+/// until the journal reaches `LATE_CHECKPOINT`.
 const CHECKPOINT: u64 = 16 << 20;
 const LATE_CHECKPOINT: u64 = 24 << 20;
 const FEW_UNSYNCED: usize = 1 << 20;
