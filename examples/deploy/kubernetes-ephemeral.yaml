@@ -59,7 +59,14 @@ spec:
         runAsNonRoot: true # with the other `securityContext` settings, meets the `restricted` Pod Security Standard
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints: # spread the replicas across hosts
+      topologySpreadConstraints: # spread the replicas across zones and hosts
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway # `DoNotSchedule` would rule out the hosts that have no zone
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels:
+              app: store
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule # a host that fails takes the disks of its pods with it
@@ -91,6 +98,10 @@ spec:
               value: auto # change to `never` after the first deployment
             - name: DEVTS_EXPECT
               value: "3"
+            - name: DEVTS_ZONE # the store spreads its voters over the zones
+              valueFrom: # Kubernetes copies this label from the host from 1.35 on. Before, the variable is empty
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: DEVTS_CLUSTER
               value: store
             - name: DEVTS_KEY_FILE

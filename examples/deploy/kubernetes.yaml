@@ -55,7 +55,13 @@ spec:
         runAsNonRoot: true # with the other `securityContext` settings, meets the `restricted` Pod Security Standard
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints: # spread the replicas across hosts
+      topologySpreadConstraints: # spread the replicas across zones and hosts
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: store
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -81,6 +87,10 @@ spec:
               value: store-0.store:2233,store-1.store:2233,store-2.store:2233
             - name: DEVTS_EXPECT
               value: "3"
+            - name: DEVTS_ZONE # the store spreads its voters over the zones
+              valueFrom: # Kubernetes copies this label from the host from 1.35 on. Before, the variable is empty
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: DEVTS_CLUSTER
               value: store
             - name: DEVTS_KEY_FILE

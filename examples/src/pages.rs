@@ -24,6 +24,9 @@ struct Jobs;
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
 
+#[doc = include_str!("../../docs/leadership.md")]
+struct Leadership;
+
 #[doc = include_str!("../../docs/managing-queues.md")]
 struct ManagingQueues;
 

@@ -22,6 +22,7 @@ mod queue;
 mod restore;
 mod stats;
 mod store;
+mod store_lead;
 mod store_status;
 mod stream;
 mod table;

@@ -1,14 +1,15 @@
-//! `devts store`: shows the status of the stores, and puts one back into service.
+//! `devts store`: shows the status of the stores, moves their leadership, and puts one back into service.
 
 use crate::access::{Access, Guest};
 use crate::backup::{backups, explain};
 use crate::failure::Failure;
 use crate::output::{json, line, note};
+use crate::store_lead;
 use crate::store_status::StoreStatus;
 use clap::Subcommand;
 use serde_json::json;
 
-/// Show whether each `Store` is well, or put one back into service
+/// Show whether each `Store` is well, move its leadership, or put it back into service
 #[derive(clap::Args, Debug)]
 pub(crate) struct Store {
     #[command(subcommand)]
@@ -22,6 +23,13 @@ enum Verb {
     /// The exit code is 0 if all stores are healthy, 7 if one works but needs attention, and 8 if one has no
     /// leader. `--via` selects one store.
     Status(StoreStatus),
+    /// Make the instance at ADDR the leader of its stores
+    ///
+    /// The instance must be a voter. Calls wait for the move instead of failing. `--via` selects one store.
+    Lead {
+        #[command(flatten)]
+        access: Access,
+    },
     /// Start a new store from the most recent surviving replica
     ///
     /// First replace the lost instances by new ones with empty data directories, and keep the survivors
@@ -46,6 +54,7 @@ impl Store {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         match &self.verb {
             Verb::Status(status) => status.run().await,
+            Verb::Lead { access } => store_lead::run(access).await,
             Verb::Recover { access, yes } => {
                 access.run_as_guest(async |guest| recover(guest, access, *yes).await).await
             }

@@ -99,7 +99,9 @@ fn render_store(store: &StoreOverview, now: Duration) -> String {
     let kind = one_line(&store.kind);
     let mut lines =
         vec![format!("{BOLD}{kind}{BOLD:#} is {style}{}{style:#}: {}", store.health, store.summary)];
-    let head = ["node", "address", "role", "state", "applied", "behind", "log", "transfer", "compared"];
+    let has_zones = store.replicas.iter().any(|replica| replica.zone.is_some());
+    let address = if has_zones { "address (zone)" } else { "address" };
+    let head = ["node", address, "role", "state", "applied", "behind", "log", "transfer", "compared"];
     lines.push(table(head, store.replicas.iter().map(|replica| row(replica, now))));
     lines.extend(store.problems.iter().map(|problem| format!("{style}!{style:#} {}", one_line(problem))));
     lines.join("\n")
@@ -121,10 +123,11 @@ fn row(replica: &ReplicaOverview, now: Duration) -> [Cell; 9] {
         _ if replica.differs => Cell::styled("differs", BAD),
         at => or_dash(at.map(|at| format!("equal, {} ago", age(at)))),
     };
+    let zone = replica.zone.as_ref().map(|zone| format!(" ({zone})")).unwrap_or_default();
     let behind = replica.behind.map_or_else(|| "-".into(), |behind| behind.to_string());
     [
         or_dash(replica.node.map(|node| Names::among([]).of(node).to_string())),
-        or_dash(replica.address.map(|address| address.to_string())),
+        or_dash(replica.address.map(|address| format!("{address}{zone}"))),
         replica.role.into(),
         Cell::styled(replica.state, style),
         or_dash(replica.applied.map(|index| index.to_string())),

@@ -26,6 +26,7 @@
 //! | replicate a storage engine, such as SQLite | [`DiskMachine`], [`StoreHandle::barrier`] |
 //! | apply a command at a later time | [`At::timers`] |
 //! | use the map from a node of another kind | [`RemoteStore`] |
+//! | follow or move the leadership | [`StoreHandle::watch_leader`], [`StoreHandle::take_leadership`] |
 //! | inspect the cluster | [`status()`], [`leases()`] |
 //!
 //! `devts-nodes` builds job queues, streams and backups on this crate, and re-exports it as
@@ -35,8 +36,10 @@
 //!
 //! Pass the number of voters to [`expect`](devts::Builder::expect). The first start needs at least that many
 //! nodes. After that, the store makes progress as long as a quorum (more than half) of the voters can reach
-//! each other. Calls retry through leader elections, and fail after 10 s. [`StoreError`] says whether a
-//! failed write may have been applied.
+//! each other. Calls retry through leader elections, and fail after 10 s unless [`StoreHandle::within`] sets
+//! another timeout. [`StoreError`] says whether a failed write may have been applied.
+//!
+//! [`vote`](devts::Builder::vote) and [`zone`](devts::Builder::zone) control which nodes become voters.
 //!
 //! # Limits
 //!
@@ -111,6 +114,7 @@ pub use machine::check::Check;
 pub use machine::timers::TimerError;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
+pub use status::leader::Leader;
 #[doc(hidden)]
 pub use status::leases_of;
 pub use status::{Availability, LeaseInfo, Leases, ReplicaStatus, Status, leases, status};

@@ -2,17 +2,19 @@
 
 use crate::files::Files;
 use crate::machine::Sqlite;
+use crate::nodes;
 use crate::request::{Request, Revision};
 use crate::rules::on_large_stack;
 use crate::session::{Failure, Session};
-use axum::extract::{Path, Query, State};
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use devts::Process;
 use devts_nodes::page::{Page, same_site};
-use devts_store::{OnDisk, StoreError, StoreHandle};
+use devts_store::{DiskMachine, OnDisk, StoreError, StoreHandle};
+use jiff::SignedDuration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,19 +27,24 @@ const READER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The options of rqlite that change the form of its results.
 const UNSUPPORTED_OPTIONS: [&str; 4] = ["associative", "blob_array", "qualify_columns", "raft_index"];
 
-type Database = StoreHandle<OnDisk<Sqlite>>;
-type Options = Query<BTreeMap<String, String>>;
-type HttpError = (StatusCode, Json<Value>);
-type Response = Result<Json<Value>, HttpError>;
+pub(crate) type Database = StoreHandle<OnDisk<Sqlite>>;
+pub(crate) type Options = Query<BTreeMap<String, String>>;
+pub(crate) type HttpError = (StatusCode, Json<Value>);
+pub(crate) type Response = Result<Json<Value>, HttpError>;
 
 pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>) -> Router {
     let page = Page::new(database.node());
     Router::new()
         .route("/db/execute", post(execute))
         .route("/db/request", post(execute))
+        .route("/db/query", get(query).post(query).with_state((database.clone(), files)))
+        .route_layer(middleware::from_fn_with_state(database.clone(), nodes::redirect))
+        .layer(DefaultBodyLimit::max(Sqlite::MAX_COMMAND_BYTES))
         .route("/revision/{number}", post(use_revision))
-        .with_state(database.clone())
-        .route("/db/query", get(query).post(query).with_state((database, files)))
+        .route("/nodes", get(nodes::list))
+        .route("/status", get(nodes::own_status))
+        .route("/lead", post(nodes::lead))
+        .with_state(database)
         .layer(middleware::from_fn(same_site))
         .route("/readyz", get(async move || process.ready().map(|()| "ready\n").map_err(unavailable)))
         .merge(page.router())
@@ -49,7 +56,7 @@ async fn execute(
     headers: HeaderMap,
     body: String,
 ) -> Response {
-    match database.apply(request(&options, &statements(&headers, body))?).await {
+    match with_timeout(&database, &options)?.apply(request(&options, &statements(&headers, body))?).await {
         Ok(results) => Ok(respond(results)),
         Err(error @ StoreError::Invalid { .. }) => Err(failure(StatusCode::BAD_REQUEST, error)),
         Err(error) => Err(unavailable(error)),
@@ -75,7 +82,7 @@ async fn query(
         options.get("q").map_or_else(|| statements(&headers, body), |sql| json!([sql]).to_string());
     let request = request(&options, &statements)?;
     if options.get("level").is_none_or(|level| level != "none") || options.contains_key("freshness") {
-        database.barrier().await.map_err(unavailable)?;
+        with_timeout(&database, &options)?.barrier().await.map_err(unavailable)?;
     }
     let permit = tokio::time::timeout(READER_TIMEOUT, READERS.acquire()).await;
     let permit = permit.map_err(|_| unavailable("too many queries are running: retry later"))?;
@@ -90,6 +97,21 @@ async fn query(
         }
     };
     tokio::task::spawn_blocking(|| on_large_stack(read)).await.map_err(unavailable)?
+}
+
+/// Applies the option `timeout`, a duration such as `90s` or `2m`.
+fn with_timeout(database: &Database, options: &Options) -> Result<Database, HttpError> {
+    let Some(text) = options.get("timeout") else { return Ok(database.clone()) };
+    match text.parse::<SignedDuration>() {
+        // To Go programs, a timeout of zero means the default.
+        _ if text == "0" => Ok(database.clone()),
+        Ok(timeout) if timeout.is_zero() => Ok(database.clone()),
+        Ok(timeout) if timeout.is_positive() => Ok(database.within(timeout.unsigned_abs())),
+        _ => Err(failure(
+            StatusCode::BAD_REQUEST,
+            format!("`timeout` is {text:?}: use a duration such as 90s"),
+        )),
+    }
 }
 
 /// Returns the statements as JSON. A body of type `text/plain` can also be SQL.
@@ -110,10 +132,10 @@ fn respond(results: Vec<Value>) -> Json<Value> {
     Json(Value::from_iter([("results", results)]))
 }
 
-fn unavailable(error: impl ToString) -> HttpError {
+pub(crate) fn unavailable(error: impl ToString) -> HttpError {
     failure(StatusCode::SERVICE_UNAVAILABLE, error)
 }
 
-fn failure(status: StatusCode, error: impl ToString) -> HttpError {
+pub(crate) fn failure(status: StatusCode, error: impl ToString) -> HttpError {
     (status, Json(json!({ "error": error.to_string() })))
 }

@@ -41,6 +41,7 @@ pub(crate) struct Sqlite {
 
 impl DiskMachine for Sqlite {
     const NAME: &'static str = "sqlite";
+    const MAX_COMMAND_BYTES: usize = 8 << 20;
     type Command = Request;
     type Reply = Vec<Value>;
 

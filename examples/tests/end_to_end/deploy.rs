@@ -33,7 +33,11 @@ pub(crate) fn environment_of_ephemeral_pods() -> Vec<(String, String)> {
 fn environment_of(workload: &Yaml) -> Vec<(String, String)> {
     let container = &workload["spec"]["template"]["spec"]["containers"][0];
     let variables = container["env"].as_vec().unwrap().iter();
-    let variables = variables.map(|variable| (text(&variable["name"]), text(&variable["value"])));
+    let value = |variable: &Yaml| match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+        Some("metadata.labels['topology.kubernetes.io/zone']") => "eu-west-1a".into(),
+        _ => text(&variable["value"]),
+    };
+    let variables = variables.map(|variable| (text(&variable["name"]), value(variable)));
     variables.chain([("HTTP_PORT".into(), "tcp://10.96.0.7:80".into())]).collect()
 }
 

@@ -17,12 +17,18 @@ struct Instance {
 impl Instance {
     /// Starts one instance in each directory. With a running seed, they can all use ports that the OS picks.
     fn start_all<const N: usize>(directories: [PathBuf; N], seed: &Member) -> [Instance; N] {
-        let starting = directories.map(|directory| {
+        Instance::start_with(directories.map(|directory| (directory, ("DEVTS_ZONE", ""))), seed)
+    }
+
+    /// Like [`Instance::start_all`], with a further variable for each instance.
+    fn start_with<const N: usize>(instances: [(PathBuf, (&str, &str)); N], seed: &Member) -> [Instance; N] {
+        let starting = instances.map(|(directory, (name, value))| {
             let variables = [
                 ("DEVTS_SEEDS", seed.address().to_string()),
                 ("DEVTS_EXPECT", "3".into()),
                 ("DEVTS_BIND", "127.0.0.1:0".into()),
                 ("DEVTS_DATA", directory.display().to_string()),
+                (name, value.into()),
             ];
             let process = Process::from_vars(variables).unwrap();
             let runtime =
@@ -170,5 +176,29 @@ fn status_and_its_exit_code_follow_the_failures_of_a_store() {
     assert!(status_with_code(address, 8).contains("so writes fail"));
     drop(first);
     status_with_code(address, 8);
+    std::fs::remove_dir_all(root).unwrap();
+}
+
+#[test]
+fn lead_moves_the_leadership_to_a_voter_and_status_shows_zones_and_non_voters() {
+    let root = temporary("lead");
+    let seed = Member::start(1, None);
+    let variables = [("DEVTS_ZONE", "a"), ("DEVTS_ZONE", "b"), ("DEVTS_ZONE", "c"), ("DEVTS_VOTE", "never")];
+    let instances = Instance::start_with(variables.map(|variable| (root.join(variable.1), variable)), &seed);
+    instances[0].fill();
+    let [first, second, _, non_voter] = &instances.each_ref().map(|instance| instance.address().to_string());
+    for address in [first, second, second] {
+        let printed = text(&["store", "lead", address, "--timeout", "60"]);
+        assert_eq!(printed.trim(), format!("{address} leads raft-store/queues"));
+    }
+    let status = status_with_code(first, 0);
+    for expected in ["or the loss of any one zone", &format!("{second} (b)"), "non-voter"] {
+        assert!(status.contains(expected), "{status}");
+    }
+    let (code, error) = failure(&["store", "lead", non_voter, "--timeout", "60"]);
+    assert!(code == 1 && error.contains("only a voter can lead"), "{error}");
+    assert_eq!(failure(&["store", "lead", &format!("{first},{second}")]).0, 2);
+    assert_eq!(failure(&["store", "lead", &seed.address().to_string()]).0, 4);
+    drop(instances);
     std::fs::remove_dir_all(root).unwrap();
 }

@@ -68,8 +68,9 @@ impl Backups {
         // A blank node joins the new store by itself.
         let is_blank = |node: &&SurveyedNode| node.survey.founders.is_empty() && node.survey.backup.is_none();
         let mut targets: Vec<&SurveyedNode> = nodes.iter().filter(|node| !is_blank(node)).collect();
-        if targets.is_empty() {
-            targets.extend(nodes.first());
+        // The founder needs the backup, and a non-voter cannot be the founder.
+        if targets.iter().all(|node| node.survey.never_votes) {
+            targets.extend(nodes.iter().find(|node| !node.survey.never_votes));
         }
         // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as
         // the last replica is gone.

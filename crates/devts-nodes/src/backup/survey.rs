@@ -38,6 +38,8 @@ impl Backups {
         loop {
             let nodes = self.survey(kind).await?;
             let expected = nodes.iter().map(|node| node.survey.expected).max();
+            let voters = nodes.iter().filter(|node| !node.survey.never_votes).count();
+            let note = if voters < nodes.len() { ", apart from non-voters" } else { "" };
             let error = match (expected, nodes.iter().find(|node| node.survey.disk.is_none())) {
                 (None, _) => BackupError::Down { kind: kind.into() },
                 (_, Some(closed)) => BackupError::Refused {
@@ -46,11 +48,10 @@ impl Backups {
                         closed.member.address
                     ),
                 },
-                (Some(expected), _) if nodes.len() < expected => BackupError::Refused {
+                (Some(expected), _) if voters < expected => BackupError::Refused {
                     why: format!(
-                        "only {} of the {expected} expected nodes of `{kind}` are running: start the missing \
-                         instances, with empty data directories if theirs are lost, and retry",
-                        nodes.len()
+                        "only {voters} of the {expected} expected nodes of `{kind}` are running{note}: start the \
+                         missing instances, with empty data directories if theirs are lost, and retry"
                     ),
                 },
                 _ => return Ok(nodes),

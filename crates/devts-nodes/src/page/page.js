@@ -417,11 +417,11 @@ function onStore({ stores, leases }) {
 const size = (bytes) => bytes < 2 ** 20 ? `${(bytes / 1024).toFixed(1)} KiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
 
 /** Returns the cells for a replica. A figure that the replica has not reported stays empty. */
-function replicaRow({ node, address, role, state, can_serve, problem, applied, behind, writes_waiting, log_bytes, transfer_bytes, transfer_size, compared_at, differs }) {
+function replicaRow({ node, address, zone, role, state, can_serve, problem, applied, behind, writes_waiting, log_bytes, transfer_bytes, transfer_size, compared_at, differs }) {
   const marked = (text) => make("span", { class: !problem ? "" : can_serve ? "stale" : "bad" }, String(text));
   const transfer = transfer_bytes === null ? "" : size(transfer_bytes) + (transfer_size ? ` of ${size(transfer_size)}` : "");
   const compared = differs ? make("span", { class: "bad" }, "differs") : compared_at ? `equal, ${new Date(compared_at).toLocaleTimeString()}` : "";
-  return [node ? short(node) : "", address ?? "unknown", role === "none" ? "" : role, marked(state), applied ?? "", marked(behind ?? ""),
+  return [node ? short(node) : "", (address ?? "unknown") + (zone ? ` (${zone})` : ""), role === "none" ? "" : role, marked(state), applied ?? "", marked(behind ?? ""),
     writes_waiting ?? "", log_bytes === null ? "" : size(log_bytes), transfer, compared];
 }
 
@@ -439,7 +439,8 @@ function showStore(block, { health, leader, summary, problems, replicas }, lease
   const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
     lease, date(due), count > 1 ? `${state} ${count} times` : state, attempts || "", node ? short(node) : "", cause]));
   const [first, second, third, fourth] = block.querySelectorAll("table");
-  fill(first, ["node", "address", "role", "state", "applied index", "behind", "writes waiting", "log", "transfer", "compared"], replicas.map(replicaRow));
+  const address = replicas.some(({ zone }) => zone) ? "address (zone)" : "address";
+  fill(first, ["node", address, "role", "state", "applied index", "behind", "writes waiting", "log", "transfer", "compared"], replicas.map(replicaRow));
   fill(second, ["lease", leader ? "node" : "last known node", "since", "until, if not renewed", "last run", "next run"], held);
   fill(third, ["schedule", "completed", "failed", "interrupted", "skipped"], totals);
   fill(fourth, ["not completed", "due", "outcome", "attempts", "node", "cause"], notable);

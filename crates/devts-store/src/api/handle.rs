@@ -23,7 +23,7 @@ use std::time::Duration;
 /// A handle to a [`Store`] node, for use from any task. Cheap to clone.
 ///
 /// Calls work on any node of the store. They are forwarded to the leader, retried while that is safe, and
-/// time out after 10 s. See the [crate documentation](crate) for an overview.
+/// time out after 10 s [by default](StoreHandle::within). See the [crate documentation](crate) for an overview.
 #[derive(Debug)]
 pub struct StoreHandle<M: Machine = ()> {
     node: NodeHandle<Store<M>>,
@@ -47,6 +47,24 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns the underlying node handle, which can list the members and stop the node.
     pub fn node(&self) -> &NodeHandle<Store<M>> {
         &self.node
+    }
+
+    /// Returns a handle whose calls time out after `timeout` instead of 10 s. Leases are not affected.
+    ///
+    /// Use it for a command that is large or slow, which would otherwise end in [`StoreError::Unknown`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use devts_store::{Machine, StoreHandle};
+    /// # use std::time::Duration;
+    /// # async fn example<M: Machine>(store: StoreHandle<M>, migration: M::Command) -> devts::Result {
+    /// store.within(Duration::from_secs(600)).apply(migration).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn within(&self, timeout: Duration) -> StoreHandle<M> {
+        StoreHandle { node: self.node.clone(), client: self.client.clone().within(timeout) }
     }
 
     /// Sets the value of a key. Awaiting the result performs the write and returns the key's new version.
@@ -243,8 +261,8 @@ impl<M: Machine> StoreHandle<M> {
     ///   did not confirm that it can.
     /// - [`StoreError::Full`] if the state exceeds [`Machine::MAX_BYTES`].
     /// - [`StoreError::StorageFull`] if the disk of this node or of the leader is full.
-    /// - [`StoreError::Invalid`] if the command exceeds 1 MiB or cannot be encoded, or the state cannot be
-    ///   stored.
+    /// - [`StoreError::Invalid`] if the command exceeds [`Machine::MAX_COMMAND_BYTES`] or cannot be encoded,
+    ///   or the state cannot be stored.
     /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
     ///
     /// # Cancel safety
@@ -258,7 +276,8 @@ impl<M: Machine> StoreHandle<M> {
         let makes_room = M::makes_room(&command);
         let encoded = encode_checked(&command);
         drop(command);
-        let reply: Box<dyn Any> = self.client.submit(M::NAME, encoded, makes_room)?.await?;
+        let reply: Box<dyn Any> =
+            self.client.submit(M::NAME, M::MAX_COMMAND_BYTES, encoded, makes_room)?.await?;
         Ok(*reply.downcast().expect("the node runs a machine of this type"))
     }
 

@@ -8,11 +8,13 @@ use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::raft::lateness::TICK;
 use crate::raft::message::{
-    ClientRequest, ClientResponse, Hello, LeadershipQuery, NewerLogQuery, Packet, ProposalPosition,
-    ProposeInTerm, Refusal, WaitForApplied,
+    ClientRequest, ClientResponse, Hello, Introduction, LeadershipQuery, NewerLogQuery, Packet,
+    ProposalPosition, ProposeInTerm, Refusal, WaitForApplied,
 };
+use crate::raft::placement::Placement;
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
 use crate::remote::handlers::{self, ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
+use crate::remote::lead::LeadRequest;
 use crate::remote::machine::MachineRequest;
 use crate::schedule::abandoned_runs::AbandonedRuns;
 use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
@@ -32,6 +34,7 @@ use crate::server::second_store::Reinstate;
 use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
 use crate::server::shutdown::standby::{Activity, ActivityRequest};
 use crate::server::snapshot::SnapshotOffer;
+use crate::server::succession::YieldRequest;
 use crate::server::{Checked, Server};
 use crate::status::{RunsRequest, Status, StatusRequest};
 use crate::storage::backup::Piece;
@@ -135,6 +138,7 @@ impl Store {
     fn with_machine_type<M: Machine>(self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
         const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` must not exceed 2 GiB") };
+        const { assert!(M::MAX_COMMAND_BYTES <= 8 << 20, "`MAX_COMMAND_BYTES` must not exceed 8 MiB") };
         let server = self.server.into_inner().unwrap_or_else(PoisonError::into_inner);
         let (directory, disk) = server.into_storage();
         Store::new(directory, disk)
@@ -229,7 +233,12 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn hello(&mut self, hello: Hello, cx: &mut Context<Self>) {
-        self.server().on_hello(hello, cx);
+        self.server().on_hello(hello, Placement::default(), cx);
+    }
+
+    #[on]
+    fn introduction(&mut self, Introduction { hello, placement }: Introduction, cx: &mut Context<Self>) {
+        self.server().on_hello(hello, placement, cx);
     }
 
     #[on]
@@ -267,6 +276,20 @@ impl<M: Machine> devts::Node for Store<M> {
     #[on]
     fn campaign_request(&mut self, request: CampaignRequest, cx: &mut Context<Self>) {
         self.server().on_campaign_request(request, cx);
+    }
+
+    #[on]
+    fn yield_request(&mut self, request: YieldRequest, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, deferred) = cx.defer();
+        self.server().on_yield_request(request, reply, cx);
+        deferred
+    }
+
+    #[on]
+    fn lead(&mut self, request: LeadRequest, cx: &mut Context<Self>) -> Deferred<()> {
+        let (reply, deferred) = cx.defer();
+        request.respond(reply, cx);
+        deferred
     }
 
     #[on]

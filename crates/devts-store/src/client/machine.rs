@@ -7,7 +7,6 @@ use crate::machine::erased::AnyMachine;
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::support::limits::VALUE_MAX;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::Feed;
@@ -60,10 +59,11 @@ impl Client {
     pub(crate) fn submit(
         &self,
         name: &str,
+        max_bytes: usize,
         encoded: Result<Bytes, String>,
         makes_room: bool,
     ) -> Result<impl Future<Output = Outcome> + use<>, StoreError> {
-        let command = self.check_command(name, encoded)?;
+        let command = self.check_command(name, max_bytes, encoded)?;
         self.node.check_can_wait()?;
         let deadline = self.node.now() + self.call_timeout;
         // A command that is held back for longer would probably time out in flight, which turns a definite
@@ -78,10 +78,20 @@ impl Client {
         Ok(outcome.map(|outcome| outcome.unwrap_or(Err(StoreError::Stopped))))
     }
 
-    fn check_command(&self, name: &str, encoded: Result<Bytes, String>) -> Result<Bytes, StoreError> {
+    fn check_command(
+        &self,
+        name: &str,
+        max_bytes: usize,
+        encoded: Result<Bytes, String>,
+    ) -> Result<Bytes, StoreError> {
         match encoded {
-            Ok(command) if command.len() <= VALUE_MAX => Ok(command),
-            Ok(_) => Err(StoreError::Invalid { text: "the command exceeds the limit of 1 MiB" }),
+            Ok(command) if command.len() <= max_bytes => Ok(command),
+            Ok(_) if max_bytes == 1 << 20 => {
+                Err(StoreError::Invalid { text: "the command exceeds the limit of 1 MiB" })
+            }
+            Ok(_) => Err(StoreError::Invalid {
+                text: "the command exceeds the `MAX_COMMAND_BYTES` of its state machine",
+            }),
             Err(error) => {
                 let text = format!("cannot encode a command of `{name}`: {error}");
                 warn_throttled(self.node(), LOG_TARGET, "command", text);

@@ -6,6 +6,7 @@
 mod disk_machine;
 mod leader;
 mod machine;
+mod succession;
 
 use crate::error::StoreError;
 use crate::machine::callers::inbox::Inbox;
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 /// The default timeout of a call.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer timeouts are cut to this, so that no deadline overflows.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The delay before a refused call is retried.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
 /// How long a reader waits to be woken before it checks the applied index again.
@@ -52,7 +55,7 @@ impl Client {
 
     /// Sets the timeout of a call.
     pub(crate) fn within(mut self, call_timeout: Duration) -> Client {
-        self.call_timeout = call_timeout;
+        self.call_timeout = call_timeout.min(MAX_TIMEOUT);
         self
     }
 

@@ -62,7 +62,10 @@ pub trait DiskMachine: Send + 'static {
     /// How much of the Raft log each node keeps on disk for an absent follower. One that has missed more
     /// receives a snapshot.
     const LOG_BYTES: u64 = 512 << 20;
-    /// The input that changes the state. It is encoded as CBOR, and can have up to 1 MiB.
+    /// The maximum size of an encoded command. The default is 1 MiB, and it can be raised to 8 MiB. See
+    /// [`Machine::MAX_COMMAND_BYTES`](crate::Machine::MAX_COMMAND_BYTES).
+    const MAX_COMMAND_BYTES: usize = 1 << 20;
+    /// The input that changes the state. It is encoded as CBOR.
     ///
     /// Never change what a command does. Add a variant instead. Until all running nodes know it,
     /// submitting it fails with [`NotYet`](crate::StoreError::NotYet).

@@ -29,6 +29,7 @@ impl<D> fmt::Debug for OnDisk<D> {
 impl<D: DiskMachine> Machine for OnDisk<D> {
     const NAME: &'static str = D::NAME;
     const MAX_BYTES: usize = 0;
+    const MAX_COMMAND_BYTES: usize = D::MAX_COMMAND_BYTES;
     const DISK_MACHINE_LOG_BYTES: Option<u64> = Some(D::LOG_BYTES);
     type Command = D::Command;
     type Reply = D::Reply;

@@ -18,6 +18,12 @@ const IMAGE: &[u8] = b"\x07\x00\x00\x00\x01\x07\x09\x3c\x00\x01\x03\xd4\xc2\x59\
     \x03\x00\x00\x00\x74\x65\x61\xb0\xe6\xbb\x91\
     \x00\x00\x00\x00\x98\x21\x8c\x2a\
     \xff\xff\xff\xff\x0a\x73\x78\x95";
+/// The same header, the record `tea` as a long one in two pieces, and the end marker.
+const IMAGE_2: &[u8] = b"\x07\x00\x00\x00\x01\x07\x09\x3c\x00\x01\x03\xd4\xc2\x59\xe0\
+    \xfe\xff\xff\xff\x02\x03\x00\x00\x00\x00\x00\x00\x00\xab\x59\xaf\xae\
+    \x02\x00\x00\x00\x74\x65\xaf\xb1\x43\x48\
+    \x01\x00\x00\x00\x61\x01\xef\x39\x08\
+    \xff\xff\xff\xff\xe6\x12\x3c\x87";
 
 fn records(image: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let (_, mut reader) = ImageReader::open(image)?;
@@ -43,22 +49,36 @@ fn image_format_1_is_stable() {
 }
 
 #[test]
-fn every_cut_and_every_changed_byte_of_an_image_is_an_error() {
-    for offset in 0..IMAGE.len() {
-        let mut changed = IMAGE.to_vec();
-        changed[offset] ^= 1;
-        assert!(records(&changed).is_err() && records(&IMAGE[..offset]).is_err(), "at {offset}");
+fn image_format_2_is_stable_and_is_used_only_for_a_record_above_16_mib() {
+    assert_eq!(records(IMAGE_2).unwrap(), [b"tea"]);
+    for (len, first_frame) in [(16 << 20, 16 << 20), ((16 << 20) + 1, u32::MAX - 1), (32 << 20, u32::MAX - 1)]
+    {
+        let mut long = vec![7; len];
+        long[len - 1] = 8;
+        let written = [long, b"tea".to_vec()];
+        let mut encoded = Vec::new();
+        let snapshot = Snapshot::new(written.clone().into_iter().map(Ok)).estimated_size(3);
+        Image::new(snapshot, POSITION).read_to_end(&mut encoded).unwrap();
+        assert_eq!(encoded[..19], [&IMAGE[..15], &first_frame.to_le_bytes()].concat());
+        assert!(records(&encoded).unwrap() == written, "a record of {len} bytes has changed");
     }
 }
 
 #[test]
-fn oversized_record_and_panic_fail_the_image() {
-    let error = |record: fn() -> Result<Vec<u8>>| {
-        let mut image = Image::new(Snapshot::new(std::iter::once_with(record)), POSITION);
-        image.read_to_end(&mut Vec::new()).unwrap_err().to_string()
-    };
-    assert!(error(|| Ok(vec![0; (16 << 20) + 1])).contains("the limit is 16 MiB"));
-    assert!(error(|| panic!("bad page")).contains("bad page"));
+fn every_cut_and_every_changed_byte_of_an_image_is_an_error() {
+    for image in [IMAGE, IMAGE_2] {
+        for offset in 0..image.len() {
+            let mut changed = image.to_vec();
+            changed[offset] ^= 1;
+            assert!(records(&changed).is_err() && records(&image[..offset]).is_err(), "at {offset}");
+        }
+    }
+}
+
+#[test]
+fn panic_fails_the_image() {
+    let mut image = Image::new(Snapshot::new(std::iter::once_with(|| panic!("bad page"))), POSITION);
+    assert!(image.read_to_end(&mut Vec::new()).unwrap_err().to_string().contains("bad page"));
 }
 
 fn digest(records: &'static [&str]) -> u64 {

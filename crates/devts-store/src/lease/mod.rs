@@ -42,7 +42,7 @@ pub(crate) struct LeaseClient {
 
 impl LeaseClient {
     pub(crate) fn new(store: Client, name: &str) -> LeaseClient {
-        LeaseClient { store, key: format!("{LEASES}{name}"), duration: DURATION }
+        LeaseClient { store: store.within(TIMEOUT), key: format!("{LEASES}{name}"), duration: DURATION }
     }
 
     pub(crate) fn duration(&self) -> Duration {

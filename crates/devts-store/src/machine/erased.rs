@@ -79,6 +79,7 @@ pub(crate) struct MachineType {
     /// The kind of the store's nodes. Once a node has joined, this includes the name under which it did.
     pub(crate) kind: &'static str,
     pub(crate) max_bytes: usize,
+    pub(crate) max_command_bytes: usize,
     /// The `LOG_BYTES` of a disk machine, or `None` for any other.
     pub(crate) log_bytes: Option<u64>,
     pub(crate) default: fn() -> Box<dyn AnyMachine>,
@@ -97,6 +98,7 @@ impl MachineType {
             name: M::NAME,
             kind: Kind::<M>::NAME,
             max_bytes: M::MAX_BYTES,
+            max_command_bytes: M::MAX_COMMAND_BYTES,
             log_bytes: M::DISK_MACHINE_LOG_BYTES,
             default: || Box::new(M::default()),
             decode: |bytes, hides| Ok(Box::new(decode_state::<M>(bytes, hides)?)),

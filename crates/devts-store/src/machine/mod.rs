@@ -119,10 +119,15 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// A node needs memory for two copies of the state. From 4 MiB on, it keeps the encoding in files. See
     /// "Large states" in `docs/store.md` for the disk space, and for what the allocator may retain.
     const MAX_BYTES: usize = 256 << 20;
+    /// The maximum size of a command, encoded as CBOR. The default is 1 MiB, and it can be raised to 8 MiB.
+    ///
+    /// All later calls wait while a large command is replicated. Only the caller's node checks the limit, so
+    /// any release can change it.
+    const MAX_COMMAND_BYTES: usize = 1 << 20;
     /// Set only by [`OnDisk`](crate::OnDisk).
     #[doc(hidden)]
     const DISK_MACHINE_LOG_BYTES: Option<u64> = None;
-    /// The input that changes the state. An encoded command can have up to 1 MiB.
+    /// The input that changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// The result of a command, which is returned to the caller. The caller's node computes it, so it need
     /// not be serializable.

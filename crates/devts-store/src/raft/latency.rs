@@ -22,6 +22,8 @@ const PAUSED: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct DiskLatency {
     started: Duration,
+    /// What the current write may take in addition, because of its large entries.
+    extra_time: Duration,
     /// The duration of the last write.
     latency: Duration,
     /// When the next heartbeat is due during the current write.
@@ -31,8 +33,9 @@ pub(crate) struct DiskLatency {
 }
 
 impl DiskLatency {
-    pub(crate) fn begin(&mut self, now: Duration) {
+    pub(crate) fn begin(&mut self, now: Duration, extra_time: Duration) {
         self.started = now;
+        self.extra_time = extra_time;
         self.observed = now;
         self.next = now + HEARTBEAT;
     }
@@ -54,13 +57,16 @@ impl DiskLatency {
 
     /// Returns whether the current write is taking so long that the disk may be hung.
     pub(crate) fn may_hang(&self, now: Duration) -> bool {
-        now >= self.started + HANG_THRESHOLD.max(4 * self.latency)
+        now >= self.started + self.extra_time + HANG_THRESHOLD.max(4 * self.latency)
     }
 
     /// Records the end of a write, warns if it was slow, and returns its duration.
     pub(crate) fn end(&mut self, node: &Cluster) -> Duration {
         self.observe(node.now());
         let latency = self.observed - self.started;
+        if !self.extra_time.is_zero() {
+            return latency; // this write says little about the next one
+        }
         self.latency = latency.min(MAX_LATENCY);
         if latency > SLOW {
             let text = format!(

@@ -1,6 +1,7 @@
 //! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
 
 use super::message::Hello;
+use super::placement::Placement;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
@@ -26,6 +27,8 @@ pub(crate) struct Members {
     known: BTreeMap<NodeId, Hello>,
     /// The last node that was seen with each disk.
     last_member: BTreeMap<DiskId, Member>,
+    /// The last placement of each disk, which outlasts its node. This includes the local disk.
+    placements: BTreeMap<DiskId, Placement>,
     /// The peers that have the same command schema as this node.
     verified: BTreeMap<NodeId, Life>,
     /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
@@ -53,6 +56,24 @@ impl Members {
     /// Returns the disk of this member.
     pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.known.get(&node).map(|hello| hello.disk)
+    }
+
+    pub(crate) fn set_placement(&mut self, disk: DiskId, placement: Placement) {
+        self.placements.insert(disk, placement);
+    }
+
+    pub(crate) fn zone(&self, disk: DiskId) -> Option<&str> {
+        self.placements.get(&disk)?.zone.as_deref()
+    }
+
+    /// Returns whether a disk must not get a vote. It may still have one from before.
+    pub(crate) fn never_votes(&self, disk: DiskId) -> bool {
+        self.placements.get(&disk).is_some_and(|placement| placement.never_votes)
+    }
+
+    /// See [`Placement::initial_size`].
+    pub(crate) fn initial_size(&self, disk: DiskId) -> Option<u64> {
+        self.placements.get(&disk)?.initial_size
     }
 
     pub(crate) fn set_stopping(&mut self, node: NodeId, disk: DiskId, now: Duration) {
@@ -152,13 +173,16 @@ impl Members {
         self.known.retain(|node, _| nodes.contains(node));
     }
 
-    /// Forgets the disks that are no longer part of the Raft configuration.
-    pub(crate) fn retain_disks(&mut self, config: &Configuration) {
+    /// Forgets the disks that are no longer part of the Raft configuration, except for `me`.
+    pub(crate) fn retain_disks(&mut self, config: &Configuration, me: DiskId) {
         let Configuration { voters, new_voters, learners } = config;
         let is_of_store =
             |disk: &DiskId| [voters, new_voters, learners].iter().any(|disks| disks.contains(disk));
         // A new disk is known before it is part of the configuration.
         self.last_member.retain(|disk, member| is_of_store(disk) || self.known.contains_key(&member.id));
+        self.placements.retain(|disk, _| {
+            *disk == me || is_of_store(disk) || self.known.values().any(|hello| hello.disk == *disk)
+        });
         self.left.retain(is_of_store);
     }
 
@@ -175,9 +199,9 @@ impl Members {
         self.verified.get(&life.node) == Some(&life)
     }
 
-    /// Returns whether all members that have sent a `Hello` have the same command schema as this node.
-    pub(crate) fn are_all_verified(&self) -> bool {
-        self.nodes().all(|node| self.verified.contains_key(&node))
+    /// Returns the disks of the members that are not known to have the same command schema as this node.
+    pub(crate) fn unverified(&self) -> impl Iterator<Item = DiskId> {
+        self.known.iter().filter(|(node, _)| !self.verified.contains_key(node)).map(|(_, hello)| hello.disk)
     }
 
     /// Returns the disk of a node, even if the node has just gone.

@@ -1,5 +1,6 @@
 //! The events that the nodes of a store send each other.
 
+use super::placement::Placement;
 use crate::compat::proposal::deserialize_entries;
 use crate::storage::map::{Map, Write, WriteOutcome};
 use crate::storage::record::{Configuration, DiskId, Entry, Position};
@@ -23,6 +24,17 @@ pub(crate) struct Hello {
     /// Whether the receiver should respond with its own `Hello`.
     #[serde(rename = "ask")]
     pub(crate) wants_response: bool,
+}
+
+/// The [`Hello`] of a node that has a zone or never votes.
+///
+/// It carries both in one message, so no peer can know the disk and take it for an ordinary spare. A node of
+/// 0.1.2 refuses the request, and then gets the plain `Hello`.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.introduction", codec = "cbor", reply = (), background)]
+pub(crate) struct Introduction {
+    pub(crate) hello: Hello,
+    pub(crate) placement: Placement,
 }
 
 /// A message of the Raft protocol.

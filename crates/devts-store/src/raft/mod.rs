@@ -5,9 +5,11 @@ pub(crate) mod latency;
 pub(crate) mod lateness;
 pub(crate) mod members;
 pub(crate) mod message;
+pub(crate) mod placement;
 #[cfg(test)]
 mod random;
 pub(crate) mod replica;
+pub(crate) mod spread;
 pub(crate) mod timer;
 pub(crate) mod transfers;
 pub(crate) mod voters;

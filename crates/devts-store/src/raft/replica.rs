@@ -444,7 +444,7 @@ impl Replica {
     }
 
     /// Returns a follower's match index, or 0 if this replica is not the leader.
-    pub(super) fn matched(&self, disk: DiskId) -> u64 {
+    pub(crate) fn matched(&self, disk: DiskId) -> u64 {
         self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
     }
 

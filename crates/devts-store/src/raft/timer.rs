@@ -16,6 +16,16 @@ const MAX_YIELDED: u32 = 3;
 /// the other disks may have lost these entries.
 const MAX_TRANSFER: Duration = Duration::from_secs(120);
 
+/// The size up to which an entry needs no [`extra_time`]. It covers a value or a command of 1 MiB.
+const ORDINARY_BYTES: usize = 1536 << 10;
+/// Two followers that share a link of 8 Mbit/s receive a byte in this time.
+const TIME_PER_BYTE: Duration = Duration::from_micros(2);
+
+/// Returns the time that is added to a timeout while an entry of this size is being sent or written.
+pub(crate) fn extra_time(bytes: usize) -> Duration {
+    if bytes > ORDINARY_BYTES { TIME_PER_BYTE * bytes as u32 } else { Duration::ZERO }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ElectionTimer {
     /// When the next election starts, or the leader's next heartbeat is due.

@@ -2,6 +2,7 @@
 
 use super::members::{Members, short};
 use super::replica::Replica;
+use super::spread::Spread;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
 use devts::Cluster;
@@ -70,13 +71,15 @@ struct Step {
 
 /// Gives the votes of all stopping nodes to spares, as far as there are any. On overloaded machines, one
 /// change for each vote would outlast the deadline of the stop.
-fn replace_stopping(voters: &mut BTreeSet<DiskId>, spares: &[DiskId], members: &Members, leader: DiskId) {
-    let before = voters.clone();
-    let mut stopping = Vec::from_iter(before.iter().filter(|disk| members.stopping_since(**disk).is_some()));
-    stopping.sort_by_key(|disk| **disk == leader);
-    for (voter, spare) in stopping.into_iter().zip(spares.iter().filter(|spare| !before.contains(spare))) {
-        voters.remove(voter);
-        voters.insert(*spare);
+fn replace_stopping(voters: &mut BTreeSet<DiskId>, spares: &[DiskId], members: &Members, replica: &Replica) {
+    let spread = Spread { zone_of: &|disk| members.zone(disk), founders: replica.founders() };
+    let mut stopping =
+        Vec::from_iter(voters.iter().copied().filter(|disk| members.stopping_since(*disk).is_some()));
+    stopping.sort_by_key(|disk| *disk == replica.me());
+    for voter in stopping {
+        let Some(spare) = spread.best_spare(spares, voters, Some(voter)) else { return };
+        voters.remove(&voter);
+        voters.insert(spare);
     }
 }
 
@@ -106,14 +109,14 @@ impl Reconfiguration {
         }
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
-        let mut spares: Vec<DiskId> =
-            learners.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).collect();
-        let mut step = self.next_step(replica, members, spares.clone(), handover, node);
+        let is_spare = |disk: &DiskId| stays(disk) && is_caught_up(disk) && !members.never_votes(*disk);
+        let mut spares: Vec<DiskId> = learners.iter().copied().filter(is_spare).collect();
+        let mut step = self.next_step(replica, members, &spares, handover, node);
         if step.promote.is_none() {
             self.probe = None;
         } else {
             spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
-            step = self.next_step(replica, members, spares.clone(), handover, node);
+            step = self.next_step(replica, members, &spares, handover, node);
             if self.probe.is_none() || step.promote.is_some() {
                 self.probe = Some(replica.begin_round().0);
             }
@@ -127,7 +130,7 @@ impl Reconfiguration {
             let kept = voters.iter().copied().filter(|disk| Some(*disk) != step.demote);
             change.new_voters = kept.chain(step.promote).collect();
             if handover.is_some() {
-                replace_stopping(&mut change.new_voters, &spares, members, replica.me());
+                replace_stopping(&mut change.new_voters, &spares, members, replica);
             }
             change.learners.retain(|disk| !change.new_voters.contains(disk));
         }
@@ -173,36 +176,46 @@ impl Reconfiguration {
         &self,
         replica: &Replica,
         members: &Members,
-        mut spares: Vec<DiskId>,
+        spares: &[DiskId],
         handover: Option<VoteHandover>,
         node: &Cluster,
     ) -> Step {
         let Configuration { voters, learners, .. } = replica.voters();
-        // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
-        // added last are removed first.
-        let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
-        spares.sort_by_key(rank);
-        let spare = spares.first().copied();
-        let last = voters.iter().copied().filter(|disk| *disk != replica.me()).max_by_key(rank);
+        let spread = Spread { zone_of: &|disk| members.zone(disk), founders: replica.founders() };
+        let replace = |demote| Step { demote, promote: spread.best_spare(spares, &voters, demote) };
         let absent_for =
             |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
 
-        if let Some(handover) = handover.filter(|handover| spare.is_some() || !handover.has_spare) {
-            return Step { demote: Some(handover.voter), promote: spare };
+        if let Some(handover) = handover.filter(|handover| !spares.is_empty() || !handover.has_spare) {
+            return replace(Some(handover.voter));
         }
         // With more voters than expected, one that is gone needs no replacement.
+        let is_surplus = voters.len() > node.expected();
         let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(absent_for(LOST));
-        if gone.is_some() && voters.len() > node.expected() {
+        if gone.is_some() && is_surplus {
             return Step { demote: gone, promote: None };
+        }
+        let absent = absent_for(ABSENT);
+        if absent.is_some() && !spares.is_empty() {
+            return replace(absent);
+        }
+        // A non-voter has a vote from before its setting, or from a leader of 0.1.2. While a voter is absent,
+        // the quorum may depend on that vote.
+        let non_voter = voters
+            .iter()
+            .copied()
+            .filter(|disk| members.never_votes(*disk))
+            .min_by_key(|disk| *disk == replica.me());
+        if non_voter.is_some() && absent_for(Duration::ZERO).is_none() && (is_surplus || !spares.is_empty()) {
+            return replace(non_voter);
         }
         // Two voters are both needed. Without a third node, the single one that is expected is more
         // available.
-        if voters.len() == 2 && node.expected() == 1 && learners.is_empty() {
-            return Step { demote: last, promote: None };
-        }
-        let Some(spare) = spare else { return Step::default() };
-        if let Some(gone) = absent_for(ABSENT) {
-            return Step { demote: Some(gone), promote: Some(spare) };
+        if voters.len() == 2 && node.expected() == 1 && learners.iter().all(|disk| members.never_votes(*disk))
+        {
+            let follower = voters.iter().copied().find(|disk| *disk != replica.me());
+            // A leader that is a non-voter must not end up with the only vote.
+            return Step { demote: follower.filter(|_| !members.never_votes(replica.me())), promote: None };
         }
         // An even number of voters tolerates no more failures than one voter fewer.
         let is_even = voters.len().is_multiple_of(2);
@@ -210,11 +223,9 @@ impl Reconfiguration {
         let can_become_resilient =
             voters.len() < MIN_RESILIENT && voters.len() + established >= MIN_RESILIENT;
         if voters.len() < node.expected() || is_even || can_become_resilient {
-            return Step { demote: None, promote: Some(spare) };
+            return replace(None);
         }
-        match last.filter(|last| rank(&spare) < rank(last)) {
-            Some(last) => Step { demote: Some(last), promote: Some(spare) },
-            None => Step::default(),
-        }
+        let (demote, promote) = spread.best_swap(spares, &voters, replica.me()).unzip();
+        Step { demote, promote }
     }
 }

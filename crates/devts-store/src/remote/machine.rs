@@ -55,7 +55,9 @@ impl MachineRequest {
         }
         let makes_room = (machine_type.makes_room)(&self.payload);
         let makes_room = makes_room.ok_or(StoreError::NotYet { node: store.node().id() })?;
-        let reply = store.submit(machine_type.name, Ok(self.payload), makes_room)?.await?;
+        let reply = store
+            .submit(machine_type.name, machine_type.max_command_bytes, Ok(self.payload), makes_room)?
+            .await?;
         Ok((machine_type.encode_reply)(reply))
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 mod connect;
 pub(crate) mod download;
 pub(crate) mod handlers;
+pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
 mod route;

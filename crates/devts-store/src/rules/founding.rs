@@ -1,7 +1,7 @@
 //! Who founds a store, and which stores a blank disk stays out of.
 //!
-//! The lowest disk id is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to the disks that
-//! have data.
+//! The lowest disk id that may vote is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to
+//! the disks that have data.
 
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
@@ -21,7 +21,11 @@ pub(crate) struct Census {
     pub(crate) nodes: usize,
     /// The disks that belong to no store, including `me`.
     pub(crate) blank: BTreeSet<DiskId>,
-    /// How long these disks have been the same.
+    /// Those of them that never vote.
+    pub(crate) non_voters: BTreeSet<DiskId>,
+    /// Whether one of the non-voters has a backup or a database to import, and this node has none or less.
+    pub(crate) is_data_on_non_voter: bool,
+    /// How long the blank disks have been the same.
     pub(crate) unchanged_for: Duration,
     /// Whether every peer reports the same blank disks.
     pub(crate) is_agreed: bool,
@@ -34,12 +38,13 @@ impl Census {
     /// With a surplus, the service may be large enough for two such groups, so the founder gives further
     /// nodes time to appear.
     pub(crate) fn founders(&self) -> Option<BTreeSet<DiskId>> {
-        let is_complete =
-            self.nodes == self.expected || (self.nodes > self.expected && self.unchanged_for >= STABLE);
+        let candidates = &self.blank - &self.non_voters;
+        let count = candidates.len();
+        let is_complete = count == self.expected || (count > self.expected && self.unchanged_for >= STABLE);
         let are_all_blank = self.blank.len() == self.nodes;
-        let is_founder = self.blank.first() == Some(&self.me);
+        let is_founder = candidates.first() == Some(&self.me) && !self.is_data_on_non_voter;
         (is_complete && are_all_blank && self.is_agreed && is_founder)
-            .then(|| self.blank.iter().copied().take(self.expected).collect())
+            .then(|| candidates.into_iter().take(self.expected).collect())
     }
 }
 
@@ -57,8 +62,16 @@ mod tests {
     use super::{Census, Duration, MAX_DISK_ID, STABLE, recovery_yields_to};
 
     fn first_of_three() -> Census {
-        let blank = [1, 2, 3].into();
-        Census { me: 1, expected: 3, nodes: 3, blank, unchanged_for: Duration::ZERO, is_agreed: true }
+        Census {
+            me: 1,
+            expected: 3,
+            nodes: 3,
+            blank: [1, 2, 3].into(),
+            non_voters: [].into(),
+            is_data_on_non_voter: false,
+            unchanged_for: Duration::ZERO,
+            is_agreed: true,
+        }
     }
 
     #[test]
@@ -80,6 +93,16 @@ mod tests {
         let surplus = Census { nodes: 5, blank: [1, 2, 3, 4, 5].into(), ..first_of_three() };
         assert_eq!(surplus.founders(), None);
         assert_eq!(Census { unchanged_for: STABLE, ..surplus }.founders(), Some([1, 2, 3].into()));
+    }
+
+    #[test]
+    fn non_voter_neither_founds_a_store_nor_counts_as_expected() {
+        let three = Census { non_voters: [1].into(), ..first_of_three() };
+        let four = Census { nodes: 4, blank: [1, 2, 3, 4].into(), ..three.clone() };
+        assert_eq!(Census { me: 2, ..three }.founders(), None);
+        assert_eq!(four.founders(), None);
+        assert_eq!(Census { me: 2, ..four.clone() }.founders(), Some([2, 3, 4].into()));
+        assert_eq!(Census { me: 2, is_data_on_non_voter: true, ..four }.founders(), None);
     }
 
     #[test]

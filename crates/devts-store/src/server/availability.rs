@@ -5,7 +5,8 @@ use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
 use crate::raft::members::short;
-use crate::raft::voters::MIN_RESILIENT;
+use crate::raft::spread::survives_zone_loss;
+use crate::raft::voters::{MIN_RESILIENT, quorum_of};
 use crate::status::Availability;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
@@ -32,9 +33,9 @@ impl Member {
                 "the instance at {} has a superseded store, and refuses all calls. See its log",
                 cx.address()
             );
-            return Availability { failures_tolerated: 0, problem: Some(problem) };
+            return Availability { problem: Some(problem), ..Availability::default() };
         }
-        let present = self.present();
+        let present = self.present_without_non_voters();
         let is_full = self.is_journal_full() || common.host.is_disk_full();
         let can_work = !is_full && !self.stuck.is_stuck() && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
@@ -42,26 +43,36 @@ impl Member {
             present.contains(disk) && !is_broken && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
-        let tolerated = working.len().checked_sub(voters.len() / 2 + 1);
+        let quorum = quorum_of(voters.len());
+        let members = &self.known.members;
+        let zones = Vec::from_iter(working.iter().map(|disk| members.zone(*disk)));
+        let has_zones = present.iter().any(|disk| members.zone(*disk).is_some());
+        Availability {
+            failures_tolerated: working.len().saturating_sub(quorum) as u64,
+            problem: self
+                .shortfall(working.len(), &broken, present.len(), cx)
+                .or_else(|| self.unwanted_vote(cx)),
+            survives_zone_loss: has_zones.then(|| survives_zone_loss(&zones, quorum)),
+        }
+    }
+
+    /// Describes why the store survives fewer failures than it should. `present` counts the voters and spares.
+    fn shortfall(&self, working: usize, broken: &[DiskId], present: usize, cx: &Cx) -> Option<String> {
+        let voters = working + broken.len();
+        let tolerated = working.checked_sub(quorum_of(voters));
         // An operator who runs a second instance expects the store to survive one failure.
-        let is_single = present.len().max(cx.expected()) == 1;
+        let is_single = present.max(cx.expected()) == 1;
         let intended_voters = if is_single { 1 } else { cx.expected().max(MIN_RESILIENT) };
         let intended = (intended_voters - 1) / 2;
         let effect = match tolerated {
             None => "it has no quorum".into(),
-            Some(tolerated) if tolerated >= intended => {
-                return Availability { failures_tolerated: tolerated as u64, problem: None };
-            }
+            Some(tolerated) if tolerated >= intended => return None,
             Some(0) => "the next failure will stop it".into(),
             Some(tolerated) => {
                 format!("it survives only {tolerated} of the {intended} failures that it should")
             }
         };
-        let name = |disk: &DiskId| match *disk == self.known.me {
-            true => format!("node {} at {}", short(cx.id()), cx.address()),
-            false => self.known.members.name(*disk),
-        };
-        let broken = broken.iter().map(name).collect::<Vec<_>>().join(" and ");
+        let broken = broken.iter().map(|disk| self.name(*disk, cx)).collect::<Vec<_>>().join(" and ");
         let remedy = match tolerated {
             None if self.known.members.knows_backup() => "A restore or a recovery is not complete".into(),
             None if self.known.members.knows_other_store(self.replica.founders()) => format!(
@@ -71,16 +82,27 @@ impl Member {
             ),
             None => format!("Restart or repair {broken}. If their disks are lost, run `devts store recover`"),
             Some(_) if !broken.is_empty() => format!("Restart, repair or replace {broken}"),
-            Some(_) if present.len() < intended_voters => format!("Run at least {intended_voters} instances"),
+            Some(_) if present < intended_voters => format!("Run at least {intended_voters} instances"),
             Some(_) => "Wait for the new instances to become voters".into(),
         };
-        Availability {
-            failures_tolerated: tolerated.unwrap_or(0) as u64,
-            problem: Some(format!(
-                "{} of {} voters work, so {effect}. {remedy}",
-                working.len(),
-                voters.len()
-            )),
+        Some(format!("{working} of {voters} voters work, so {effect}. {remedy}"))
+    }
+
+    /// Describes a non-voter that still has a vote.
+    fn unwanted_vote(&self, cx: &Cx) -> Option<String> {
+        let voter =
+            self.replica.voters().voters.into_iter().find(|disk| self.known.members.never_votes(*disk))?;
+        Some(format!(
+            "{} still votes despite DEVTS_VOTE=never. Start an instance that can take over its vote, and upgrade \
+             any that run 0.1.2",
+            self.name(voter, cx)
+        ))
+    }
+
+    fn name(&self, disk: DiskId, cx: &Cx) -> String {
+        match disk == self.known.me {
+            true => format!("node {} at {}", short(cx.id()), cx.address()),
+            false => self.known.members.name(disk),
         }
     }
 }
@@ -96,6 +118,11 @@ impl Server {
         cx.set_gauge("devts_store_failures_tolerated", text, tolerated);
         let text = "1 if the store survives fewer failures than its settings and instances suggest";
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
+        if cx.zone().is_some() {
+            let survives = availability.as_ref().and_then(|availability| availability.survives_zone_loss);
+            let text = "1 if the store keeps its quorum after the loss of any one zone";
+            cx.set_gauge("devts_store_survives_zone_loss", text, (survives == Some(true)).into());
+        }
 
         // A missing store or quorum, and a superseded store, have warnings of their own.
         let Some(availability) = availability.filter(|_| member.is_some_and(Member::accepts_calls)) else {

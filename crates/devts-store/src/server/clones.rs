@@ -66,7 +66,7 @@ impl Server {
         // Only a member that has not taken part yields. If blank disks did, two would wait for each other.
         let yields = self.phase.member().is_some_and(|member| !member.known.has_taken_part);
         if !yields {
-            self.send_hello(cx.from(), false, cx);
+            self.send_plain_hello(cx.from(), false, cx);
         }
         if hello.wants_response {
             // This may be a delayed message from the previous process with this directory. Only a response

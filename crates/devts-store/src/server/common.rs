@@ -3,6 +3,7 @@
 use super::availability::Shortfall;
 use super::host::Host;
 use super::latencies::Latencies;
+use super::leader_feed::LeaderFeed;
 use super::notes::NoteWriter;
 use super::pieces::Resumptions;
 use super::readiness::Readiness;
@@ -51,6 +52,7 @@ pub(super) struct Common {
     pub(super) host: Host,
     pub(super) readers: Readers,
     pub(super) watchers: Watchers,
+    pub(super) leader_feed: LeaderFeed,
     /// The leases that this node holds or is acquiring.
     pub(super) ownerships: Vec<Arc<Ownership>>,
     pub(super) jobs: ScheduledJobs,
@@ -88,6 +90,7 @@ impl Common {
             host: Host::in_memory(machine_type),
             readers: Readers::default(),
             watchers: Watchers::default(),
+            leader_feed: LeaderFeed::default(),
             ownerships: Vec::new(),
             jobs: ScheduledJobs::default(),
             calls: Arc::default(),

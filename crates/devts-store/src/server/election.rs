@@ -4,6 +4,7 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
+use super::leader_feed::Contact;
 use super::member::Member;
 use crate::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::raft::timer::{ELECTION, HEARTBEAT};
@@ -28,14 +29,15 @@ const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
 const STEP_DOWN: Duration = Duration::from_millis(50);
 
 /// Adapts the timeout of a round trip on an idle local network to this network and to the load.
-fn adapt_timeout(timeout: Duration, common: &Common, cx: &Cx) -> Duration {
+pub(super) fn adapt_timeout(timeout: Duration, common: &Common, cx: &Cx) -> Duration {
     scale_timeout(cx, timeout) + common.lateness.per_round_trip()
 }
 
 impl Server {
     /// Responds to a [`LeadershipQuery`].
     pub(crate) fn still_leads(&self, cx: &Cx) -> bool {
-        self.leads_quorum(cx.now(), adapt_timeout(CONFIRMED, &self.common, cx))
+        let within = adapt_timeout(CONFIRMED, &self.common, cx);
+        self.phase.member().is_some_and(|member| member.is_followed(&self.common, cx.now(), within))
     }
 
     /// Responds to a [`NewerLogQuery`]: returns whether this node is able to lead, and has a more recent log
@@ -52,6 +54,14 @@ impl Server {
 }
 
 impl Member {
+    /// Like [`Member::leads_quorum`], but also holds while the followers cannot confirm this leader because
+    /// its heartbeats are queued behind a large entry.
+    pub(super) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
+        let is_sending =
+            || now < self.large_entry_until && !self.is_journal_full() && !self.may_disk_hang(now);
+        self.leads_quorum(common, now, within) || self.replica.is_leader() && is_sending()
+    }
+
     pub(super) fn log_new_leader(&mut self, cx: &Cx) {
         let term = self.replica.term();
         let Some(leader) = self.replica.leader().filter(|_| term != self.known.logged_term) else { return };
@@ -69,8 +79,9 @@ impl Member {
     }
 
     /// Brings the next election forward if the node that has left or failed was the leader.
-    pub(super) fn campaign_if_leader_was(&mut self, node: NodeId, common: &Common, cx: &Cx) {
+    pub(super) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) {
         if self.leader(cx.id()) == Some(node) {
+            self.leader_contact = None; // the next process with that disk does not lead
             self.campaign_without(node, Duration::ZERO, common, cx);
         }
     }
@@ -135,6 +146,7 @@ impl Member {
         let timeout = adapt_timeout(CONFIRMED, common, cx);
         let deadline = self.timer.deadline();
         let last = self.replica.last();
+        let term = self.replica.term();
         let Configuration { voters, new_voters, .. } = self.replica.voters();
         let voters: Vec<NodeId> =
             voters.union(&new_voters).filter_map(|disk| self.known.members.node(*disk)).collect();
@@ -149,6 +161,9 @@ impl Member {
             (leads, has_newer_log.contains(&Ok(true)))
         };
         self.then(cx, queries, move |member, common, cx, (leads, is_behind)| {
+            if leads && member.replica.term() == term {
+                member.leader_contact = Some(Contact { term, at: cx.now() });
+            }
             // If the deadline has moved during the queries, a heartbeat arrived or the leader left.
             let is_silent = member.timer.deadline() == deadline;
             if is_silent && !leads && member.timer.should_campaign(is_behind) {

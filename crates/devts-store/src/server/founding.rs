@@ -4,8 +4,10 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
+use super::known::Known;
 use super::phase::{Backup, Blank, Fault, Phase};
 use crate::rules::founding::Census;
+use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
 use log::Level;
@@ -21,8 +23,21 @@ pub(super) enum Founding {
     Prepared,
 }
 
+impl Known {
+    /// Returns a blank non-voter whose backup or database would be lost if this node founded the store.
+    fn non_voter_with_data(&self, common: &Common) -> Option<DiskId> {
+        let has_more = |disk: DiskId| {
+            disk <= MAX_DISK_ID || self.members.initial_size(disk) > common.host.initial_size()
+        };
+        let mut blank = self.members.blank(self.me).into_iter();
+        let has_backup = self.me <= MAX_DISK_ID;
+        blank.find(|disk| !has_backup && self.members.never_votes(*disk) && has_more(*disk))
+    }
+}
+
 impl Blank {
-    fn census(&mut self, nodes: usize, cx: &Cx) -> Census {
+    fn census(&mut self, nodes: usize, common: &Common, cx: &Cx) -> Census {
+        let is_data_on_non_voter = self.known.non_voter_with_data(common).is_some();
         let members = &mut self.known.members;
         let blank = members.blank(self.known.me);
         let now = cx.now();
@@ -31,6 +46,8 @@ impl Blank {
             expected: cx.expected(),
             nodes,
             unchanged_for: now - members.blank_since(&blank, now),
+            non_voters: blank.iter().copied().filter(|disk| members.never_votes(*disk)).collect(),
+            is_data_on_non_voter,
             is_agreed: members.all_report(&blank),
             blank,
         }
@@ -58,7 +75,8 @@ impl Server {
     pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
         let is_forbidden = self.is_bootstrap_forbidden(cx);
         let Phase::Blank(blank) = &mut self.phase else { return None };
-        let Some(founders) = blank.census(nodes, cx).founders().filter(|_| !is_forbidden) else {
+        let Some(founders) = blank.census(nodes, &self.common, cx).founders().filter(|_| !is_forbidden)
+        else {
             return Some(self.missing_store_reason(cx));
         };
         match blank.prepare_founding(&mut self.common, cx) {
@@ -131,7 +149,16 @@ impl Server {
             return "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
                     lost, run `devts store recover`".into();
         }
-        let found = known.members.blank(known.me).len();
+        let blank = known.members.blank(known.me);
+        let found = blank.iter().filter(|disk| !known.members.never_votes(**disk)).count();
+        let is_founder = blank.iter().find(|disk| !known.members.never_votes(**disk)) == Some(&known.me);
+        if let Some(disk) = known.non_voter_with_data(&self.common).filter(|_| is_founder) {
+            return format!(
+                "{} has a backup or a database to import, but it is a non-voter and cannot found the store. Move \
+                 the data to an instance without DEVTS_VOTE=never, and restart both",
+                known.members.name(disk)
+            );
+        }
         if has_backup {
             return match cx.expected().saturating_sub(found) {
                 0 => "the store is being restored, and waits for the node that installs the backup".into(),
@@ -146,10 +173,14 @@ impl Server {
                 .into();
         }
         if found >= cx.expected() {
-            return format!("the first start of a store waits until its {found} nodes all see each other");
+            return format!(
+                "the first start of a store waits until its {} nodes all see each other",
+                blank.len()
+            );
         }
+        let note = if found < blank.len() { ". Non-voters (DEVTS_VOTE=never) do not count" } else { "" };
         format!(
-            "the first start of a store waits for {} nodes with empty directories, and has found {found}",
+            "the first start of a store waits for {} nodes with empty directories, and has found {found}{note}",
             cx.expected()
         )
     }

@@ -3,10 +3,11 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
+use super::leader_feed::Contact;
 use super::member::Member;
 use super::phase::Fault;
 use crate::machine::replay::DecodedMachine;
-use crate::raft::message::Packet;
+use crate::raft::message::{Body, Packet};
 
 impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
@@ -31,6 +32,7 @@ impl Server {
             Ok(())
         });
         self.publish_readiness(cx);
+        self.publish_leader(cx);
         if let Some(member) = self.phase.member_mut() {
             member.review_progress(&self.common, cx);
             self.common.note_writer.save_if_due(member, &self.common.directory, cx);
@@ -65,6 +67,9 @@ impl Member {
     ) -> Result<(), Fault> {
         if self.replica.store_id() != packet.store_id {
             return Ok(());
+        }
+        if matches!(packet.body, Body::AppendEntries { .. }) && packet.term >= self.replica.term() {
+            self.leader_contact = Some(Contact { term: packet.term, at: cx.now() });
         }
         let throttled = common.host.throttle(packet, &self.replica, cx);
         let Some(packet) = throttled.and_then(|packet| self.admit(packet)) else { return Ok(()) };

@@ -16,6 +16,7 @@ use super::diverged;
 use super::epoch::Epoch;
 use super::founding::Founding;
 use super::known::Known;
+use super::leader_feed::LeaderFeed;
 use super::loading::watch_loading;
 use super::marks::Mark;
 use super::member::{Member, Origin};
@@ -23,6 +24,7 @@ use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
 use super::phase::{Blank, Closure, Fault, Phase};
 use crate::machine::replay::DecodedMachine;
+use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
@@ -55,6 +57,7 @@ impl Server {
                     "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
                 )));
             }
+            self.common.leader_feed = LeaderFeed::of(cx);
             // The id of a new disk depends on the machine's files, so they are opened first.
             let Common { host, directory, machine, .. } = &mut self.common;
             machine.triage.skips.request(cx.skipped_commands());
@@ -109,7 +112,8 @@ impl Server {
         common.watchers.reset();
         common.host.forget_history();
         common.machine.forget_history();
-        let known = Known::new(me, common.machine_type, notes.as_ref());
+        let mut known = Known::new(me, common.machine_type, notes.as_ref());
+        known.members.set_placement(me, Placement::of(cx, None));
         known.log_rival(cx);
         common.note_writer.start_over(&known, notes);
         known

@@ -5,11 +5,13 @@ use super::common::Common;
 use super::context::Cx;
 use super::epoch::{Epoch, MemberTurn};
 use super::known::Known;
+use super::leader_feed::Contact;
 use super::machine::timers::Ticker;
 use super::persistence::JournalWrite;
 use super::polled::Polled;
 use super::retention::Retention;
 use super::rollback::Reports;
+use super::succession::Succession;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::latency::DiskLatency;
 use crate::raft::replica::Replica;
@@ -23,6 +25,7 @@ use crate::storage::progress::PeerProgress;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
+use std::time::Duration;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -46,6 +49,10 @@ pub(super) struct Member {
     pub(super) spilling: Busy,
 
     pub(super) timer: ElectionTimer,
+    pub(super) leader_contact: Option<Contact>,
+    /// Until when a large entry that this leader has sent may hold up its heartbeats.
+    pub(super) large_entry_until: Duration,
+    pub(super) succession: Option<Succession>,
     pub(super) reports: Reports,
     pub(super) transfers: Transfers,
     pub(super) reconfiguration: Reconfiguration,
@@ -92,6 +99,9 @@ impl Member {
             latency: DiskLatency::default(),
             spilling: Busy::default(),
             timer: ElectionTimer::default(),
+            leader_contact: None,
+            large_entry_until: Duration::ZERO,
+            succession: None,
             reports,
             transfers: Transfers::default(),
             reconfiguration: Reconfiguration::default(),

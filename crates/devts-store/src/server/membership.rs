@@ -2,17 +2,17 @@
 //! running.
 
 use super::Server;
-use super::context::{Cx, Outgoing};
+use super::context::Cx;
 use super::known::peers_in_view;
 use super::member::Member;
-use super::phase::{Blank, Phase};
+use super::phase::Phase;
 use crate::raft::message::Hello;
+use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
 use crate::raft::voters::Reconfiguration;
 use crate::storage::record::DiskId;
 use devts::NodeId;
 use devts::membership::PeerEvent;
-use std::collections::BTreeSet;
 
 impl Server {
     pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &Cx) {
@@ -35,13 +35,14 @@ impl Server {
 
     fn on_peer_gone(&mut self, node: NodeId, cx: &Cx) {
         if let Some(member) = self.phase.member_mut() {
-            member.campaign_if_leader_was(node, &self.common, cx);
+            member.on_peer_gone(node, &self.common, cx);
         }
         self.phase.known_mut().members.forget(node);
+        self.publish_leader(cx);
     }
 
     /// Handles a peer's `Hello`. If this node's disk is blank, it joins the peer's store.
-    pub(crate) fn on_hello(&mut self, mut hello: Hello, cx: &mut Cx) {
+    pub(crate) fn on_hello(&mut self, mut hello: Hello, placement: Placement, cx: &mut Cx) {
         match &self.phase {
             Phase::Closed(_) => return,
             _ if hello.disk == self.phase.known().me => return self.on_hello_of_copy(&hello, cx),
@@ -54,6 +55,7 @@ impl Server {
         self.phase.known_mut().comparisons.on_hello(hello.disk);
         let members = &mut self.phase.known_mut().members;
         let wants_response = hello.wants_response;
+        members.set_placement(hello.disk, placement);
         members.record(cx.from(), cx.view().member(cx.from()), hello);
         if wants_response {
             self.send_hello(cx.from(), false, cx);
@@ -65,15 +67,6 @@ impl Server {
             member.review_progress(common, cx);
             member.advance(common, cx)
         });
-    }
-
-    pub(super) fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
-        let hello = match &self.phase {
-            Phase::Closed(_) => return,
-            Phase::Blank(blank) => blank.hello(wants_response),
-            Phase::Member(member) => member.hello(wants_response, cx),
-        };
-        cx.send(to, Outgoing::Hello(hello));
     }
 
     /// Periodically sends `Hello` to new peers, bootstraps the store, and adjusts its voters.
@@ -95,7 +88,7 @@ impl Server {
             None => self.try_bootstrap(others.len() + 1, cx),
             Some(member) => {
                 self.common.departure.track_successors(member, cx);
-                member.known.members.retain_disks(&member.replica.voters());
+                member.known.members.retain_disks(&member.replica.voters(), member.known.me);
                 member.missing_votes()
             }
         };
@@ -110,35 +103,7 @@ impl Server {
     }
 }
 
-impl Blank {
-    fn hello(&self, wants_response: bool) -> Hello {
-        let disk = self.known.me;
-        let blank = self.known.members.blank(disk);
-        Hello { disk, founders: BTreeSet::new(), blank, serving_index: None, wants_response }
-    }
-}
-
 impl Member {
-    fn hello(&self, wants_response: bool, cx: &Cx) -> Hello {
-        // Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost
-        // store.
-        let can_serve = self.can_quorum_vote(cx.now()) && !self.known.is_superseded();
-        Hello {
-            disk: self.known.me,
-            founders: if self.has_joined_store { self.replica.founders().clone() } else { BTreeSet::new() },
-            blank: BTreeSet::new(),
-            serving_index: can_serve.then(|| self.replica.applied()),
-            wants_response,
-        }
-    }
-
-    /// Notifies the peers that this disk now belongs to a store.
-    pub(super) fn announce(&self, cx: &mut Cx) {
-        for node in self.known.members.nodes() {
-            cx.send(node, Outgoing::Hello(self.hello(false, cx)));
-        }
-    }
-
     /// Returns whether this node is the founder and a quorum has joined. It then campaigns immediately,
     /// because a contested first election could take seconds.
     fn should_start_first_election(&self) -> bool {
@@ -173,6 +138,9 @@ impl Member {
         if !self.replica.is_leader() {
             self.reconfiguration = Reconfiguration::default();
             return;
+        }
+        if self.succession.is_some() {
+            return; // the successor has to catch up with a log that stands still
         }
         let present = self.present();
         let handover = self.handover(cx).filter(|handover| handover.is_settled);

@@ -61,6 +61,8 @@ impl Member {
             self.retain_log(common, cx);
             common.host.advance(self, &mut common.machine, cx)?;
             common.readers.respond(&self.replica, cx.now());
+            self.review_succession(cx);
+            self.publish_new_leader(common, cx);
             self.schedule_next_batch(common, cx);
             Ok(())
         })
@@ -77,7 +79,7 @@ impl Member {
                 continue;
             }
             self.journal_state = JournalState::Writing;
-            self.latency.begin(cx.now());
+            self.latency.begin(cx.now(), self.replica.extra_time_for_write(&output.records));
             let journal = self.journal.clone();
             let written = unblock_disk(cx, move || write(&journal, output.records, state));
             self.await_write(written, output.after_write, cx);
@@ -113,7 +115,7 @@ impl Member {
         }
         self.journal_state = JournalState::Idle;
         if !std::mem::replace(&mut self.has_joined_store, true) {
-            self.announce(cx);
+            self.announce(common, cx);
         }
         if self.perform(effects, common, cx)?.is_continue() {
             self.advance(common, cx)?;

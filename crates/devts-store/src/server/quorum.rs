@@ -21,6 +21,16 @@ impl Member {
         self.present_peers().into_iter().chain([self.known.me]).collect()
     }
 
+    /// Returns whether a disk has no vote, and will not get one. Nothing that a commit needs may wait for it.
+    pub(super) fn is_non_voter(&self, disk: DiskId) -> bool {
+        self.known.members.never_votes(disk) && !self.replica.is_voter(disk)
+    }
+
+    /// Returns the present disks that are voters or spares.
+    pub(super) fn present_without_non_voters(&self) -> BTreeSet<DiskId> {
+        self.present().into_iter().filter(|disk| !self.is_non_voter(*disk)).collect()
+    }
+
     /// Returns the disk and the process of each other running node of the store.
     pub(super) fn peer_processes(&self, cx: &Cx) -> Vec<(DiskId, Life)> {
         let life = |disk| cx.view().member(self.known.members.node(disk)?).map(devts::Member::life);

@@ -63,7 +63,8 @@ impl Member {
         } else if self.replica.applied() == 0 {
             Some(JoinStep::Data)
         } else {
-            (self.can_quorum_vote(cx.now()) && !voters.is_subset(&self.present())).then_some(JoinStep::Vote)
+            let is_vote_vacant = self.can_quorum_vote(cx.now()) && !voters.is_subset(&self.present());
+            (is_vote_vacant && cx.may_vote()).then_some(JoinStep::Vote)
         }
     }
 }

@@ -17,7 +17,7 @@ impl Member {
 
     /// Returns the reason why this node can append neither a write nor a command.
     pub(super) fn refusal_of_any_proposal(&self) -> Option<Refusal> {
-        if !self.serves_as_leader() {
+        if !self.serves_as_leader() || self.succession.is_some() {
             return Some(Refusal::NotLeader);
         }
         self.is_journal_full().then_some(Refusal::StorageFull)

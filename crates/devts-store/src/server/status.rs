@@ -97,6 +97,8 @@ impl Server {
             compared: known.comparisons.last(),
             differs: known.difference(common).is_some(),
             absent_voters: absent_voters.into_iter().map(|disk| known.members.last_address(disk)).collect(),
+            zone: cx.zone().map(String::from),
+            never_votes: !cx.may_vote(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Status queries: the leader and the voters, each node's progress, and the holders of leases. The `devts`
 //! command, the live page and the metrics all use them.
 
+pub(crate) mod leader;
 pub(crate) mod overview;
 
 use crate::lease_state::runs::Runs;
@@ -72,6 +73,10 @@ pub struct ReplicaStatus {
     /// The last address of each voter that is not running, or `None` if this process has never seen that
     /// voter.
     pub absent_voters: Vec<Option<SocketAddr>>,
+    /// The [zone](devts::Builder::zone) of the node.
+    pub zone: Option<String>,
+    /// Whether the node is set [never to vote](devts::Builder::vote).
+    pub never_votes: bool,
 }
 
 /// How many failures a store survives. See [`Status::availability`].
@@ -84,6 +89,9 @@ pub struct Availability {
     /// If that is less than `expect` and the number of instances suggest: the cause, and what to do about it.
     /// It also reports replicas whose states differ or cannot be compared.
     pub problem: Option<String>,
+    /// Whether the store keeps its quorum if any one [zone](devts::Builder::zone) is lost. `None` if no voter
+    /// or spare has a zone.
+    pub survives_zone_loss: Option<bool>,
 }
 
 /// The replicated state of a lease. Times are from the holder's wall clock.

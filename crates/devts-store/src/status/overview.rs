@@ -30,6 +30,8 @@ pub enum Role {
     Leader,
     Voter,
     Spare,
+    #[serde(rename = "non-voter")]
+    NonVoter,
     /// The node has no replica of this store, or does not say.
     None,
 }
@@ -42,6 +44,8 @@ pub struct StoreOverview {
     pub term: u64,
     pub voters: u64,
     pub failures_tolerated: u64,
+    /// `None` if the store has no zones or no leader.
+    pub survives_zone_loss: Option<bool>,
     /// A sentence about the leader and the voters.
     pub summary: String,
     /// What is wrong with the store, and then with each of its running replicas.
@@ -55,6 +59,7 @@ pub struct ReplicaOverview {
     #[serde(serialize_with = "as_text")]
     pub node: Option<NodeId>,
     pub address: Option<SocketAddr>,
+    pub zone: Option<String>,
     pub role: Role,
     /// Its readiness, in a word or two.
     pub state: &'static str,
@@ -107,6 +112,7 @@ impl StoreOverview {
         let reports = of_same_store.clone().filter_map(|(_, status)| status.availability.as_ref());
         let worst =
             reports.clone().min_by_key(|report| (report.problem.is_none(), report.failures_tolerated));
+        let survives_zone_loss = reports.clone().filter_map(|report| report.survives_zone_loss).min();
         let tolerated = reports.map(|report| report.failures_tolerated).min().filter(|_| leader.is_some());
         // Each node counts only its own faults.
         let works = |replica: &&ReplicaOverview| {
@@ -128,6 +134,9 @@ impl StoreOverview {
             term: of_same_store.map(|(_, status)| status.term).max().unwrap_or(0),
             voters: newest.voters,
             failures_tolerated: tolerated,
+            survives_zone_loss: survives_zone_loss
+                .filter(|_| leader.is_some())
+                .map(|survives| survives && tolerated > 0),
             summary: String::new(),
             problems,
             replicas,
@@ -143,8 +152,14 @@ impl StoreOverview {
             (None, _) => format!("it has no leader in term {term}, so writes fail"),
             (Some(leader), 0) => format!("{leader} leads in term {term}, and it survives no further failure"),
             (Some(leader), count) => {
+                let zones = match self.survives_zone_loss {
+                    None => "",
+                    Some(true) => " or the loss of any one zone",
+                    Some(false) => ", but the loss of one zone can stop it",
+                };
                 format!(
-                    "{leader} leads in term {term}, and it survives the failure of {count} of its {voters} voters"
+                    "{leader} leads in term {term}, and it survives the failure of {count} of its {voters} \
+                     voters{zones}"
                 )
             }
         }
@@ -205,6 +220,7 @@ impl ReplicaOverview {
         ReplicaOverview {
             node,
             address,
+            zone: None,
             role,
             state,
             can_serve: false,
@@ -236,10 +252,12 @@ impl ReplicaOverview {
         ReplicaOverview {
             node: Some(member.id),
             address: Some(member.address),
+            zone: replica.zone.clone(),
             role: match (leads, status.votes, status.voters) {
                 (true, ..) => Role::Leader,
                 (_, true, _) => Role::Voter,
                 (.., 0) => Role::None,
+                _ if replica.never_votes => Role::NonVoter,
                 _ => Role::Spare,
             },
             state: match &replica.problem {
@@ -279,6 +297,7 @@ impl fmt::Display for Role {
             Role::Leader => "leader",
             Role::Voter => "voter",
             Role::Spare => "spare",
+            Role::NonVoter => "non-voter",
             Role::None => "-",
         })
     }

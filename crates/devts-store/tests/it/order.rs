@@ -15,7 +15,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// The last number that each client has sent.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Trail(BTreeMap<u64, u64>);
+pub(crate) struct Trail(BTreeMap<u64, u64>);
 
 impl Machine for Trail {
     const NAME: &'static str = "trail";
@@ -40,7 +40,7 @@ fn checked(sim: &mut Sim<Store<Trail>>, nodes: usize) {
 }
 
 /// Starts a call after each `gap`, without waiting for the earlier ones. Returns how many have succeeded.
-async fn pipeline(run: &Run<Store<Trail>>, node: usize, calls: u32, gap: Duration) -> usize {
+pub(crate) async fn pipeline(run: &Run<Store<Trail>>, node: usize, calls: u32, gap: Duration) -> usize {
     let Some(trail) = run.node(node).map(StoreHandle::from) else { return 0 };
     let client = run.random();
     let numbers = Shared::<u64>::default();

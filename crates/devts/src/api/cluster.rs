@@ -318,7 +318,18 @@ impl Cluster {
     /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
     /// forbids it, or the node may [start alone](crate::Builder::start_alone).
     pub fn may_bootstrap(&self) -> bool {
-        self.core.joining.may_bootstrap
+        self.core.joining.stores.may_bootstrap
+    }
+
+    /// Returns whether this node may become a voter of its store. This is `true` unless
+    /// [`Builder::vote`](crate::Builder::vote) or `DEVTS_VOTE=never` forbids it.
+    pub fn may_vote(&self) -> bool {
+        self.core.joining.stores.may_vote
+    }
+
+    /// Returns the zone that was set with [`Builder::zone`](crate::Builder::zone) or `DEVTS_ZONE`.
+    pub fn zone(&self) -> Option<&str> {
+        self.core.joining.stores.zone.as_deref()
     }
 
     /// Returns the ids of the commands that an operator has listed in `DEVTS_SKIP`.
@@ -327,7 +338,7 @@ impl Cluster {
     /// replica. Unlike the other variables, this one is also read by a node that has no
     /// [`Process`](crate::Process).
     pub fn skipped_commands(&self) -> &[u64] {
-        &self.core.joining.skip
+        &self.core.joining.stores.skip
     }
 
     /// Returns whether this node is known to be behind, because it is still receiving the events or the

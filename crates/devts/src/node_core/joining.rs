@@ -15,12 +15,20 @@ use std::time::Duration;
 /// Reports a result to the caller of `join`.
 type Caller = Sender<Result<(), JoinError>>;
 
-#[derive(Debug)]
-pub(crate) struct JoinState {
+/// The settings that a node keeps for its stores, and that the later nodes of its process inherit.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreSettings {
     pub(crate) may_bootstrap: bool,
-    pub(crate) may_start_alone: bool,
+    pub(crate) may_vote: bool,
+    pub(crate) zone: Option<String>,
     /// The ids in `DEVTS_SKIP`.
     pub(crate) skip: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct JoinState {
+    pub(crate) stores: StoreSettings,
+    pub(crate) may_start_alone: bool,
     /// For each seed address, why its last dial failed.
     pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
     /// The other nodes that are waiting to found a cluster with this node.
@@ -39,16 +47,14 @@ pub(crate) struct JoinState {
 
 impl JoinState {
     pub(crate) fn new(
-        may_bootstrap: bool,
+        stores: StoreSettings,
         may_start_alone: bool,
-        skip: Vec<u64>,
         result: Caller,
         dialled_back: Caller,
     ) -> JoinState {
         JoinState {
-            may_bootstrap,
+            stores,
             may_start_alone,
-            skip,
             seed_faults: Mutex::default(),
             joiners: Mutex::default(),
             duplicate: Mutex::new(None),

@@ -129,6 +129,8 @@ impl Process {
     /// | `DEVTS_DATA` | the directory for [`Process::path`] | `devts-data` without seeds, otherwise none |
     /// | `DEVTS_BOOTSTRAP` | `never` forbids a new, empty store; see [`Builder::bootstrap`] | `auto` |
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
+    /// | `DEVTS_VOTE` | `never` makes the instance a non-voter in its stores; see [`Builder::vote`] | `auto` |
+    /// | `DEVTS_ZONE` | the zone of the instance, such as `eu-west-1a`; see [`Builder::zone`] | none |
     /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Cluster::skipped_commands`](crate::Cluster::skipped_commands) | none |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a

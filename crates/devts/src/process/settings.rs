@@ -2,14 +2,15 @@
 
 use super::data::TemporaryDirectory;
 use super::env::{
-    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, Variables,
+    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, VOTE,
+    Variables, ZONE,
 };
 use super::spelling::check_names;
 use crate::config::ConfigError;
 use crate::driver::auto_address;
 use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
-use crate::start::options::Options;
+use crate::start::options::{Options, ZONE_FORMAT, is_valid_zone};
 use crate::start::skip::{self, SKIP};
 use crate::text::address;
 use devts_proto::config::MAX_NAME;
@@ -32,6 +33,8 @@ pub(crate) struct Settings {
     pub(super) expect: Option<usize>,
     pub(super) bootstrap: Option<bool>,
     pub(super) start_alone: Option<bool>,
+    pub(super) vote: Option<bool>,
+    pub(super) zone: Option<String>,
     /// `None` unless the settings were read from variables.
     pub(super) skip: Option<Vec<u64>>,
     pub(super) cluster: Option<String>,
@@ -85,8 +88,13 @@ impl Settings {
         let advertise = variables.get(ADVERTISE)?.map(|text| parse_address(ADVERTISE, &text, port));
         let settings = Settings {
             expect,
-            bootstrap: variables.get(BOOTSTRAP)?.map(|text| parse_bootstrap(&text)).transpose()?,
+            bootstrap: variables
+                .get(BOOTSTRAP)?
+                .map(|text| parse_permission(BOOTSTRAP, &text))
+                .transpose()?,
             start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
+            vote: variables.get(VOTE)?.map(|text| parse_permission(VOTE, &text)).transpose()?,
+            zone: variables.get(ZONE)?.map(parse_zone).transpose()?,
             skip: Some(parse_skip(&variables.get(SKIP)?.unwrap_or_default())?),
             cluster,
             bind,
@@ -133,6 +141,8 @@ impl Settings {
         }
         options.bootstrap = options.bootstrap.or(self.bootstrap);
         options.start_alone = options.start_alone.or(self.start_alone);
+        options.vote = options.vote.or(self.vote);
+        options.zone = options.zone.take().or_else(|| self.zone.clone());
         options.skip.clone_from(&self.skip);
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
@@ -261,12 +271,20 @@ fn parse_expect(text: &str) -> Result<usize, EnvError> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| EnvError::new(EXPECT, problem()))
 }
 
-fn parse_bootstrap(text: &str) -> Result<bool, EnvError> {
+fn parse_permission(variable: &str, text: &str) -> Result<bool, EnvError> {
     match text.to_ascii_lowercase().as_str() {
         "auto" => Ok(true),
         "never" => Ok(false),
-        _ => Err(EnvError::new(BOOTSTRAP, format!("is {text:?}: set it to `auto` or `never`"))),
+        _ => Err(EnvError::new(variable, format!("is {text:?}: set it to `auto` or `never`"))),
     }
+}
+
+fn parse_zone(zone: String) -> Result<String, EnvError> {
+    // An unexpanded variable would put all instances into one zone.
+    if is_valid_zone(&zone) && !zone.contains(['$', '{']) {
+        return Ok(zone);
+    }
+    Err(EnvError::new(ZONE, format!("is {zone:?}: set it to {ZONE_FORMAT}, without variables")))
 }
 
 fn parse_skip(list: &str) -> Result<Vec<u64>, EnvError> {

@@ -2,7 +2,7 @@
 
 use super::env::{
     ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, KEYS, SEEDS,
-    START_ALONE, Variables,
+    START_ALONE, VOTE, Variables, ZONE,
 };
 use crate::start::skip::SKIP;
 
@@ -38,7 +38,7 @@ pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
 }
 
 fn settings() -> impl Iterator<Item = &'static str> {
-    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, SKIP, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
+    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, VOTE, ZONE, SKIP, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
         .into_iter()
         .chain(CERTIFICATE_FILES)
 }
@@ -79,6 +79,7 @@ mod tests {
             ("DEVTS_KEYFILE", KEY_FILE),
             ("DEVTS_EXPECTED", EXPECT),
             ("DEVST_DATA", DATA),
+            ("DEVTS_VOTER", VOTE),
         ] {
             assert_eq!(intended_setting(name), Some(intended), "{name}");
         }

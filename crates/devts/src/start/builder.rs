@@ -120,6 +120,8 @@ impl Options {
             bootstrap: None,
             skip: None,
             start_alone: None,
+            vote: None,
+            zone: None,
             remove_after: None,
             timeout: None,
             on_minority: OnMinority::default(),
@@ -285,6 +287,30 @@ impl<N: Node> Builder<N> {
     /// your own can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.options.bootstrap = Some(is_allowed);
+        self
+    }
+
+    /// Sets whether the node may become a voter of its store. The default is `true`.
+    ///
+    /// A non-voter replicates the data, serves reads and forwards writes, but commits do not wait for it. Use
+    /// it for read replicas in a distant region. It founds no store, and does not count among the
+    /// [expected](Builder::expect) voters. A node that already has a vote keeps it until the store can do
+    /// without it.
+    ///
+    /// The option does not affect the membership of the cluster. A node of your own can read it with
+    /// [`Cluster::may_vote`](crate::Cluster::may_vote).
+    pub fn vote(mut self, is_allowed: bool) -> Self {
+        self.options.vote = Some(is_allowed);
+        self
+    }
+
+    /// Sets the zone of the node: a name of up to 64 bytes for the machines that can fail together, such as a
+    /// rack or a data centre.
+    ///
+    /// A store spreads its voters over the zones of its nodes. A node of your own can read the option with
+    /// [`Cluster::zone`](crate::Cluster::zone).
+    pub fn zone(mut self, name: impl Into<String>) -> Self {
+        self.options.zone = Some(name.into());
         self
     }
 

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::node_core::Core;
 use crate::node_core::join_error::JoinError;
+use crate::node_core::joining::StoreSettings;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::start::identity::id_for_kind;
@@ -16,9 +17,8 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Inherited {
     config: Config,
-    may_bootstrap: bool,
+    stores: StoreSettings,
     may_start_alone: bool,
-    skip: Vec<u64>,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
     security: Option<Protection>,
@@ -30,9 +30,8 @@ impl Inherited {
     pub(crate) fn new(core: &Core, security: Option<Protection>, rule: Option<Admission>) -> Inherited {
         Inherited {
             config: core.config.clone(),
-            may_bootstrap: core.joining.may_bootstrap,
+            stores: core.joining.stores.clone(),
             may_start_alone: core.joining.may_start_alone,
-            skip: core.joining.skip.clone(),
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
             security,
@@ -80,9 +79,11 @@ impl Inherited {
         if !options.has_own_config {
             options.config = self.config;
         }
-        options.bootstrap.get_or_insert(self.may_bootstrap);
+        options.bootstrap.get_or_insert(self.stores.may_bootstrap);
+        options.vote.get_or_insert(self.stores.may_vote);
+        options.zone = options.zone.take().or(self.stores.zone);
         options.start_alone.get_or_insert(self.may_start_alone);
-        options.skip = Some(self.skip);
+        options.skip = Some(self.stores.skip);
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

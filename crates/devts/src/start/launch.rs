@@ -15,7 +15,7 @@ use crate::members::info::Published;
 use crate::message::definitions;
 use crate::node_core::addresses::Addresses;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::joining::JoinState;
+use crate::node_core::joining::{JoinState, StoreSettings};
 use crate::node_core::{Core, Parts};
 use crate::secure::Protection;
 use crate::start::identity::{new_life, random};
@@ -66,13 +66,17 @@ pub(super) fn launch(
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.evaluate(claim, names));
     }
-    // A node that may be on the smaller side of a partition cannot know that no store exists.
-    let may_bootstrap = options.bootstrap.unwrap_or(true) && !may_start_alone;
-    let skip = options.skip.unwrap_or_default();
+    let stores = StoreSettings {
+        // A node that may be on the smaller side of a partition cannot know that no store exists.
+        may_bootstrap: options.bootstrap.unwrap_or(true) && !may_start_alone,
+        may_vote: options.vote.unwrap_or(true),
+        zone: options.zone,
+        skip: options.skip.unwrap_or_default(),
+    };
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
-        joining: JoinState::new(may_bootstrap, may_start_alone, skip, join, dialled_back),
+        joining: JoinState::new(stores, may_start_alone, join, dialled_back),
         kind: options.kind,
         origins,
         config,

@@ -19,6 +19,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Describes what [`is_valid_zone`] accepts.
+pub(crate) const ZONE_FORMAT: &str = "a name of 1 to 64 bytes, such as `eu-west-1a`";
+
+pub(crate) fn is_valid_zone(zone: &str) -> bool {
+    (1..=64).contains(&zone.len()) && !zone.contains(char::is_control)
+}
+
 /// The part of a [`Builder`] that does not depend on the node's type.
 pub(crate) struct Options {
     /// Includes the name once the builder is awaited.
@@ -33,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: Option<bool>,
     pub(crate) start_alone: Option<bool>,
+    pub(crate) vote: Option<bool>,
+    pub(crate) zone: Option<String>,
     /// The value of `DEVTS_SKIP`, if a `Process` has read it.
     pub(crate) skip: Option<Vec<u64>>,
     pub(crate) remove_after: Option<Duration>,
@@ -123,6 +132,9 @@ pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinErr
     if options.on_minority == OnMinority::Stop && options.start_alone == Some(true) {
         let must = "`Continue` for a node that may start alone (`start_alone` or DEVTS_START_ALONE)";
         return Err(JoinError::config("on_minority", must));
+    }
+    if let Some(zone) = options.zone.as_ref().filter(|zone| !is_valid_zone(zone)) {
+        return Err(JoinError::config("zone", format!("{ZONE_FORMAT}, and it is {zone:?}")));
     }
     if let Err(error) = &options.info {
         return Err(JoinError::Info(error.clone()));

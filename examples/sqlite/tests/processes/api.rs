@@ -58,6 +58,7 @@ fn sqlite_reports_bad_requests_and_keeps_serving() {
         ("/db/execute", r#"["DELETE FROM t\u0000 WHERE false"]"#),
         ("/db/query", r#""SELECT 1""#),
         ("/db/query?qualify_columns", r#"["SELECT 1"]"#),
+        ("/db/execute?timeout=soon", r#"["SELECT 1"]"#),
         ("/revision/1", ""),
         ("/revision/200", ""),
     ] {
@@ -65,7 +66,7 @@ fn sqlite_reports_bad_requests_and_keeps_serving() {
         assert!(refusal.contains("400 Bad Request"), "{refusal}");
     }
     client.send("POST", "/revision/2", "text/plain", "").unwrap();
-    let too_large = client.post("/db/execute", json!([["SELECT ?", "x".repeat(1 << 20)]]));
+    let too_large = client.post("/db/execute", json!([["SELECT ?", "x".repeat((8 << 20) - 20)]]));
     assert!(too_large.unwrap_err().to_string().contains("400 Bad Request"));
 
     let other = cluster.directory.join("other").display().to_string();

@@ -46,6 +46,11 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, index: usize) {
+        self.start_with(index, &[]);
+    }
+
+    /// Starts an instance with further variables, which override the usual ones.
+    pub(crate) fn start_with(&mut self, index: usize, variables: &[(&str, &str)]) {
         let seeds = self.clients.map(|client| format!("127.0.0.1:{}", client.0 + 3));
         let log = File::options().create(true).append(true).open(self.data(index).with_extension("log"));
         let child = Command::new(PROGRAM)
@@ -54,6 +59,7 @@ impl Cluster {
             .env("DEVTS_SEEDS", seeds.join(","))
             .env("DEVTS_EXPECT", "3")
             .env("DEVTS_DATA", self.data(index))
+            .envs(variables.iter().copied())
             .stderr(log.unwrap())
             .spawn();
         self.children[index] = Some(child.unwrap());

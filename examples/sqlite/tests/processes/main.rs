@@ -7,3 +7,4 @@ mod cluster;
 mod divergence;
 mod import;
 mod kills;
+mod nodes;

@@ -15,10 +15,12 @@
 use super::Replica;
 use crate::raft::convert::to_core;
 use crate::raft::message::{Body, Packet};
+use crate::raft::timer::extra_time;
 use crate::storage::journal::Records;
 use crate::storage::progress::Progress;
 use crate::storage::record::{DiskId, DurableState};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -119,6 +121,15 @@ impl Replica {
             && !has_vote
             && self.raft.log().entries().contains(to_core(self.on_disk))
             && self.committed() <= self.on_disk.index
+    }
+
+    /// Returns how much longer than usual the write of these records may take, because of large entries.
+    pub(crate) fn extra_time_for_write(&self, records: &Records) -> Duration {
+        if extra_time(records.encoded.len()).is_zero() {
+            return Duration::ZERO;
+        }
+        let written = self.proposals.lens().rev().take_while(|(index, _)| *index > self.on_disk.index);
+        written.map(|(_, len)| extra_time(len)).sum()
     }
 
     /// Updates the size of the records since the last checkpoint.

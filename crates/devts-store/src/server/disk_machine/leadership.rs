@@ -72,10 +72,7 @@ impl Worker {
 impl Server {
     pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
         let Some(member) = self.phase.member_mut() else { return };
-        let is_healthy = self.common.host.is_fit_to_lead(member, cx.now()) && !member.is_journal_full();
-        let replica = &member.replica;
-        let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(member.known.me);
-        if is_healthy && is_eligible && member.may_campaign() {
+        if member.may_succeed(term, &self.common, cx.now()) {
             log_line(cx, Level::Info, LOG_TARGET, "campaigning, because the leader's state machine is stuck");
             member.replica.on_timeout();
             self.advance(cx);

@@ -6,6 +6,7 @@ use crate::machine::callers::call::Call;
 use crate::machine::callers::sent::{Batch, Sendable};
 use crate::machine::envelope;
 use crate::raft::message::Refusal;
+use crate::raft::timer::extra_time;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -118,8 +119,9 @@ impl Member {
                 continue;
             }
             let node = cx.handle();
+            let timeout = TIMEOUT + values.iter().map(|value| extra_time(value.len())).sum::<Duration>();
             let commands = CommandBatch { term, values };
-            let response = async move { node.request(leader, commands).timeout(TIMEOUT).await };
+            let response = async move { node.request(leader, commands).timeout(timeout).await };
             // The callers outlast this member, and send no further batch of this term without the response.
             cx.then(response, |server, cx, response| {
                 on_batch_response(&mut server.common.machine.callers, batch, response);

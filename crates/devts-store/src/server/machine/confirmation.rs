@@ -7,6 +7,7 @@ use crate::error::StoreError;
 use crate::machine::callers::Verdict;
 use crate::machine::callers::call::{Call, Confirmation, Pause};
 use crate::machine::vocabulary::Novelty;
+use crate::raft::timer::extra_time;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -60,7 +61,8 @@ impl Queries {
             let node = Cluster::clone(cx);
             let query = async move {
                 let _permit = permit;
-                let timeout = scale_timeout(&node, QUERY_TIMEOUT);
+                let extra: Duration = commands.iter().map(|command| extra_time(command.len())).sum();
+                let timeout = scale_timeout(&node, QUERY_TIMEOUT) + extra;
                 let mut confirmed = Vec::new();
                 (confirm(&node, &commands, peers, &mut confirmed, timeout).await, confirmed)
             };

@@ -141,37 +141,57 @@ impl Server {
         let Some(member) = self.phase.member().filter(|member| needs_clocks || needs_progress(member)) else {
             return;
         };
-        let node = cx.handle();
         let index = common.machine.samples.last_index().unwrap_or_default();
         let disks = member.present_peers();
         let voters = member.replica.voters();
         common.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
         let established = Some(member.known.vocabulary.checksum());
-        let others = member.peer_processes(cx);
-        let responses = async move {
-            let query = async |(disk, life): (DiskId, Life)| {
-                let requested = node.now();
-                let request = MachineInfoRequest { index, due_commands: Vec::new(), established };
-                let info = node.request(life.node, request).timeout(TIMEOUT).await.ok()?;
-                Some(Response { disk, life, info, requested, received: node.now() })
+        let (non_voters, others): (Vec<_>, Vec<_>) =
+            member.peer_processes(cx).into_iter().partition(|(disk, _)| member.is_non_voter(*disk));
+        // Commands wait for the responses of the other nodes, so those are not collected together with the
+        // responses of non-voters, which may be slow.
+        let poll = |peers| poll(Cluster::clone(cx), peers, index, established);
+        let of_non_voters = (!non_voters.is_empty()).then(|| poll(non_voters));
+        member.then(cx, poll(others), move |member, common, cx, mut responses| {
+            responses.iter_mut().for_each(|response| member.learn_from(response, common, cx));
+            let Some(of_non_voters) = of_non_voters else {
+                return member.on_responses(index, responses, common, cx);
             };
-            join_all(others.into_iter().map(query)).await
-        };
-        member.then(cx, responses, move |member, common, cx, responses| {
-            member.on_responses(index, responses.into_iter().flatten().collect(), common, cx)
+            member.then(cx, of_non_voters, move |member, common, cx, mut later| {
+                later.iter_mut().for_each(|response| member.learn_from(response, common, cx));
+                responses.append(&mut later);
+                member.on_responses(index, responses, common, cx)
+            });
+            Ok(())
         });
     }
 }
 
+/// Returns the responses that arrive in time.
+async fn poll(
+    node: Cluster,
+    peers: Vec<(DiskId, Life)>,
+    index: u64,
+    established: Option<u32>,
+) -> Vec<Response> {
+    let query = async |(disk, life): (DiskId, Life)| {
+        let requested = node.now();
+        let request = MachineInfoRequest { index, due_commands: Vec::new(), established };
+        let info = node.request(life.node, request).timeout(TIMEOUT).await.ok()?;
+        Some(Response { disk, life, info, requested, received: node.now() })
+    };
+    join_all(peers.into_iter().map(query)).await.into_iter().flatten().collect()
+}
+
 impl Member {
+    /// Checks the clocks, the progress and the states, once a poll is complete.
     fn on_responses(
         &mut self,
         index: u64,
-        mut responses: Vec<Response>,
+        responses: Vec<Response>,
         common: &mut Common,
         cx: &Cx,
     ) -> Result<(), Fault> {
-        responses.iter_mut().for_each(|response| self.learn_from(response, common, cx));
         common.check_clock(cx);
         common.check_majority_of_clocks(cx);
         if let Some(progress) = responses.iter().filter_map(|response| response.info.progress).max() {

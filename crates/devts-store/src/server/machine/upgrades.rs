@@ -1,7 +1,8 @@
 //! Keeps a command out of the Raft log while a node may be unable to decode it, because that node would have
 //! to stop. The commands of callers and those of timers follow the same rules:
 //!
-//! * A peer with another command schema confirms each command.
+//! * A peer with another command schema confirms each command. A non-voter is exempt unless the command is
+//!   new or untried, because it must not delay commits.
 //! * A [new or untried](crate::machine::vocabulary) command also needs the members that have not sent a
 //!   `Hello` yet.
 //! * A new command waits for every absent node that may return. What such a node ran before proves nothing,
@@ -69,11 +70,15 @@ impl Member {
 
     /// Returns false if no command can have an obstacle.
     pub(super) fn may_a_command_be_unknown(&self) -> bool {
-        self.known.vocabulary.has_novel_names() || !self.known.members.are_all_verified()
+        self.known.vocabulary.has_novel_names() || !self.are_all_verified()
+    }
+
+    fn are_all_verified(&self) -> bool {
+        self.known.members.unverified().all(|disk| self.is_non_voter(disk))
     }
 
     pub(super) fn obstacle_for(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
-        if novelty == Novelty::Known && self.known.members.are_all_verified() {
+        if novelty == Novelty::Known && self.are_all_verified() {
             return None;
         }
         self.find_obstacle(novelty, confirmed, cx)
@@ -82,10 +87,11 @@ impl Member {
     fn find_obstacle(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         let view = cx.view();
         let members = &self.known.members;
+        let confirms_all = |node| members.disk(node).is_some_and(|disk| !self.is_non_voter(disk));
         let unconfirmed: Vec<Life> = view
             .iter()
             .filter(|peer| is_peer(peer, cx) && !members.has_other_store(peer.id, self.replica.founders()))
-            .filter(|peer| novelty != Novelty::Known || members.disk(peer.id).is_some())
+            .filter(|peer| novelty != Novelty::Known || confirms_all(peer.id))
             .map(devts::Member::life)
             .filter(|life| !members.is_verified(*life) && !confirmed.contains(life))
             .collect();

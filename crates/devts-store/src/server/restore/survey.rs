@@ -24,6 +24,8 @@ pub struct Survey {
     pub disk: Option<DiskId>,
     /// The number of voters that the node is configured to expect.
     pub expected: usize,
+    /// Whether the node is a non-voter, which cannot found a store.
+    pub never_votes: bool,
     /// Identifies the store. Empty if the disk belongs to none.
     pub founders: BTreeSet<DiskId>,
     pub voters: BTreeSet<DiskId>,
@@ -70,6 +72,7 @@ impl Server {
         let survey = Survey {
             disk,
             expected: cx.expected(),
+            never_votes: !cx.may_vote(),
             backup: self
                 .common
                 .replacement

@@ -58,11 +58,11 @@ impl Departure {
         });
     }
 
-    /// Returns whether a node without a vote stays, including one that has yet to join the store.
+    /// Returns whether a spare stays, including one that has yet to join the store.
     fn has_successor_without_vote(&self, Member { replica, known, .. }: &Member, cx: &Cx) -> bool {
         let voters = replica.voters().voters;
-        let is_spare =
-            |disk: &DiskId| *disk != known.me && !voters.contains(disk) && !known.members.is_leaving(*disk);
+        let can_succeed = |disk: DiskId| !known.members.is_leaving(disk) && !known.members.never_votes(disk);
+        let is_spare = |disk: &DiskId| *disk != known.me && !voters.contains(disk) && can_succeed(*disk);
         self.successors.union(&known.members.blank(known.me)).any(is_spare) || known.awaits_hello(cx)
     }
 

@@ -76,9 +76,10 @@ impl Member {
         }
     }
 
-    /// Returns the present disks whose nodes have not announced a stop.
+    /// Returns the present voters and spares whose nodes have not announced a stop.
     pub(super) fn staying(&self) -> BTreeSet<DiskId> {
-        self.present().into_iter().filter(|disk| self.known.members.stopping_since(*disk).is_none()).collect()
+        let present = self.present_without_non_voters().into_iter();
+        present.filter(|disk| self.known.members.stopping_since(*disk).is_none()).collect()
     }
 
     /// Returns whether the other voters that stay, and are able to vote, form a quorum.
@@ -117,7 +118,7 @@ impl Member {
     /// Returns whether a vote could have to move before this node leaves.
     fn needs_release(&self, departure: &Departure, cx: &Cx) -> bool {
         let voters = self.replica.voters().voters;
-        let can_move = !self.present().is_subset(&voters) || voters.len() > cx.expected();
+        let can_move = !self.present_without_non_voters().is_subset(&voters) || voters.len() > cx.expected();
         self.accepts_calls()
             && (!self.replica.are_voters_stable() || (can_move && !departure.is_cluster_stopping(self, cx)))
     }

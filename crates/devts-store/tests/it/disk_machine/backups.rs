@@ -52,7 +52,7 @@ fn kill(world: &World, hosts: &[Machine]) -> Result {
     Ok(hosts.iter().try_for_each(|host| world.apply(&Fault::Kill { node: host.id() }))?)
 }
 
-pub(super) fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
+pub(crate) fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
     let from = from.id().into();
     let to = to.id().into();
     let latency = Duration::from_millis(1);

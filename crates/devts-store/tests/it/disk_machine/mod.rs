@@ -1,6 +1,6 @@
 //! Tests of stores with a disk machine, and the instances that they run.
 
-mod backups;
+pub(crate) mod backups;
 mod basics;
 mod catch_up;
 mod failed_restores;
@@ -8,6 +8,7 @@ mod failures;
 mod files;
 mod imports;
 pub(crate) mod ledger;
+mod limits;
 mod resuming;
 mod rollbacks;
 mod slowness;

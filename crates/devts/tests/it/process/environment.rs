@@ -11,6 +11,7 @@ in_virtual_time!(
     quotes_spaces_and_line_ends_are_ignored,
     join_errors_name_the_variable,
     later_nodes_inherit_whether_they_may_bootstrap,
+    later_nodes_inherit_the_zone_and_whether_they_may_vote,
     instance_starts_alone_with_an_automatic_address,
 );
 
@@ -65,6 +66,20 @@ async fn later_nodes_inherit_whether_they_may_bootstrap(runtime: ArcRuntime) {
     }
 }
 
+async fn later_nodes_inherit_the_zone_and_whether_they_may_vote(runtime: ArcRuntime) {
+    let process = process(&[("DEVTS_VOTE", "Never"), ("DEVTS_ZONE", " \"Zürich 1\"\r")]);
+    let first = process.join(Cache).runtime(runtime).await.unwrap();
+    let later = process.join(Cache).await.unwrap();
+    for node in [first, later] {
+        assert_eq!((node.may_vote(), node.zone()), (false, Some("Zürich 1")));
+    }
+    let own = process.join(Cache).vote(true).zone("b").await.unwrap();
+    assert_eq!((own.may_vote(), own.zone()), (true, Some("b")));
+    let error = process.join(Cache).zone("").await.unwrap_err().to_string();
+    assert!(error.starts_with("`zone` must be a name of 1 to 64 bytes"), "{error}");
+    process.stop().await.unwrap();
+}
+
 async fn instance_starts_alone_with_an_automatic_address(runtime: ArcRuntime) {
     for (advertise, port) in [("auto", 2233), ("auto:2234", 2234)] {
         let process = process(&[
@@ -108,7 +123,10 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 15] = [
+    let cases: [(&[(&str, &str)], &str); 18] = [
+        (&[("DEVTS_VOTE", "no")], "DEVTS_VOTE is \"no\": set it to `auto` or `never`"),
+        (&[("DEVTS_ZONE", "$(ZONE)")], "DEVTS_ZONE is \"$(ZONE)\": set it to a name"),
+        (&[("DEVTS_ZONE", "a\nb")], "DEVTS_ZONE is \"a\\nb\": set it to a name"),
         (&[("DEVTS_BOOTSTRAP", "no")], "DEVTS_BOOTSTRAP is \"no\": set it to `auto` or `never`"),
         (&[("DEVTS_START_ALONE", "maybe")], "DEVTS_START_ALONE is \"maybe\""),
         (&[("DEVTS_SEEDS", ""), ("DEVTS_ADVERTISE", "a:2233")], "DEVTS_SEEDS is not set, although"),

@@ -1,0 +1,84 @@
+//! The methods of `StoreHandle` that report and move the leadership.
+
+use super::handle::StoreHandle;
+use crate::error::StoreError;
+use crate::machine::Machine;
+use crate::status::leader::{KnownLeader, Leader};
+use devts::Feed;
+use devts::toolkit::extension;
+
+impl<M: Machine> StoreHandle<M> {
+    /// Returns the leader as this node knows it, or `None` during an election and without a quorum.
+    ///
+    /// The call neither waits nor contacts another node. **The result is advisory:** after a pause or a
+    /// partition, two nodes can briefly both report that they lead. `docs/leadership.md` shows how to fence a
+    /// duty of the leader.
+    ///
+    /// # Examples
+    ///
+    /// Each node has published its URL with [`Builder::info`](devts::Builder::info):
+    ///
+    /// ```no_run
+    /// # fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// match store.leader() {
+    ///     Some(leader) if leader.is_local => println!("serving"),
+    ///     Some(leader) => println!("redirecting to {}", leader.member.info::<String>()?),
+    ///     None => println!("retry in a moment"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn leader(&self) -> Option<Leader> {
+        extension::<KnownLeader>(self.node()).get()
+    }
+
+    /// Streams the value of [`StoreHandle::leader`]: the current one, and then each change.
+    ///
+    /// A subscriber that is 16 changes behind gets [`Lagged`](devts::FeedItem::Lagged) in place of the oldest
+    /// ones. When the node stops, the stream reports that there is no leader, and ends.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) {
+    /// use devts::FeedItem;
+    ///
+    /// let mut leaders = store.watch_leader();
+    /// while let Some(change) = leaders.next().await {
+    ///     if let FeedItem::Item(Some(leader)) = change {
+    ///         println!("{} leads in term {}", leader.member.address, leader.term);
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn watch_leader(&self) -> Feed<Option<Leader>> {
+        extension::<KnownLeader>(self.node()).subscribe()
+    }
+
+    /// Makes this node the leader, and returns once it leads. It must be a voter.
+    ///
+    /// The calls of all nodes wait for the move instead of failing. The leadership is not pinned, so a later
+    /// election can choose any voter.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
+    /// store.take_leadership().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`StoreError::Invalid`] if this node is not a voter, or is about to stop.
+    /// - [`StoreError::Busy`] if it could not catch up with the leader before the timeout.
+    /// - [`StoreError::NotYet`] if the leader runs 0.1.2.
+    /// - The errors of [`StoreHandle::get`]. If the timeout expires during the election, the node may still
+    ///   win it.
+    ///
+    /// # Cancel safety
+    ///
+    /// A move that has started completes even if the future is dropped.
+    pub async fn take_leadership(&self) -> Result<(), StoreError> {
+        self.client.take_leadership().await
+    }
+}

@@ -1,0 +1,33 @@
+//! Makes this node the leader. [`server::succession`](crate::server::succession) has the protocol.
+
+use super::{Client, RETRY};
+use crate::error::StoreError;
+use crate::server::succession::Attempt;
+use futures_util::future::BoxFuture;
+
+impl Client {
+    pub(crate) fn take_leadership(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let deadline = self.node.now() + self.call_timeout;
+            loop {
+                // Catching up first keeps the pause of the leader short. This also waits for an election.
+                let index = self.read_index(deadline).await?;
+                self.read_at(index, deadline, |_| ()).await?;
+                let started = self.node.now();
+                match self.node.with(|server, cx| server.request_leadership(cx)).await?.await {
+                    Ok(Attempt::Leads) => return Ok(()),
+                    Ok(Attempt::Failed(error)) => return Err(error),
+                    Ok(Attempt::Campaigns) => {}
+                    Ok(Attempt::Declined) | Err(_) => {
+                        // An attempt can hold up all writes, so they get twice as much time before the next.
+                        let pause = RETRY.max(2 * (self.node.now() - started));
+                        if self.node.now() + pause + RETRY >= deadline {
+                            return Err(StoreError::Busy);
+                        }
+                        self.node.sleep(pause).await;
+                    }
+                }
+            }
+        })
+    }
+}

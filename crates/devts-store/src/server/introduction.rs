@@ -1,0 +1,85 @@
+//! Sends a node's `Hello`, together with its placement if it has one.
+
+use super::Server;
+use super::common::Common;
+use super::context::{Cx, Outgoing};
+use super::member::Member;
+use super::phase::{Blank, Phase};
+use crate::raft::message::{Hello, Introduction};
+use crate::raft::placement::Placement;
+use devts::NodeId;
+use devts::errors::RequestError;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long an introduction may be on its way. A peer that misses it keeps asking for another.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
+    let placement = Placement::of(cx, common.host.initial_size());
+    if placement == Placement::default() {
+        return cx.send(to, Outgoing::Hello(hello));
+    }
+    let node = cx.handle();
+    let wants_response = hello.wants_response;
+    let response = async move { node.request(to, Introduction { hello, placement }).timeout(TIMEOUT).await };
+    cx.then(response, move |server, cx, response| {
+        if let Err(RequestError::NoHandler { .. }) = response {
+            server.send_plain_hello(to, wants_response, cx);
+        }
+    });
+}
+
+impl Server {
+    pub(super) fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
+        if let Some(hello) = self.hello(wants_response, cx) {
+            introduce(to, hello, &self.common, cx);
+        }
+    }
+
+    /// Sends a `Hello` without the placement. Unlike an introduction, it leaves even if the node stops in this
+    /// turn.
+    pub(super) fn send_plain_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
+        if let Some(hello) = self.hello(wants_response, cx) {
+            cx.send(to, Outgoing::Hello(hello));
+        }
+    }
+
+    fn hello(&self, wants_response: bool, cx: &Cx) -> Option<Hello> {
+        match &self.phase {
+            Phase::Closed(_) => None,
+            Phase::Blank(blank) => Some(blank.hello(wants_response)),
+            Phase::Member(member) => Some(member.hello(wants_response, cx)),
+        }
+    }
+}
+
+impl Blank {
+    fn hello(&self, wants_response: bool) -> Hello {
+        let disk = self.known.me;
+        let blank = self.known.members.blank(disk);
+        Hello { disk, founders: BTreeSet::new(), blank, serving_index: None, wants_response }
+    }
+}
+
+impl Member {
+    fn hello(&self, wants_response: bool, cx: &Cx) -> Hello {
+        // Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost
+        // store.
+        let can_serve = self.can_quorum_vote(cx.now()) && !self.known.is_superseded();
+        Hello {
+            disk: self.known.me,
+            founders: if self.has_joined_store { self.replica.founders().clone() } else { BTreeSet::new() },
+            blank: BTreeSet::new(),
+            serving_index: can_serve.then(|| self.replica.applied()),
+            wants_response,
+        }
+    }
+
+    /// Notifies the peers that this disk now belongs to a store.
+    pub(super) fn announce(&self, common: &Common, cx: &mut Cx) {
+        for node in self.known.members.nodes() {
+            introduce(node, self.hello(false, cx), common, cx);
+        }
+    }
+}

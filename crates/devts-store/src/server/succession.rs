@@ -1,0 +1,165 @@
+//! Moves the leadership to a voter that asks for it (the Raft thesis, section 3.10).
+//!
+//! 1. The successor sends a [`YieldRequest`] to the leader, which stops appending. Callers get the refusal of
+//!    a node that does not lead, which they retry.
+//! 2. The leader agrees once it has applied its whole log and the successor has all of it. No call is then
+//!    left with an unknown outcome, and no voter has a reason to refuse its vote.
+//! 3. The successor campaigns at once.
+//!
+//! Safety rests on the election alone. If a step takes too long, the leader appends again, and the successor
+//! no longer campaigns.
+
+use super::Server;
+use super::common::Common;
+use super::context::Cx;
+use super::election::adapt_timeout;
+use super::member::Member;
+use crate::error::StoreError;
+use crate::storage::record::DiskId;
+use crate::support::logging::log_line;
+use devts::Event;
+use devts::errors::RequestError;
+use devts::handlers::Reply;
+use futures_channel::oneshot;
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::succession";
+
+/// The time for each step: for the successor to catch up, for the response to reach it, and for its request
+/// for votes to reach the leader.
+const STEP: Duration = Duration::from_millis(300);
+
+/// Asks the leader of `term` to make way for the sender. The response says whether it does.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.yield", codec = "cbor", reply = bool, background)]
+pub(crate) struct YieldRequest {
+    term: u64,
+}
+
+/// The state of a leader that has stopped appending.
+#[derive(Debug)]
+pub(super) struct Succession {
+    term: u64,
+    successor: DiskId,
+    started: Duration,
+    step: Duration,
+    /// `None` once the leader has agreed.
+    reply: Option<Reply<bool>>,
+}
+
+/// The result of one attempt to become the leader.
+#[derive(Debug)]
+pub(crate) enum Attempt {
+    Leads,
+    Campaigns,
+    /// This node or the leader is not ready for a move.
+    Declined,
+    Failed(StoreError),
+}
+
+impl Server {
+    /// Starts an attempt to become the leader. It continues even if the receiver is dropped, because the leader
+    /// would otherwise wait for an election that does not come.
+    pub(crate) fn request_leadership(&self, cx: &Cx) -> oneshot::Receiver<Attempt> {
+        let (sender, attempt) = oneshot::channel();
+        if let Some(member) = self.phase.member() {
+            match member.outcome_without_request(&self.common, cx) {
+                Some(outcome) => _ = sender.send(outcome),
+                None => member.ask_leader_to_yield(sender, &self.common, cx),
+            }
+        }
+        attempt
+    }
+
+    pub(crate) fn on_yield_request(
+        &mut self,
+        YieldRequest { term }: YieldRequest,
+        reply: Reply<bool>,
+        cx: &mut Cx,
+    ) {
+        let Some(member) = self.phase.member_mut() else { return reply.send(false) };
+        let replica = &member.replica;
+        let can_yield = member.refusal_of_any_proposal().is_none()
+            && replica.term() == term
+            && replica.are_voters_stable();
+        let successor =
+            member.known.members.disk(cx.from()).filter(|disk| can_yield && replica.is_voter(*disk));
+        let Some(successor) = successor else { return reply.send(false) };
+        let step = member.step_timeout(&self.common, cx);
+        member.succession = Some(Succession { term, successor, started: cx.now(), step, reply: Some(reply) });
+        self.advance(cx);
+    }
+}
+
+impl Member {
+    fn step_timeout(&self, common: &Common, cx: &Cx) -> Duration {
+        adapt_timeout(STEP, common, cx) + self.latency.vote_delay()
+    }
+
+    /// Returns whether this node may start an election although the leader of `term` is running.
+    pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
+        let replica = &self.replica;
+        let is_healthy = common.host.is_fit_to_lead(self, now) && !self.is_journal_full();
+        let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
+        is_healthy && is_eligible && !replica.is_leader() && self.may_campaign()
+    }
+
+    fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
+        let invalid = |text| Some(Attempt::Failed(StoreError::Invalid { text }));
+        if self.serves_as_leader() && self.succession.is_none() {
+            Some(Attempt::Leads)
+        } else if !cx.may_vote() {
+            invalid("this node is a non-voter, and only a voter can lead")
+        } else if !self.replica.is_voter(self.known.me) {
+            invalid("this node is a spare, and only a voter can lead")
+        } else if cx.is_draining() {
+            invalid("this node is about to stop")
+        } else {
+            (!self.may_succeed(self.replica.term(), common, cx.now())).then_some(Attempt::Declined)
+        }
+    }
+
+    fn ask_leader_to_yield(&self, outcome: oneshot::Sender<Attempt>, common: &Common, cx: &Cx) {
+        let Some(leader) = self.leader(cx.id()) else { return };
+        let term = self.replica.term();
+        let timeout = 2 * self.step_timeout(common, cx);
+        let deadline = cx.now() + timeout;
+        let node = cx.handle();
+        let response = async move { node.request(leader, YieldRequest { term }).timeout(timeout).await };
+        self.then(cx, response, move |member, common, cx, response| {
+            let attempt = match response {
+                // After a pause of this process, the leader has resumed, and an election would only disrupt it.
+                Ok(true) if cx.now() < deadline && member.may_succeed(term, common, cx.now()) => {
+                    log_line(cx, Level::Info, LOG_TARGET, "taking over the leadership, as requested");
+                    member.replica.on_timeout();
+                    Attempt::Campaigns
+                }
+                Err(RequestError::NoHandler { .. }) => Attempt::Failed(StoreError::NotYet { node: leader }),
+                _ => Attempt::Declined,
+            };
+            _ = outcome.send(attempt);
+            member.advance(common, cx)
+        });
+    }
+
+    /// Returns whether this leader has agreed to be succeeded.
+    pub(super) fn has_yielded(&self) -> bool {
+        self.succession.as_ref().is_some_and(|succession| succession.reply.is_none())
+    }
+
+    /// Agrees to a succession once the successor has caught up, and ends one that is over.
+    pub(super) fn review_succession(&mut self, cx: &Cx) {
+        let Some(Succession { term, successor, started, step, reply }) = &mut self.succession else { return };
+        let replica = &self.replica;
+        let deadline = *started + *step * if reply.is_some() { 1 } else { 3 };
+        let is_pending = replica.is_leader() && replica.term() == *term && cx.now() < deadline;
+        if !is_pending || self.known.members.node(*successor).is_none() {
+            reply.take().into_iter().for_each(|reply| reply.send(false));
+            self.succession = None;
+        } else if replica.matched(*successor).min(replica.applied()) == replica.last().index {
+            reply.take().into_iter().for_each(|reply| reply.send(true));
+        }
+    }
+}
