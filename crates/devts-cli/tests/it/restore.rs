@@ -196,7 +196,7 @@ fn lead_moves_the_leadership_to_a_voter_and_status_shows_zones_and_non_voters() 
         assert!(status.contains(expected), "{status}");
     }
     let (code, error) = failure(&["store", "lead", non_voter, "--timeout", "60"]);
-    assert!(code == 1 && error.contains("only a voter can lead"), "{error}");
+    assert!(code == 1 && error.contains("is a non-voter"), "{error}");
     assert_eq!(failure(&["store", "lead", &format!("{first},{second}")]).0, 2);
     assert_eq!(failure(&["store", "lead", &seed.address().to_string()]).0, 4);
     drop(instances);

@@ -279,7 +279,7 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn yield_request(&mut self, request: YieldRequest, cx: &mut Context<Self>) -> Deferred<bool> {
+    fn yield_request(&mut self, request: YieldRequest, cx: &mut Context<Self>) -> Deferred<Option<Duration>> {
         let (reply, deferred) = cx.defer();
         self.server().on_yield_request(request, reply, cx);
         deferred

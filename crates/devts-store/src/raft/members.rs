@@ -121,7 +121,7 @@ impl Members {
 
     /// Returns whether a peer has this disk and belongs to this store. A blank disk counts too, because it
     /// may be an initial voter that has yet to join.
-    pub(crate) fn may_vote(&self, disk: DiskId, founders: &BTreeSet<DiskId>) -> bool {
+    pub(crate) fn is_available(&self, disk: DiskId, founders: &BTreeSet<DiskId>) -> bool {
         self.known
             .values()
             .any(|hello| hello.disk == disk && (hello.founders.is_empty() || hello.founders == *founders))

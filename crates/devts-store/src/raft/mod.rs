@@ -12,4 +12,5 @@ pub(crate) mod replica;
 pub(crate) mod spread;
 pub(crate) mod timer;
 pub(crate) mod transfers;
+pub(crate) mod transit;
 pub(crate) mod voters;

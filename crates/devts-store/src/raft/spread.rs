@@ -1,6 +1,7 @@
 //! Spreads the votes over the zones.
 //!
-//! The nodes without a zone count as one further zone, so in a store without zones only the rank decides.
+//! A node without a zone is assumed to be in the zone that has the most votes. So it never seems to add safety,
+//! and in a store without zones only the rank decides.
 
 use crate::storage::record::DiskId;
 use std::cmp::Reverse;
@@ -22,7 +23,11 @@ impl Spread<'_> {
     /// Returns the number of voters in the zone of `disk`, without the one that is `leaving`.
     fn crowding(&self, disk: DiskId, voters: &BTreeSet<DiskId>, leaving: Option<DiskId>) -> usize {
         let staying = voters.iter().filter(|voter| Some(**voter) != leaving);
-        staying.filter(|voter| (self.zone_of)(**voter) == (self.zone_of)(disk)).count()
+        let zones = Vec::from_iter(staying.map(|voter| (self.zone_of)(*voter)));
+        match (self.zone_of)(disk) {
+            None => largest_zone(&zones),
+            zone => count(&zones, zone),
+        }
     }
 
     /// Returns the spare that should get a new vote, or that of the voter that is `leaving`.
@@ -60,9 +65,16 @@ impl Spread<'_> {
 /// Returns whether a `quorum` of the working voters, which are in these zones, remains after the loss of any
 /// one zone. A voter without a zone may be in the one that is lost.
 pub(crate) fn survives_zone_loss(zones: &[Option<&str>], quorum: usize) -> bool {
-    let count = |zone: &Option<&str>| zones.iter().filter(|other| *other == zone).count();
-    let largest = zones.iter().filter(|zone| zone.is_some()).map(count).max().unwrap_or(0);
-    zones.len() - largest - count(&None) >= quorum
+    zones.len() - largest_zone(zones) - count(zones, None) >= quorum
+}
+
+fn count(zones: &[Option<&str>], zone: Option<&str>) -> usize {
+    zones.iter().filter(|other| **other == zone).count()
+}
+
+/// Returns how often the most frequent zone occurs.
+fn largest_zone(zones: &[Option<&str>]) -> usize {
+    zones.iter().filter(|zone| zone.is_some()).map(|zone| count(zones, *zone)).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -106,6 +118,12 @@ mod tests {
         assert_eq!(settled(&[10, 11, 20], &[21]), [10, 11, 20]);
         assert_eq!(settled(&[10, 11, 12, 20, 30], &[21, 31]), [10, 11, 20, 21, 30]);
         assert_eq!(settled(&[3, 4, 5], &[1, 2]), [3, 4, 5]);
+    }
+
+    #[test]
+    fn disk_without_a_zone_gets_no_vote_and_gives_its_own_to_a_new_zone() {
+        assert_eq!(settled(&[10, 11, 20, 21, 30], &[1]), [10, 11, 20, 21, 30]);
+        assert_eq!(settled(&[10, 20, 1], &[30]), [10, 20, 30]);
     }
 
     #[test]

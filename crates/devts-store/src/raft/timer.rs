@@ -18,12 +18,16 @@ const MAX_TRANSFER: Duration = Duration::from_secs(120);
 
 /// The size up to which an entry needs no [`extra_time`]. It covers a value or a command of 1 MiB.
 const ORDINARY_BYTES: usize = 1536 << 10;
-/// Two followers that share a link of 8 Mbit/s receive a byte in this time.
+/// Links and disks are assumed to manage 1 MB/s. This is twice as long, for a margin.
 const TIME_PER_BYTE: Duration = Duration::from_micros(2);
+
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    TIME_PER_BYTE * bytes as u32
+}
 
 /// Returns the time that is added to a timeout while an entry of this size is being sent or written.
 pub(crate) fn extra_time(bytes: usize) -> Duration {
-    if bytes > ORDINARY_BYTES { TIME_PER_BYTE * bytes as u32 } else { Duration::ZERO }
+    if bytes > ORDINARY_BYTES { transfer_time(bytes) } else { Duration::ZERO }
 }
 
 #[derive(Debug, Default)]

@@ -190,23 +190,21 @@ impl Reconfiguration {
             return replace(Some(handover.voter));
         }
         // With more voters than expected, one that is gone needs no replacement.
-        let is_surplus = voters.len() > node.expected();
         let gone = voters.iter().copied().find(|disk| members.has_left(*disk)).or(absent_for(LOST));
-        if gone.is_some() && is_surplus {
+        if gone.is_some() && voters.len() > node.expected() {
             return Step { demote: gone, promote: None };
         }
         let absent = absent_for(ABSENT);
         if absent.is_some() && !spares.is_empty() {
             return replace(absent);
         }
-        // A non-voter has a vote from before its setting, or from a leader of 0.1.2. While a voter is absent,
-        // the quorum may depend on that vote.
+        // A non-voter has a vote from before its setting, or from a leader of 0.1.2.
         let non_voter = voters
             .iter()
             .copied()
             .filter(|disk| members.never_votes(*disk))
             .min_by_key(|disk| *disk == replica.me());
-        if non_voter.is_some() && absent_for(Duration::ZERO).is_none() && (is_surplus || !spares.is_empty()) {
+        if non_voter.is_some() && !spares.is_empty() {
             return replace(non_voter);
         }
         // Two voters are both needed. Without a third node, the single one that is expected is more

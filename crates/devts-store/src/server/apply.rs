@@ -5,10 +5,8 @@ use super::context::{Cx, TooLarge};
 use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
-use crate::raft::message::{Body, Packet};
+use crate::raft::message::Packet;
 use crate::raft::replica::Effects;
-use crate::raft::timer::extra_time;
-use crate::storage::excerpt::payload_len;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use log::Level;
@@ -91,13 +89,7 @@ impl Member {
 
     /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
     pub(super) fn send(&mut self, to: DiskId, packet: Packet, cx: &mut Cx) {
-        if let Body::AppendEntries { entries, .. } = &packet.body
-            && let [entry] = &entries[..]
-            && let extra = extra_time(payload_len(entry))
-            && !extra.is_zero()
-        {
-            self.large_entry_until = self.large_entry_until.max(cx.now() + extra);
-        }
+        self.transit.on_sent(&packet);
         if let Some(node) = self.known.members.node(to)
             && let Err(TooLarge { len, max }) = cx.send_packet(node, packet)
         {

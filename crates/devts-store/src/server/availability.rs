@@ -51,7 +51,7 @@ impl Member {
             failures_tolerated: working.len().saturating_sub(quorum) as u64,
             problem: self
                 .shortfall(working.len(), &broken, present.len(), cx)
-                .or_else(|| self.unwanted_vote(cx)),
+                .or_else(|| self.misplaced_vote(has_zones, cx)),
             survives_zone_loss: has_zones.then(|| survives_zone_loss(&zones, quorum)),
         }
     }
@@ -88,15 +88,22 @@ impl Member {
         Some(format!("{working} of {voters} voters work, so {effect}. {remedy}"))
     }
 
-    /// Describes a non-voter that still has a vote.
-    fn unwanted_vote(&self, cx: &Cx) -> Option<String> {
-        let voter =
-            self.replica.voters().voters.into_iter().find(|disk| self.known.members.never_votes(*disk))?;
-        Some(format!(
-            "{} still votes despite DEVTS_VOTE=never. Start an instance that can take over its vote, and upgrade \
-             any that run 0.1.2",
-            self.name(voter, cx)
-        ))
+    /// Describes a voter that is set never to vote, or that has no zone in a store with zones.
+    fn misplaced_vote(&self, has_zones: bool, cx: &Cx) -> Option<String> {
+        let members = &self.known.members;
+        let (voter, problem) = self.replica.voters().voters.into_iter().find_map(|disk| {
+            if members.never_votes(disk) {
+                Some((
+                    disk,
+                    "still votes despite DEVTS_VOTE=never. Start an instance that can take over its vote",
+                ))
+            } else {
+                let is_running = disk == self.known.me || members.node(disk).is_some();
+                let is_unplaced = has_zones && is_running && members.zone(disk).is_none();
+                is_unplaced.then_some((disk, "has no zone, unlike other instances. Set DEVTS_ZONE there"))
+            }
+        })?;
+        Some(format!("{} {problem}, and upgrade any instance that runs 0.1.2", self.name(voter, cx)))
     }
 
     fn name(&self, disk: DiskId, cx: &Cx) -> String {

@@ -38,8 +38,9 @@ impl Server {
         let Some(member) = self.phase.member() else { return };
         let until = member.replica.applied();
         let node = cx.handle();
-        let others = member.present_peers().into_iter().filter_map(|disk| member.known.members.node(disk));
-        let others: Vec<NodeId> = others.collect();
+        // Non-voters compare themselves with the other nodes, but must not outvote them.
+        let disks = member.present_peers().into_iter().filter(|disk| !member.is_non_voter(*disk));
+        let others: Vec<NodeId> = disks.filter_map(|disk| member.known.members.node(disk)).collect();
         let digests = async move {
             let query = async |to| {
                 Some((to, node.request(to, DigestRequest { until }).timeout(REQUEST_TIMEOUT).await.ok()??))

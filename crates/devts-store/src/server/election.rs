@@ -55,16 +55,23 @@ impl Server {
 
 impl Member {
     /// Like [`Member::leads_quorum`], but also holds while the followers cannot confirm this leader because
-    /// its heartbeats are queued behind a large entry.
+    /// its heartbeats are queued behind large appends.
     pub(super) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
-        let is_sending =
-            || now < self.large_entry_until && !self.is_journal_full() && !self.may_disk_hang(now);
-        self.leads_quorum(common, now, within) || self.replica.is_leader() && is_sending()
+        let is_working = !self.is_journal_full() && !self.may_disk_hang(now);
+        let extra =
+            if is_working { self.transit.time_after(self.replica.confirmed_round()) } else { Duration::ZERO };
+        self.leads_quorum(common, now, within + extra)
     }
 
     pub(super) fn log_new_leader(&mut self, cx: &Cx) {
         let term = self.replica.term();
-        let Some(leader) = self.replica.leader().filter(|_| term != self.known.logged_term) else { return };
+        // After a restart, the replica only remembers its vote.
+        let is_certain =
+            self.replica.is_leader() || self.leader_contact.is_some_and(|contact| contact.term == term);
+        let Some(leader) = self.replica.leader().filter(|_| is_certain && term != self.known.logged_term)
+        else {
+            return;
+        };
         self.known.logged_term = term;
         let name = if leader == self.known.me { "this node".into() } else { self.known.members.name(leader) };
         log_line(cx, Level::Info, LOG_TARGET, format_args!("{name} is the leader in term {term}"));
@@ -131,10 +138,14 @@ impl Member {
         }
         // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued
         // behind those entries, and deposing the leader would only restart their transfer.
-        let awaits_entries = self.replica.is_missing_commits() && self.timer.awaits_entries(cx.now());
-        if !awaits_entries && self.may_campaign() {
+        if !self.awaits_entries(cx.now()) && self.may_campaign() {
             self.query_then_campaign(common, cx);
         }
+    }
+
+    /// Returns whether committed entries that this node is missing may still be on their way.
+    pub(super) fn awaits_entries(&self, now: Duration) -> bool {
+        self.replica.is_missing_commits() && self.timer.awaits_entries(now)
     }
 
     /// Queries the peers first, similar to Raft's PreVote. The node does not campaign if the leader responds

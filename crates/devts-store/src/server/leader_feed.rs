@@ -14,7 +14,8 @@ use devts::toolkit::extension;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a follower names a silent leader. By then, the follower has asked whether that node still leads.
+/// How long a follower names a silent leader. By then it has asked whether that node still leads, unless it
+/// is waiting for entries.
 const SILENCE: Duration = ELECTION.saturating_mul(3);
 
 /// The server's end of the feeds, which end when it is dropped.
@@ -73,7 +74,8 @@ impl Member {
             let within = adapt_timeout(ELECTION, common, cx);
             self.serves_as_leader() && !self.has_yielded() && self.is_followed(common, cx.now(), within)
         } else {
-            let is_recent = |at| cx.now() < at + adapt_timeout(SILENCE, common, cx);
+            let is_recent =
+                |at| cx.now() < at + adapt_timeout(SILENCE, common, cx) || self.awaits_entries(cx.now());
             self.leader_contact.is_some_and(|contact| contact.term == term && is_recent(contact.at))
         };
         let node = self.leader(cx.id()).filter(|_| works)?;

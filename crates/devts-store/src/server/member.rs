@@ -17,6 +17,7 @@ use crate::raft::latency::DiskLatency;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
+use crate::raft::transit::Transit;
 use crate::raft::voters::Reconfiguration;
 use crate::rules::lag::Lag;
 use crate::rules::stuck::StuckDetector;
@@ -25,7 +26,6 @@ use crate::storage::progress::PeerProgress;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
-use std::time::Duration;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -50,8 +50,7 @@ pub(super) struct Member {
 
     pub(super) timer: ElectionTimer,
     pub(super) leader_contact: Option<Contact>,
-    /// Until when a large entry that this leader has sent may hold up its heartbeats.
-    pub(super) large_entry_until: Duration,
+    pub(super) transit: Transit,
     pub(super) succession: Option<Succession>,
     pub(super) reports: Reports,
     pub(super) transfers: Transfers,
@@ -100,7 +99,7 @@ impl Member {
             spilling: Busy::default(),
             timer: ElectionTimer::default(),
             leader_contact: None,
-            large_entry_until: Duration::ZERO,
+            transit: Transit::default(),
             succession: None,
             reports,
             transfers: Transfers::default(),

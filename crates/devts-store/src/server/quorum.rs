@@ -66,6 +66,6 @@ impl Member {
     }
 
     fn is_voter_present(&self, disk: DiskId) -> bool {
-        disk == self.known.me || self.known.members.may_vote(disk, self.replica.founders())
+        disk == self.known.me || self.known.members.is_available(disk, self.replica.founders())
     }
 }

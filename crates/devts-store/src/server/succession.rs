@@ -30,12 +30,17 @@ const LOG_TARGET: &str = "devts_nodes::store::server::succession";
 /// The time for each step: for the successor to catch up, for the response to reach it, and for its request
 /// for votes to reach the leader.
 const STEP: Duration = Duration::from_millis(300);
+/// Slow disks and load lengthen a step up to this. Leases cannot be renewed meanwhile.
+const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// Asks the leader of `term` to make way for the sender. The response says whether it does.
+/// Asks the leader of `term` to make way for the sender. If it does, it responds with the time from the arrival
+/// of the request for which it appends nothing.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.yield", codec = "cbor", reply = bool, background)]
+#[event("raft-store.yield", codec = "cbor", reply = Option<Duration>, background)]
 pub(crate) struct YieldRequest {
     term: u64,
+    /// The time that the sender needs for a step.
+    step: Duration,
 }
 
 /// The state of a leader that has stopped appending.
@@ -44,9 +49,39 @@ pub(super) struct Succession {
     term: u64,
     successor: DiskId,
     started: Duration,
-    step: Duration,
-    /// `None` once the leader has agreed.
-    reply: Option<Reply<bool>>,
+    /// The time for catching up. It is that of the leader, so that a slow successor cannot hold up all writes.
+    first_step: Duration,
+    later_step: Duration,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    CatchingUp(Reply<Option<Duration>>),
+    /// The leader has agreed, and waits for the election.
+    Yielded,
+}
+
+impl Succession {
+    /// Returns for how long the leader appends nothing, unless it gets to the next stage.
+    fn pause(&self) -> Duration {
+        match self.stage {
+            Stage::CatchingUp(_) => self.first_step,
+            Stage::Yielded => self.first_step + 2 * self.later_step,
+        }
+    }
+
+    fn agree(&mut self) {
+        if let Stage::CatchingUp(reply) = std::mem::replace(&mut self.stage, Stage::Yielded) {
+            reply.send(Some(self.pause()));
+        }
+    }
+
+    fn end(self) {
+        if let Stage::CatchingUp(reply) = self.stage {
+            reply.send(None);
+        }
+    }
 }
 
 /// The result of one attempt to become the leader.
@@ -75,20 +110,28 @@ impl Server {
 
     pub(crate) fn on_yield_request(
         &mut self,
-        YieldRequest { term }: YieldRequest,
-        reply: Reply<bool>,
+        YieldRequest { term, step }: YieldRequest,
+        reply: Reply<Option<Duration>>,
         cx: &mut Cx,
     ) {
-        let Some(member) = self.phase.member_mut() else { return reply.send(false) };
+        let Some(member) = self.phase.member_mut() else { return reply.send(None) };
         let replica = &member.replica;
         let can_yield = member.refusal_of_any_proposal().is_none()
             && replica.term() == term
             && replica.are_voters_stable();
         let successor =
             member.known.members.disk(cx.from()).filter(|disk| can_yield && replica.is_voter(*disk));
-        let Some(successor) = successor else { return reply.send(false) };
-        let step = member.step_timeout(&self.common, cx);
-        member.succession = Some(Succession { term, successor, started: cx.now(), step, reply: Some(reply) });
+        let Some(successor) = successor else { return reply.send(None) };
+        let first_step = member.step_timeout(&self.common, cx).min(MAX_STEP);
+        let later_step = step.clamp(first_step, MAX_STEP);
+        member.succession = Some(Succession {
+            term,
+            successor,
+            started: cx.now(),
+            first_step,
+            later_step,
+            stage: Stage::CatchingUp(reply),
+        });
         self.advance(cx);
     }
 }
@@ -111,9 +154,9 @@ impl Member {
         if self.serves_as_leader() && self.succession.is_none() {
             Some(Attempt::Leads)
         } else if !cx.may_vote() {
-            invalid("this node is a non-voter, and only a voter can lead")
+            invalid("this node is a non-voter (DEVTS_VOTE=never), and must not lead")
         } else if !self.replica.is_voter(self.known.me) {
-            invalid("this node is a spare, and only a voter can lead")
+            invalid("this node is a spare, so choose one of the voters to lead")
         } else if cx.is_draining() {
             invalid("this node is about to stop")
         } else {
@@ -124,14 +167,17 @@ impl Member {
     fn ask_leader_to_yield(&self, outcome: oneshot::Sender<Attempt>, common: &Common, cx: &Cx) {
         let Some(leader) = self.leader(cx.id()) else { return };
         let term = self.replica.term();
-        let timeout = 2 * self.step_timeout(common, cx);
-        let deadline = cx.now() + timeout;
+        let step = self.step_timeout(common, cx);
+        let asked_at = cx.now();
         let node = cx.handle();
-        let response = async move { node.request(leader, YieldRequest { term }).timeout(timeout).await };
+        let response =
+            async move { node.request(leader, YieldRequest { term, step }).timeout(3 * MAX_STEP).await };
         self.then(cx, response, move |member, common, cx, response| {
+            // The vote must be persisted and sent before the leader resumes. A later election would only depose
+            // the leader, and this node would lose it.
+            let is_in_time = |pause| cx.now() + STEP.max(member.latency.vote_delay()) < asked_at + pause;
             let attempt = match response {
-                // After a pause of this process, the leader has resumed, and an election would only disrupt it.
-                Ok(true) if cx.now() < deadline && member.may_succeed(term, common, cx.now()) => {
+                Ok(Some(pause)) if is_in_time(pause) && member.may_succeed(term, common, cx.now()) => {
                     log_line(cx, Level::Info, LOG_TARGET, "taking over the leadership, as requested");
                     member.replica.on_timeout();
                     Attempt::Campaigns
@@ -146,20 +192,21 @@ impl Member {
 
     /// Returns whether this leader has agreed to be succeeded.
     pub(super) fn has_yielded(&self) -> bool {
-        self.succession.as_ref().is_some_and(|succession| succession.reply.is_none())
+        self.succession.as_ref().is_some_and(|succession| matches!(succession.stage, Stage::Yielded))
     }
 
     /// Agrees to a succession once the successor has caught up, and ends one that is over.
     pub(super) fn review_succession(&mut self, cx: &Cx) {
-        let Some(Succession { term, successor, started, step, reply }) = &mut self.succession else { return };
+        let Some(succession) = &mut self.succession else { return };
         let replica = &self.replica;
-        let deadline = *started + *step * if reply.is_some() { 1 } else { 3 };
-        let is_pending = replica.is_leader() && replica.term() == *term && cx.now() < deadline;
-        if !is_pending || self.known.members.node(*successor).is_none() {
-            reply.take().into_iter().for_each(|reply| reply.send(false));
-            self.succession = None;
-        } else if replica.matched(*successor).min(replica.applied()) == replica.last().index {
-            reply.take().into_iter().for_each(|reply| reply.send(true));
+        let is_pending = replica.is_leader()
+            && replica.term() == succession.term
+            && cx.now() < succession.started + succession.pause()
+            && self.known.members.node(succession.successor).is_some();
+        if !is_pending {
+            self.succession.take().into_iter().for_each(Succession::end);
+        } else if replica.matched(succession.successor).min(replica.applied()) == replica.last().index {
+            succession.agree();
         }
     }
 }

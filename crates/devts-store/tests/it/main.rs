@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod awkward_moments;
 mod bootstrap;
 mod bugs;
 mod catch_up;

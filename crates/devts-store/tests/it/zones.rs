@@ -40,6 +40,19 @@ fn vote_moves_when_a_further_zone_gains_safety() {
 }
 
 #[test]
+fn voter_without_a_zone_is_reported() {
+    with_hosts(5, async |_, hosts| {
+        let stores = start_all::<Stock>(hosts, &["a", "b", ""]).await?;
+        stores[0].apply(Order::Tea(1)).await?;
+        stores[2].apply(Order::Tea(1)).await?;
+        let availability = own_status(&stores[2]).await.availability.unwrap();
+        assert_eq!(availability.survives_zone_loss, Some(false));
+        assert!(availability.problem.is_some_and(|problem| problem.contains("has no zone")));
+        Ok(())
+    });
+}
+
+#[test]
 fn store_without_zones_reports_nothing_about_them() {
     with_hosts(2, async |_, hosts| {
         let stores = start_all::<Stock>(hosts, &["", "", ""]).await?;

@@ -158,7 +158,7 @@ impl Process {
     /// # Errors
     ///
     /// Returns an error that names the variable if a value is invalid, if two variables contradict each
-    /// other, or if the name `DEVTS_BOOTSTRAP` is misspelled.
+    /// other, or if `DEVTS_BOOTSTRAP` or `DEVTS_VOTE=never` has a misspelled name.
     pub fn from_env() -> Result<Process, EnvError> {
         let settings = Settings::read(&Variables::of_process())?;
         systemd::limit_startup();

@@ -15,14 +15,21 @@ const OTHER_USES: [&str; 3] = ["DEVTS_HOST", "DEVTS_RUNTIME", "DEVTS_SIM_RUNS"];
 /// Logs a warning for each unknown variable. That is no error, because the program itself may read it.
 ///
 /// A misspelled [`BOOTSTRAP`] is an error, because its absence has no symptom until all disks are lost.
+/// So is a misspelled [`VOTE`] that says `never`, because the instance would take a vote at some later time.
 pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
     let is_known = |name: &str| settings().chain(OTHER_USES).any(|known| known == name);
     for name in variables.names().filter(|name| !is_known(name)) {
+        let says_never = variables
+            .get(name)
+            .is_ok_and(|value| value.is_some_and(|value| value.eq_ignore_ascii_case("never")));
         match intended_setting(name) {
-            Some(BOOTSTRAP) if variables.get(BOOTSTRAP)?.is_none() => {
+            Some(intended)
+                if (intended == BOOTSTRAP || intended == VOTE && says_never)
+                    && variables.get(intended)?.is_none() =>
+            {
                 return Err(EnvError::new(
                     name,
-                    format!("is not a setting of devts: rename it to {BOOTSTRAP}"),
+                    format!("is not a setting of devts: rename it to {intended}"),
                 ));
             }
             Some(intended) => {

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The backlog beyond which a node accepts no further commands.
 const MAX_FOR_COMMANDS: usize = 8 << 20;
 /// The backlog beyond which a follower takes no further entries. It covers the leader's backlog and the
-/// commands that the leader has not committed yet.
+/// commands that the leader has not committed yet. A large command can add to each of the two.
 const MAX_FOR_ENTRIES: usize = 20 << 20;
 /// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
 /// were committed, which turns a definite failure into `Unknown`.
@@ -75,7 +75,7 @@ impl Worker {
         replica: &Replica,
         cx: &Cx,
     ) -> Option<Packet> {
-        if self.backlog.bytes() > MAX_FOR_ENTRIES
+        if self.backlog.bytes() > MAX_FOR_ENTRIES + 2 * self.max_command_bytes.saturating_sub(1 << 20)
             && replica.is_droppable(&packet)
             && let Body::AppendEntries { entries, .. } = &mut packet.body
         {

@@ -53,6 +53,7 @@ pub(super) struct Worker {
     jobs: Jobs,
     /// The `LOG_BYTES` of the machine.
     log_bytes: u64,
+    max_command_bytes: usize,
     /// The positions after the last job.
     files: Files,
     backlog: Backlog,
@@ -84,8 +85,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(machine: Box<dyn AnyDiskMachine>, log_bytes: u64) -> Worker {
-        Worker { jobs: Jobs::new(Engine::new(machine)), log_bytes, ..Worker::default() }
+    pub(super) fn new(machine: Box<dyn AnyDiskMachine>, log_bytes: u64, max_command_bytes: usize) -> Worker {
+        Worker { jobs: Jobs::new(Engine::new(machine)), log_bytes, max_command_bytes, ..Worker::default() }
     }
 
     pub(super) fn log_bytes(&self) -> u64 {

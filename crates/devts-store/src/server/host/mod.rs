@@ -44,7 +44,7 @@ impl Host {
 
     pub(super) fn on_disk(machine: Box<dyn AnyDiskMachine>, machine_type: MachineType) -> Host {
         let log_bytes = machine_type.log_bytes.expect("the type is that of a disk machine");
-        Host(Kind::Disk(Box::new(Worker::new(machine, log_bytes))))
+        Host(Kind::Disk(Box::new(Worker::new(machine, log_bytes, machine_type.max_command_bytes))))
     }
 
     /// Returns the worker to code that only a disk machine can reach: its own completions, the calls of its

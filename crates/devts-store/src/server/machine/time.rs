@@ -31,10 +31,11 @@ impl Server {
         self.phase.member()?.has_quorum_of_clocks(&self.common.clocks).then_some(time)
     }
 
-    /// Returns whether this node has read the clock of every running node of the store.
+    /// Returns whether this node has read the clock of every running voter and spare.
     pub(crate) fn has_all_clocks(&self, cx: &Cx) -> bool {
-        let peers = self.phase.member().map(|member| member.peer_processes(cx)).unwrap_or_default();
-        peers.iter().all(|(disk, _)| self.common.clocks.has_reading(*disk))
+        let Some(member) = self.phase.member() else { return true };
+        let peers = member.peer_processes(cx);
+        peers.iter().all(|(disk, _)| self.common.clocks.has_reading(*disk) || member.is_non_voter(*disk))
     }
 }
 

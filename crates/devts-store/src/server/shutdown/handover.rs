@@ -188,11 +188,20 @@ pub(super) async fn wait_for_release(node: &Handle, signalled_at: Duration) {
     first(released, expired).await;
 }
 
-/// Announces the stop to all nodes of the store, including this one. Returns the leader's permission, or else
+/// Announces the stop to all voters and spares, including this node. Returns the leader's permission, or else
 /// the latest report of this node's removal.
 async fn announce(node: &Handle) -> LeavePermission {
     let find = |server: &mut Server, cx: &mut Cx| {
-        let audience: Vec<NodeId> = server.phase.known().members.nodes().chain([cx.id()]).collect();
+        let members = &server.phase.known().members;
+        let is_non_voter = |node: &NodeId| {
+            server
+                .phase
+                .member()
+                .zip(members.disk(*node))
+                .is_some_and(|(member, disk)| member.is_non_voter(disk))
+        };
+        let audience: Vec<NodeId> =
+            members.nodes().filter(|node| !is_non_voter(node)).chain([cx.id()]).collect();
         (audience, REQUEST_TIMEOUT + server.common.lateness.per_round_trip())
     };
     let (audience, timeout) = node.with(find).await.unwrap_or_default();

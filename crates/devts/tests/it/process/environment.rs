@@ -123,7 +123,8 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 18] = [
+    let cases: [(&[(&str, &str)], &str); 19] = [
+        (&[("DEVTS_VOTES", "never")], "DEVTS_VOTES is not a setting of devts: rename it to DEVTS_VOTE"),
         (&[("DEVTS_VOTE", "no")], "DEVTS_VOTE is \"no\": set it to `auto` or `never`"),
         (&[("DEVTS_ZONE", "$(ZONE)")], "DEVTS_ZONE is \"$(ZONE)\": set it to a name"),
         (&[("DEVTS_ZONE", "a\nb")], "DEVTS_ZONE is \"a\\nb\": set it to a name"),
