@@ -25,7 +25,8 @@ enum Verb {
     Status(StoreStatus),
     /// Make the instance at ADDR the leader of its stores
     ///
-    /// ADDR is a single address, and its instance must be a voter. Calls wait for the move instead of failing. `--via` selects one store.
+    /// ADDR is a single address, and its instance must be a voter. Calls wait for the move instead of
+    /// failing. `--via` selects one store.
     Lead {
         #[command(flatten)]
         access: Access,

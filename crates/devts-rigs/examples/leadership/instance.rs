@@ -1,4 +1,5 @@
-//! One instance. It responds to each line on stdin with `ok RESPONSE` or an error, and stops when stdin closes.
+//! One instance. It responds to each line on stdin with `ok RESPONSE` or an error, and stops when stdin
+//! closes.
 //!
 //! | command | effect |
 //! |---|---|

@@ -23,7 +23,8 @@ use std::time::Duration;
 /// A handle to a [`Store`] node, for use from any task. Cheap to clone.
 ///
 /// Calls work on any node of the store. They are forwarded to the leader, retried while that is safe, and
-/// time out after 10 s [by default](StoreHandle::within). See the [crate documentation](crate) for an overview.
+/// time out after 10 s [by default](StoreHandle::within). See the [crate documentation](crate) for an
+/// overview.
 #[derive(Debug)]
 pub struct StoreHandle<M: Machine = ()> {
     node: NodeHandle<Store<M>>,

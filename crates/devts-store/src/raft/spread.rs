@@ -1,7 +1,7 @@
 //! Spreads the votes over the zones.
 //!
-//! A node without a zone is assumed to be in the zone that has the most votes. So it never seems to add safety,
-//! and in a store without zones only the rank decides.
+//! A node without a zone is assumed to be in the zone that has the most votes. So it never seems to add
+//! safety, and in a store without zones only the rank decides.
 
 use crate::storage::record::DiskId;
 use std::cmp::Reverse;
@@ -42,7 +42,8 @@ impl Spread<'_> {
     }
 
     /// Returns a voter and a spare that should swap, because the spare's zone has fewer votes, or else has as
-    /// many and the spare has the better rank. Each swap improves that order, so votes cannot move in circles.
+    /// many and the spare has the better rank. Each swap improves that order, so votes cannot move in
+    /// circles.
     ///
     /// The `leader` keeps its vote. That never prevents a gain, because a crowded zone has another voter.
     pub(crate) fn best_swap(

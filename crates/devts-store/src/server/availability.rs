@@ -56,7 +56,8 @@ impl Member {
         }
     }
 
-    /// Describes why the store survives fewer failures than it should. `present` counts the voters and spares.
+    /// Describes why the store survives fewer failures than it should. `present` counts the voters and
+    /// spares.
     fn shortfall(&self, working: usize, broken: &[DiskId], present: usize, cx: &Cx) -> Option<String> {
         let voters = working + broken.len();
         let tolerated = working.checked_sub(quorum_of(voters));

@@ -37,8 +37,8 @@ impl Server {
         }
     }
 
-    /// Sends a `Hello` without the placement. Unlike an introduction, it leaves even if the node stops in this
-    /// turn.
+    /// Sends a `Hello` without the placement. Unlike an introduction, it leaves even if the node stops in
+    /// this turn.
     pub(super) fn send_plain_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
         if let Some(hello) = self.hello(wants_response, cx) {
             cx.send(to, Outgoing::Hello(hello));

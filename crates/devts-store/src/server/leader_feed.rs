@@ -58,7 +58,8 @@ impl Server {
 }
 
 impl Member {
-    /// Reports an election or a handover without waiting for the next tick. This is cheap while nothing changes.
+    /// Reports an election or a handover without waiting for the next tick. This is cheap while nothing
+    /// changes.
     pub(super) fn publish_new_leader(&self, common: &mut Common, cx: &Cx) {
         if common.leader_feed.term != self.replica.term() || self.has_yielded() {
             let leader = self.working_leader(common, cx);

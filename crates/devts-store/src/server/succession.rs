@@ -33,8 +33,8 @@ const STEP: Duration = Duration::from_millis(300);
 /// Slow disks and load lengthen a step up to this. Leases cannot be renewed meanwhile.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// Asks the leader of `term` to make way for the sender. If it does, it responds with the time from the arrival
-/// of the request for which it appends nothing.
+/// Asks the leader of `term` to make way for the sender. If it does, it responds with the time from the
+/// arrival of the request for which it appends nothing.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.yield", codec = "cbor", reply = Option<Duration>, background)]
 pub(crate) struct YieldRequest {
@@ -49,7 +49,8 @@ pub(super) struct Succession {
     term: u64,
     successor: DiskId,
     started: Duration,
-    /// The time for catching up. It is that of the leader, so that a slow successor cannot hold up all writes.
+    /// The time for catching up. It is that of the leader, so that a slow successor cannot hold up all
+    /// writes.
     first_step: Duration,
     later_step: Duration,
     stage: Stage,
@@ -95,8 +96,8 @@ pub(crate) enum Attempt {
 }
 
 impl Server {
-    /// Starts an attempt to become the leader. It continues even if the receiver is dropped, because the leader
-    /// would otherwise wait for an election that does not come.
+    /// Starts an attempt to become the leader. It continues even if the receiver is dropped, because the
+    /// leader would otherwise wait for an election that does not come.
     pub(crate) fn request_leadership(&self, cx: &Cx) -> oneshot::Receiver<Attempt> {
         let (sender, attempt) = oneshot::channel();
         if let Some(member) = self.phase.member() {
@@ -173,8 +174,8 @@ impl Member {
         let response =
             async move { node.request(leader, YieldRequest { term, step }).timeout(3 * MAX_STEP).await };
         self.then(cx, response, move |member, common, cx, response| {
-            // The vote must be persisted and sent before the leader resumes. A later election would only depose
-            // the leader, and this node would lose it.
+            // The vote must be persisted and sent before the leader resumes. A later election would only
+            // depose the leader, and this node would lose it.
             let is_in_time = |pause| cx.now() + STEP.max(member.latency.vote_delay()) < asked_at + pause;
             let attempt = match response {
                 Ok(Some(pause)) if is_in_time(pause) && member.may_succeed(term, common, cx.now()) => {
