@@ -93,7 +93,7 @@ mod tests {
         let founders = BTreeSet::from_iter(voters.iter().copied());
         let spread = Spread { zone_of: &|disk| zone_of(disk), founders: &founders };
         let mut voters = founders.clone();
-        for _ in 0..all.len() {
+        for _ in 0..=all.len() {
             let Some((voter, spare)) = spread.best_swap(all, &voters, leader) else {
                 return Vec::from_iter(voters);
             };
