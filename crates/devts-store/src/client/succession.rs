@@ -19,7 +19,7 @@ impl Client {
                     Ok(Attempt::Failed(error)) => return Err(error),
                     Ok(Attempt::Campaigns) => {}
                     Ok(Attempt::Declined) | Err(_) => {
-                        // An attempt can hold up all writes, so they get twice as much time before the next.
+                        // The leader appends nothing during an attempt, so back off for twice its duration.
                         let pause = RETRY.max(2 * (self.node.now() - started));
                         if self.node.now() + pause + RETRY >= deadline {
                             return Err(StoreError::Busy);

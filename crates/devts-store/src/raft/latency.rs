@@ -22,7 +22,7 @@ const PAUSED: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct DiskLatency {
     started: Duration,
-    /// What the current write may take in addition, because of its large entries.
+    /// The time that the large entries of the current write add to the hang threshold.
     extra_time: Duration,
     /// The duration of the last write.
     latency: Duration,

@@ -1,4 +1,4 @@
-//! What an operator has said about a node: its zone, and whether it may vote.
+//! The placement of a node: its configured zone, and whether it may vote.
 
 use devts::Cluster;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Placement {
     pub(crate) zone: Option<String>,
     pub(crate) never_votes: bool,
-    /// The size of the files with which a non-voter's disk machine could have founded the store.
+    /// The size of the database in the files of a blank non-voter. The founder compares it with its own, so
+    /// that an empty store does not replace an import.
     pub(crate) initial_size: Option<u64>,
 }
 

@@ -42,8 +42,8 @@ impl Spread<'_> {
     }
 
     /// Returns a voter and a spare that should swap, because the spare's zone has fewer votes, or else has as
-    /// many and the spare has the better rank. Each swap improves that order, so votes cannot move in
-    /// circles.
+    /// many and the spare has the better rank. Each swap is a strict improvement, so rebalancing
+    /// terminates.
     ///
     /// The `leader` keeps its vote. That never prevents a gain, because a crowded zone has another voter.
     pub(crate) fn best_swap(
@@ -82,7 +82,7 @@ fn largest_zone(zones: &[Option<&str>]) -> usize {
 mod tests {
     use super::{BTreeSet, DiskId, Spread, survives_zone_loss};
 
-    /// The tens of a disk id are its zone.
+    /// The tens digit of a disk id selects its zone.
     fn zone_of(disk: DiskId) -> Option<&'static str> {
         [None, Some("a"), Some("b"), Some("c")][disk as usize / 10]
     }

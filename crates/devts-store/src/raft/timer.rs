@@ -18,7 +18,7 @@ const MAX_TRANSFER: Duration = Duration::from_secs(120);
 
 /// The size up to which an entry needs no [`extra_time`]. It covers a value or a command of 1 MiB.
 const ORDINARY_BYTES: usize = 1536 << 10;
-/// Links and disks are assumed to manage 1 MB/s. This is twice as long, for a margin.
+/// The time allowed for each byte: an assumed throughput of 1 MB/s, with a safety factor of two.
 const TIME_PER_BYTE: Duration = Duration::from_micros(2);
 
 pub(crate) fn transfer_time(bytes: usize) -> Duration {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// Smaller appends fit into the ordinary timeouts.
 const MIN_BYTES: usize = 256 << 10;
-/// The number of appends that are remembered. Without a quorum, a follower that catches up can keep adding
-/// some.
+/// The number of appends that are remembered. This bounds the extra time when no quorum confirms a round, but
+/// a lagging follower is still being sent entries.
 const MAX_APPENDS: usize = 64;
 
 /// The round and the size of each append. The copies for all followers count, because they share the uplink.

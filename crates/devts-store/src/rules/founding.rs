@@ -21,9 +21,9 @@ pub(crate) struct Census {
     pub(crate) nodes: usize,
     /// The disks that belong to no store, including `me`.
     pub(crate) blank: BTreeSet<DiskId>,
-    /// Those of them that never vote.
+    /// The blank disks that never vote.
     pub(crate) non_voters: BTreeSet<DiskId>,
-    /// Whether one of the non-voters has a backup or a database to import, and this node has none or less.
+    /// Whether founding the store from this node would discard a non-voter's backup or larger database.
     pub(crate) is_data_on_non_voter: bool,
     /// How long the blank disks have been the same.
     pub(crate) unchanged_for: Duration,

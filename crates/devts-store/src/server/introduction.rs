@@ -12,7 +12,7 @@ use devts::errors::RequestError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long an introduction may be on its way. A peer that misses it keeps asking for another.
+/// The timeout of an introduction. A lost one needs no retry here, because the peer keeps requesting one.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
@@ -37,8 +37,8 @@ impl Server {
         }
     }
 
-    /// Sends a `Hello` without the placement. Unlike an introduction, it leaves even if the node stops in
-    /// this turn.
+    /// Sends a `Hello` without the placement. It is queued in this turn, so it is sent even if the node
+    /// then stops, whereas an introduction is sent by a task.
     pub(super) fn send_plain_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
         if let Some(hello) = self.hello(wants_response, cx) {
             cx.send(to, Outgoing::Hello(hello));

@@ -1,7 +1,7 @@
 //! Decides which node this one reports to its program as the leader.
 //!
-//! This is stricter than the hint by which calls are routed, which is also a candidate that this node has
-//! voted for, or a leader that has gone silent.
+//! Calls are routed by a weaker hint, which can name a candidate that this node has voted for, or a leader
+//! that has gone silent. The feed names only a leader that is known to be active.
 
 use super::Server;
 use super::common::Common;
@@ -43,7 +43,7 @@ impl Drop for LeaderFeed {
     }
 }
 
-/// The last sign of life from a leader.
+/// When this node last heard from a leader, and in which term.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contact {
     pub(super) term: u64,

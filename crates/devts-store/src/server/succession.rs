@@ -1,7 +1,7 @@
 //! Moves the leadership to a voter that asks for it (the Raft thesis, section 3.10).
 //!
-//! 1. The successor sends a [`YieldRequest`] to the leader, which stops appending. Callers get the refusal of
-//!    a node that does not lead, which they retry.
+//! 1. The successor sends a [`YieldRequest`] to the leader, which stops appending. It refuses proposals with
+//!    `NotLeader`, which callers retry.
 //! 2. The leader agrees once it has applied its whole log and the successor has all of it. No call is then
 //!    left with an unknown outcome, and no voter has a reason to refuse its vote.
 //! 3. The successor campaigns at once.
@@ -33,8 +33,8 @@ const STEP: Duration = Duration::from_millis(300);
 /// Slow disks and load lengthen a step up to this. Leases cannot be renewed meanwhile.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// Asks the leader of `term` to make way for the sender. If it does, it responds with the time from the
-/// arrival of the request for which it appends nothing.
+/// Asks the leader of `term` to transfer the leadership to the sender. If the leader agrees, it responds with
+/// the length of its pause, counted from the arrival of the request.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.yield", codec = "cbor", reply = Option<Duration>, background)]
 pub(crate) struct YieldRequest {
@@ -49,9 +49,10 @@ pub(super) struct Succession {
     term: u64,
     successor: DiskId,
     started: Duration,
-    /// The time for catching up. It is that of the leader, so that a slow successor cannot hold up all
-    /// writes.
+    /// The timeout for catching up. It ignores the successor's own timeout, so that a slow successor cannot
+    /// block all writes.
     first_step: Duration,
+    /// The timeout for the response, and again for the request for votes.
     later_step: Duration,
     stage: Stage,
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The backlog beyond which a node accepts no further commands.
 const MAX_FOR_COMMANDS: usize = 8 << 20;
 /// The backlog beyond which a follower takes no further entries. It covers the leader's backlog and the
-/// commands that the leader has not committed yet. A large command can add to each of the two.
+/// commands that the leader has not committed yet. Each can exceed its limit by one large command.
 const MAX_FOR_ENTRIES: usize = 20 << 20;
 /// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
 /// were committed, which turns a definite failure into `Unknown`.

@@ -148,8 +148,8 @@ impl Server {
         let established = Some(member.known.vocabulary.checksum());
         let (non_voters, others): (Vec<_>, Vec<_>) =
             member.peer_processes(cx).into_iter().partition(|(disk, _)| member.is_non_voter(*disk));
-        // Commands wait for the responses of the other nodes, so those are not collected together with the
-        // responses of non-voters, which may be slow.
+        // Commands wait for the clocks and schemas of voters and spares. Non-voters are polled afterwards, so
+        // that a slow one does not delay those responses.
         let poll = |peers| poll(Cluster::clone(cx), peers, index, established);
         let of_non_voters = (!non_voters.is_empty()).then(|| poll(non_voters));
         member.then(cx, poll(others), move |member, common, cx, mut responses| {
