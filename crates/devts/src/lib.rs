@@ -9,10 +9,10 @@
 //!
 //! # Example
 //!
-//! Two nodes replicate a counter. Each has a [`Process`] of its own. Both are in one program here, but would
-//! normally run on different hosts, and get their seed addresses from [`Process::from_env`].
+//! Each instance of this program adds 1 to a replicated counter. The [`Process`] takes its addresses, its key
+//! and its data directory from [environment variables](Process::from_env), and runs alone if there are none.
 //!
-//! ```
+//! ```no_run
 //! use devts::{Event, Node, Process, Result};
 //! use serde::{Deserialize, Serialize};
 //!
@@ -30,6 +30,7 @@
 //!     #[on]
 //!     fn add(&mut self, Add(amount): Add) {
 //!         self.total += amount;
+//!         println!("the total is {}", self.total);
 //!     }
 //!
 //!     // A node that joins later restores a snapshot from an existing member.
@@ -46,20 +47,39 @@
 //!
 //! fn main() -> Result {
 //!     devts::block_on(async {
-//!         // Without seed addresses, a node starts a new cluster.
-//!         let first = Process::new(()).join(Counter::default()).await?;
-//!         first.emit(Add(7)).include_self().await?;
-//!         assert_eq!(first.with(|counter, _| counter.total).await?, 7);
-//!
-//!         // The second node joins through the first, and receives its state.
-//!         let second = Process::new(first.address()).join(Counter::default()).await?;
-//!         assert_eq!(second.with(|counter, _| counter.total).await?, 7);
-//!
-//!         second.stop().await?;
-//!         first.stop().await?;
-//!         Ok(())
+//!         let process = Process::from_env()?;
+//!         let counter = process.join(Counter::default()).await?;
+//!         counter.emit(Add(1)).include_self().await?;
+//!         process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
 //!     })
 //! }
+//! ```
+//!
+//! A test can run several instances in one program, each with a `Process` of its own:
+//!
+//! ```
+//! # use devts::{Event, Node, Process, Result};
+//! # #[derive(serde::Serialize, serde::Deserialize, Event)]
+//! # #[event("counter.add")]
+//! # struct Add(i64);
+//! # #[derive(Default)]
+//! # struct Counter { total: i64 }
+//! # #[devts::node("counter")]
+//! # impl Node for Counter {
+//! #     #[on] fn add(&mut self, Add(amount): Add) { self.total += amount; }
+//! #     #[snapshot] fn snapshot(&self) -> i64 { self.total }
+//! #     #[restore] fn restore(&mut self, total: i64) { self.total = total; }
+//! # }
+//! # fn main() -> Result { devts::block_on(async {
+//! // Without seed addresses, a node starts a new cluster.
+//! let first = Process::new(()).join(Counter::default()).await?;
+//! first.emit(Add(7)).include_self().await?;
+//! assert_eq!(first.with(|counter, _| counter.total).await?, 7);
+//!
+//! // The second node joins through the first, and receives its state.
+//! let second = Process::new(first.address()).join(Counter::default()).await?;
+//! assert_eq!(second.with(|counter, _| counter.total).await?, 7);
+//! # second.stop().await?; Ok(first.stop().await?) }) }
 //! ```
 //!
 //! # Where to start
@@ -70,12 +90,12 @@
 //! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
 //! | start nodes and join a cluster, configured by the environment | [`Process`], [`Builder`] |
 //! | start a single node without a `Process` | [`join`] |
-//! | run across several hosts | [`Builder::bind`], [`Builder::advertise`], [`security`] |
+//! | run across several hosts | [`Process::from_env`], [`security`] |
 //! | send events and list members | [`Cluster`] |
 //! | read or change the node's state from a task | [`NodeHandle::with`] |
 //! | subscribe to events from a task | [`Cluster::follow`] |
-//! | keep the state across restarts | [`Builder::data`] |
-//! | shut down gracefully | [`NodeHandle::run_until`], [`ctrl_c`] |
+//! | keep the state across restarts | [`Builder::data`], [`Process::path`] |
+//! | shut down gracefully | [`Process::run_until`] |
 //! | share state that each member owns, or broadcast to subscribers | [`parts`] |
 //! | write a reusable node | [`toolkit`], [`data`] |
 //!
@@ -117,15 +137,15 @@
 //! | `Context::unblock` | The closure still runs if the future has been polled. Its result is discarded. |
 //! | `stop` | The node still stops if the future has been polled. Wait for it with `stopped`. |
 //! | `run_until` | The node keeps running, unless it is already stopping. |
-//! | `join` | The node stops and releases its port. |
+//! | `join` | The node stops, and releases its port unless other nodes of its process use it. |
 //! | all others, such as `Feed::next` and `Channel::recv` | Nothing is lost. |
 //!
 //! # Runtimes
 //!
-//! By default, a node runs on the tokio runtime in which [`join`] is awaited, such as that of
+//! By default, a node runs on the tokio runtime in which [`Process::join`] is awaited, such as that of
 //! `#[tokio::main]` or [`block_on`]. Outside of a tokio runtime, it runs on smol if the `smol` feature is
-//! enabled; otherwise `join` fails. [`Builder::runtime`] selects a runtime explicitly. Nodes on different
-//! runtimes can be members of the same cluster.
+//! enabled; otherwise `join` fails. [`Process::with_runtime`] selects a runtime explicitly. Nodes on
+//! different runtimes can be members of the same cluster.
 //!
 //! # Feature flags
 //!
@@ -286,7 +306,8 @@ pub mod operations {
 
 /// Encryption and authentication of the links between nodes.
 ///
-/// To listen on a non-loopback address, a node must pass one of these to [`Builder::security`]:
+/// To listen on a non-loopback address, a node needs one of the following. [`Process::from_env`] reads the
+/// first two from environment variables, and [`Builder::security`] accepts all three:
 ///
 /// * a `Keyring`, with a secret key that all nodes share;
 /// * `Certificates`, with a separate certificate for each node;

@@ -120,6 +120,9 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 /// Returns a future that completes on ctrl-c or, on Unix, `SIGTERM`. Pass it to
 /// [`run_until`](crate::NodeHandle::run_until).
 ///
+/// Choose this only for nodes without a `Process`, or to handle the signals yourself, because
+/// [`Process::run_until`](crate::Process::run_until) already handles them in a process from the environment.
+///
 /// The signal handlers are installed by this call, not by the first poll, so call it before `join`. If a
 /// [`Process`](crate::Process) has already caught a signal, the first of these futures completes at once.
 ///

@@ -27,8 +27,9 @@ use std::time::Duration;
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Quiet).await?;
-/// let other = devts::join(node.address(), Quiet).must_join().await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Quiet).await?;
+/// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
 /// let found = other.find_node(|member| member.id != other.id()).expect("the first node");
 /// assert_eq!((node.joined_through(), other.joined_through()), (None, Some(found.id)));
 /// println!("{}", node.stats().await?);
@@ -154,8 +155,9 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet { #[on] fn note(&mut self, _: Note) {} }
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
+    /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
     /// other.send(node.id(), Note("accepted".into())).await?;
     /// other.send(node.id(), Note("there".into())).delivered().await?;
     /// # other.stop().await?; Ok(node.stop().await?) }) }
@@ -207,8 +209,9 @@ impl Cluster {
     ///     #[on] fn sum(&mut self, Sum(a, b): Sum) -> u32 { a + b }
     /// }
     /// # fn main() -> Result { devts::block_on(async {
-    /// let node = devts::join((), Adder).await?;
-    /// let other = devts::join(node.address(), Adder).must_join().await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Adder).await?;
+    /// let other = devts::Process::new(node.address()).join(Adder).must_join().await?;
     /// let sum = other.request(node.id(), Sum(20, 22)).timeout(Duration::from_secs(1)).await?;
     /// assert_eq!(sum, 42);
     /// # other.stop().await?; Ok(node.stop().await?) }) }
@@ -288,7 +291,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # fn main() -> Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// let clock = node.clone();
     /// node.spawn(async move {
     ///     loop {

@@ -44,7 +44,8 @@ use std::time::Duration;
 /// # #[devts::node("clock")]
 /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Clock { ticks: 0 }).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Clock { ticks: 0 }).await?;
 /// node.with(|clock, cx| {
 ///     clock.ticks += 1;
 ///     cx.emit(Tick(1))?; // in the same turn, so a snapshot includes both or neither
@@ -155,7 +156,8 @@ impl<N> Context<N> {
     /// # #[devts::node("clock")]
     /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Clock { ticks: 0 }).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Clock { ticks: 0 }).await?;
     /// let tick = node.with(|clock, cx| cx.emit_everywhere(Tick(1)).inspect(|_| clock.ticks += 1));
     /// let confirmation = tick.await??;
     /// confirmation.await?;
@@ -297,7 +299,8 @@ impl<N> Context<N> {
     /// # struct Adder { sum: u64 }
     /// # #[devts::node("adder")] impl devts::Node for Adder {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Adder { sum: 0 }).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Adder { sum: 0 }).await?;
     /// let sum = node.call(|adder, cx| Box::pin(async move {
     ///     adder.sum = cx.unblock(|| (1..=10).sum()).await;
     ///     adder.sum
@@ -364,7 +367,8 @@ impl<N: Send + 'static> Context<N> {
     /// # struct Adder { sum: u64 }
     /// # #[devts::node("adder")] impl devts::Node for Adder {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Adder { sum: 1 }).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Adder { sum: 1 }).await?;
     /// node.with(|_, cx| {
     ///     cx.then(async { 41 }, |adder, cx, found| {
     ///         adder.sum += found;
@@ -406,7 +410,8 @@ impl<N: Send + 'static> Context<N> {
     /// # struct Clock { ticks: u32 }
     /// # #[devts::node("clock")] impl devts::Node for Clock {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Clock { ticks: 0 }).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Clock { ticks: 0 }).await?;
     /// node.with(|_, cx| {
     ///     cx.every(Duration::from_millis(1), |clock, cx| {
     ///         clock.ticks += 1;

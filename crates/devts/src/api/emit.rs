@@ -227,7 +227,8 @@ impl<'a, E: Event> Emit<'a, E> {
     /// # #[devts::node("clock")]
     /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Clock { ticks: 0 }).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Clock { ticks: 0 }).await?;
     /// node.emit(Tick(1)).include_self().everywhere().await?;
     /// assert_eq!(node.with(|clock, _| clock.ticks).await?, 1);
     /// # Ok(node.stop().await?) }) }

@@ -63,7 +63,7 @@ impl Drop for QueueSlot {
     }
 }
 
-/// A handle to a running node, returned by [`join`](crate::join).
+/// A handle to a running node, returned by [`Process::join`](crate::Process::join).
 ///
 /// The handle is cheap to clone, and dereferences to the node's [`Cluster`], which has `emit`, `send` and
 /// `request`. Dropping the last handle does not stop the node; call [`NodeHandle::stop`] for that.

@@ -36,8 +36,9 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
+    /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
     /// let picked = [(); 2].map(|()| other.pick_node(|member| member.kind == "quiet").map(|member| member.id));
     /// assert_ne!(picked[0], picked[1]);
     /// # other.stop().await?; Ok(node.stop().await?) }) }
@@ -68,11 +69,12 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// let mut membership = node.membership();
     /// let first = membership.next().await;
     /// assert!(matches!(first, Some(MembershipEvent::Snapshot(view)) if view.len() == 1));
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
+    /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
     /// assert!(matches!(membership.next().await, Some(MembershipEvent::Changed { .. })));
     /// # other.stop().await?; Ok(node.stop().await?) }) }
     /// ```
@@ -86,9 +88,10 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// node.set_info(&"blue")?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
+    /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
     /// let view = other.view();
     /// let member = view.member(node.id()).expect("the first node");
     /// assert_eq!(member.info::<String>()?, "blue");
@@ -120,7 +123,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// node.set_address(([127, 0, 0, 2], node.address().port()).into())?;
     /// assert_eq!(node.address().ip().to_string(), "127.0.0.2");
     /// # Ok(node.stop().await?) }) }

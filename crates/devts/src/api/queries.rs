@@ -20,8 +20,9 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # fn main() -> Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let guest = devts::join(node.address(), Quiet).guest().await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
+    /// let guest = devts::Process::new(node.address()).join_as_guest(Quiet).await?;
     /// let known = guest.nodes_of(node.id()).await?;
     /// assert!(known.iter().any(|known| known.id == node.id()));
     /// # guest.stop().await?; Ok(node.stop().await?) }) }

@@ -12,6 +12,9 @@ use std::pin::pin;
 impl<N> NodeHandle<N> {
     /// Runs the node until `future` completes, then stops it. Returns early if the node stops by itself.
     ///
+    /// Choose this over [`Process::run_until`](crate::Process::run_until) only for a node that was started
+    /// without a `Process`.
+    ///
     /// The future's output is discarded. If it is a `Result`, use
     /// [`try_run_until`](NodeHandle::try_run_until). To run several nodes, use the function [`run_until`].
     ///
@@ -41,6 +44,9 @@ impl<N> NodeHandle<N> {
 }
 
 /// Runs the nodes until the future completes or one of them stops by itself, then stops them all.
+///
+/// Choose this over [`Process::run_until`](crate::Process::run_until) only for nodes that were started
+/// without a `Process`.
 ///
 /// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running
 /// can use any of them. Then they stop in the given order: list a node before the nodes that it uses.
@@ -79,6 +85,9 @@ pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster
 }
 
 /// Like [`run_until`], for a future that can fail, such as a server.
+///
+/// Choose this over [`Process::run_until`](crate::Process::run_until) only for nodes that were started
+/// without a `Process`.
 ///
 /// ```
 /// # struct Shop;

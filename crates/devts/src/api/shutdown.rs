@@ -46,7 +46,8 @@ impl Cluster {
     /// # #[devts::node("mailer")] impl devts::Node for Mailer {}
     /// # async fn send_batch() {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Mailer).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Mailer).await?;
     /// if let Some(guard) = node.delay_stop(Duration::from_secs(20)) {
     ///     node.spawn(async move {
     ///         send_batch().await;
@@ -151,7 +152,8 @@ impl Cluster {
     /// # struct Sensor;
     /// # #[devts::node("sensor")] impl devts::Node for Sensor {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Sensor).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Sensor).await?;
     /// node.with(|_, cx| cx.stop_with_error("the device was unplugged")).await?;
     /// assert!(node.stopped().await.unwrap_err().to_string().contains("unplugged"));
     /// # Ok(()) }) }

@@ -24,8 +24,9 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # fn main() -> Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
-    /// let other = devts::join(node.address(), Quiet).must_join().await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
+    /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
     /// let mut changes = node.membership();
     /// while node.view().len() < 2 {
     ///     changes.next().await;
@@ -86,7 +87,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// node.increment_counter("orders_total", "orders placed", 1);
     /// node.increment_counter("orders_total", "orders placed", 2);
     /// assert_eq!(node.stats().await?.custom_counters[0].value, 3);
@@ -108,7 +110,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// node.set_gauge("orders_open", "orders without a payment", 3);
     /// assert_eq!(node.stats().await?.gauges[0].value, 3);
     /// # Ok(node.stop().await?) }) }

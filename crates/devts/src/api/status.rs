@@ -36,7 +36,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// node.set_status(&7_u32)?;
     /// assert_eq!(node.view()[0].status::<u32>()?, Some(7));
     /// # Ok(node.stop().await?) }) }

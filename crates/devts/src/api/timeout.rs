@@ -23,7 +23,8 @@ impl Cluster {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Quiet).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Quiet).await?;
     /// assert_eq!(node.with_timeout(Duration::ZERO, async { 7 }).await?, 7);
     /// assert!(node.with_timeout(Duration::from_millis(1), std::future::pending::<()>()).await.is_err());
     /// # Ok(node.stop().await?) }) }

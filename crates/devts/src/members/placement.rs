@@ -23,7 +23,8 @@ impl View {
     /// # struct Room;
     /// # #[devts::node("room")] impl devts::Node for Room {}
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let node = devts::join((), Room).await?;
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Room).await?;
     /// let owner = node.view().owners("room", "lobby").next().map(|member| member.id);
     /// # assert!(owner.is_none_or(|owner| owner == node.id()));
     /// # Ok(node.stop().await?) }) }

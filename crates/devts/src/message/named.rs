@@ -27,8 +27,9 @@ static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 /// use devts::{Result, codecs::Named};
 ///
 /// # fn main() -> Result { devts::block_on(async {
-/// let node = devts::join((), Shop).await?;
-/// let other = devts::join(node.address(), Shop).must_join().await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Shop).await?;
+/// let other = devts::Process::new(node.address()).join(Shop).must_join().await?;
 /// let order = std::collections::BTreeMap::from([("what".to_string(), 7)]);
 /// let price: u32 = other.request(node.id(), Named::new("order.price", order)?).await?;
 /// assert_eq!(price, 70);

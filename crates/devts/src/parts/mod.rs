@@ -22,7 +22,8 @@
 //! impl devts::Node for Board {}
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
-//! let node = devts::join((), Board::default()).await?;
+//! # let process = devts::Process::new(());
+//! let node = process.join(Board::default()).await?;
 //! let cursor = node.with(|board, _| board.cursors.insert("drawing/7", "ada", &(0, 0))).await??;
 //! cursor.update(&(3, 4)).await?;
 //!

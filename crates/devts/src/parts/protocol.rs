@@ -84,7 +84,8 @@ struct Welcome {
 /// impl devts::Node for Chat {}
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Chat::default()).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Chat::default()).await?;
 /// let _online = node.with(|chat, _| chat.rooms.owned.insert("lobby", "ada", &())).await??;
 /// node.with(|chat, _| chat.rooms.broadcast.publish("lobby", &"hello".into())).await??;
 /// # Ok(node.stop().await?) }) }

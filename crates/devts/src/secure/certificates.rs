@@ -26,8 +26,9 @@ const MAX_CHAIN: usize = 12 * 1024;
 
 /// This node's certificate and the cluster's certificate authorities (CAs), for mutual TLS.
 ///
-/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
-/// with a valid certificate from one of the CAs.
+/// They encrypt all links, and admit only nodes with a valid certificate from one of the CAs.
+/// [`Process::from_env`](crate::Process::from_env) reads them from `DEVTS_CA_FILE`, `DEVTS_CERT_FILE` and
+/// `DEVTS_CERT_KEY_FILE`. To set them in code, pass this to [`Builder::security`](crate::Builder::security).
 ///
 /// All files are in PEM format. A certificate with the URI name `urn:devts:node:ID` is valid only for the
 /// node with that id, where `ID` is the 16 hexadecimal digits that devts prints. If the certificate names
@@ -43,9 +44,11 @@ const MAX_CHAIN: usize = 12 * 1024;
 /// # use devts::{Node, Result, security::Certificates};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
-/// # async fn run() -> Result {
-/// let node = devts::join(["a:2233", "b:2233", "c:2233"], Quiet)
-///     .bind("0.0.0.0:2233").advertise("a:2233")
+/// # async fn run(process: devts::Process) -> Result {
+/// let node = process
+///     .join(Quiet)
+///     .bind("0.0.0.0:2233")
+///     .advertise("a:2233")
 ///     .security(Certificates::from_files("ca.pem", "node.pem", "node.key")?)
 ///     .await?;
 /// # Ok(node.stop().await?) }

@@ -64,9 +64,12 @@ impl fmt::Display for Key {
 
 /// The shared secret keys of a cluster.
 ///
-/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
-/// that have one of the keys. Generate a key with `devts keygen` or [`Keyring::generate`]. In a key file,
-/// keys are separated by commas, spaces or line breaks, and `#` starts a comment.
+/// A keyring encrypts all links, and admits only nodes that have one of the keys.
+/// [`Process::from_env`](crate::Process::from_env) reads it from `DEVTS_KEY_FILE` or `DEVTS_KEYS`. For keys
+/// from another source, pass it to [`Builder::security`](crate::Builder::security).
+///
+/// Generate a key with `devts keygen` or [`Keyring::generate`]. In a key file, keys are separated by commas,
+/// spaces or line breaks, and `#` starts a comment.
 ///
 /// # Key rotation
 ///
@@ -77,16 +80,16 @@ impl fmt::Display for Key {
 /// # Examples
 ///
 /// ```
-/// # use devts::{Node, Result, security::Keyring};
+/// # use devts::{Node, Process, Result, security::Keyring};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # fn main() -> Result { devts::block_on(async {
 /// let keys: Keyring = Keyring::generate()?.parse()?;
-/// let first = devts::join((), Quiet).security(keys.clone()).await?;
-/// let second = devts::join(first.address(), Quiet).security(keys).must_join().await?;
+/// let first = Process::new(()).join(Quiet).security(keys.clone()).await?;
+/// let second = Process::new(first.address()).join(Quiet).security(keys).must_join().await?;
 ///
 /// let stranger: Keyring = Keyring::generate()?.parse()?;
-/// let refused = devts::join(first.address(), Quiet).security(stranger).await.unwrap_err();
+/// let refused = Process::new(first.address()).join(Quiet).security(stranger).await.unwrap_err();
 /// assert!(refused.to_string().contains("another cluster key"), "{refused}");
 /// # second.stop().await?;
 /// # Ok(first.stop().await?) }) }

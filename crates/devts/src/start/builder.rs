@@ -24,7 +24,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Starts a node and joins it to a cluster.
+/// Starts a node without a [`Process`](crate::Process), and joins it to a cluster.
+///
+/// Programs usually call [`Process::join`](crate::Process::join), so choose this function only for a node
+/// that needs a port of its own and no settings from the environment, such as one of several members in a
+/// test.
 ///
 /// This returns a [`Builder`]. Set any options on it, then await it to get the node's [`NodeHandle`].
 ///
@@ -72,27 +76,24 @@ pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
     builder
 }
 
-/// The options of a node that is about to join a cluster. Created by [`join`].
+/// The options of a node that is about to join a cluster. Created by [`Process::join`](crate::Process::join)
+/// and by [`join`].
 ///
 /// Await the builder to start the node. See [`join`] for errors and cancel safety.
 ///
+/// The addresses, the security and the number of instances usually come from [environment
+/// variables](crate::Process::from_env). The options of a process's first node override them.
+///
 /// # Examples
 ///
-/// One of three instances of a service, with encrypted links and persistent state:
+/// One instance of a service, with persistent state:
 ///
 /// ```no_run
-/// # #[cfg(feature = "tls")]
 /// # async fn example(orders: impl devts::Node) -> devts::Result {
-/// use devts::security::Keyring;
-///
-/// let node = devts::join("a:2233,b:2233,c:2233", orders)
-///     .bind("0.0.0.0:2233")
-///     .advertise("a:2233")
-///     .security(Keyring::from_file("cluster.keys")?)
-///     .expect(3)
-///     .data("/var/lib/orders")
-///     .await?;
-/// # Ok(()) }
+/// let process = devts::Process::from_env()?;
+/// let orders = process.join(orders).data(process.path("orders")?).events_from(&[]).await?;
+/// process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
+/// # }
 /// ```
 #[must_use = "the node does not join until this is awaited"]
 pub struct Builder<N> {
@@ -182,6 +183,9 @@ impl<N: Node> Builder<N> {
     /// members, count towards a majority, forward events, or exchange snapshots. Its kind is `devts.guest`,
     /// and this option implies [`Builder::must_join`].
     ///
+    /// This option is for a node that is started with [`join`]. With a `Process`, use
+    /// [`Process::join_as_guest`](crate::Process::join_as_guest) instead.
+    ///
     /// A guest relies on the members to learn about failures. In clusters of up to 64 members, it also clears
     /// its view when it loses contact with all of them. It can use the certificate of its machine: if that
     /// is bound to a node id, the guest takes an id derived from it.
@@ -249,14 +253,15 @@ impl<N: Node> Builder<N> {
     /// All nodes of this kind must use the same number, and must advertise addresses that the others can
     /// reach. Nodes of other kinds should use [`Builder::must_join`].
     ///
+    /// [`Process::from_env`](crate::Process::from_env) takes the number from `DEVTS_EXPECT`.
+    ///
     /// ```no_run
     /// # use devts::{Node, Result};
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
-    /// # async fn run() -> Result {
-    /// // Run this in three processes, each with its own port.
-    /// let seeds = "127.0.0.1:2231,127.0.0.1:2232,127.0.0.1:2233";
-    /// let node = devts::join(seeds, Quiet).bind(2231).expect(3).await?;
+    /// # async fn run(process: devts::Process) -> Result {
+    /// // The first join completes once two of the three instances are running.
+    /// let node = process.join(Quiet).expect(3).await?;
     /// # Ok(node.stop().await?) }
     /// ```
     pub fn expect(mut self, nodes: usize) -> Self {
@@ -342,12 +347,12 @@ impl<N: Node> Builder<N> {
     /// leads to this one.
     ///
     /// ```
-    /// # use devts::{Node, Result};
+    /// # use devts::{Node, Process, Result};
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # fn main() -> Result { devts::block_on(async {
-    /// let orders = devts::join((), Quiet).cluster("orders").await?;
-    /// let billing = devts::join(orders.address(), Quiet).cluster("billing").await;
+    /// let orders = Process::new(()).join(Quiet).cluster("orders").await?;
+    /// let billing = Process::new(orders.address()).join(Quiet).cluster("billing").await;
     /// let refused = billing.err().expect("the cluster names differ").to_string();
     /// assert!(refused.contains("\"orders\"") && refused.contains("\"billing\""), "{refused}");
     /// # Ok(orders.stop().await?) }) }
@@ -368,7 +373,8 @@ impl<N: Node> Builder<N> {
     }
 
     /// Sets the address to listen on: `host:port`, or just a port on 127.0.0.1. The default is an ephemeral
-    /// port on 127.0.0.1.
+    /// port on 127.0.0.1, unless the process takes another one [from the
+    /// environment](crate::Process::from_env).
     ///
     /// Binding `0.0.0.0` requires [`Builder::advertise`], and any non-loopback address requires
     /// [`Builder::security`].
@@ -394,15 +400,17 @@ impl<N: Node> Builder<N> {
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
-    /// # use devts::{Node, NodeId, Result, security::Keyring};
+    /// # use devts::{Node, Process, Result, security::Keyring};
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
-    /// let node = devts::join(["a:2233", "b:2233", "c:2233"], Quiet)
-    ///     .node_id(NodeId::new(1).expect("not zero"))
-    ///     .bind("0.0.0.0:2233").advertise("a:2233")
+    /// // The same as `DEVTS_SEEDS`, `DEVTS_BIND`, `DEVTS_ADVERTISE` and `DEVTS_KEY_FILE`, set in code.
+    /// let process = Process::new(["a:2233", "b:2233", "c:2233"]);
+    /// let node = process
+    ///     .join(Quiet)
+    ///     .bind("0.0.0.0:2233")
+    ///     .advertise("a:2233")
     ///     .security(Keyring::from_file("cluster.keys")?)
-    ///     .must_join()
     ///     .await?;
     /// # Ok(node.stop().await?) } }
     /// ```
@@ -471,13 +479,13 @@ impl<N: Node> Builder<N> {
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
-    /// # use devts::{Node, Result, security::Certificates};
+    /// # use devts::{Node, Result};
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
-    /// let node = devts::join(["a:2233", "b:2233"], Quiet)
-    ///     .bind("0.0.0.0:2233").advertise("a:2233")
-    ///     .security(Certificates::from_files("ca.pem", "node.pem", "node.key")?)
+    /// let process = devts::Process::from_env()?; // with `DEVTS_CERT_FILE`, so that peers have names
+    /// let node = process
+    ///     .join(Quiet)
     ///     .admit(|peer| if peer.has_name("*.db.example") { Ok(()) } else { Err("only *.db.example".into()) })
     ///     .await?;
     /// # Ok(node.stop().await?) } }

@@ -3,7 +3,8 @@
 use crate::text::address::{parse, split};
 use std::net::SocketAddr;
 
-/// A value that can be used as the seed addresses of [`join`](crate::join).
+/// A value that can be used as the seed addresses of [`Process::new`](crate::Process::new) and
+/// [`join`](crate::join).
 ///
 /// Seed addresses are the addresses of existing members, through which a node finds its cluster. The first
 /// node of a cluster needs none.

@@ -23,7 +23,8 @@ thread_local! {
 /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
 /// # async fn refresh_cache_forever() {}
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Quiet).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Quiet).await?;
 /// devts::traces::untraced(|| node.spawn(refresh_cache_forever()));
 /// # Ok(node.stop().await?) }) }
 /// ```

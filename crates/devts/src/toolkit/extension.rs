@@ -25,7 +25,8 @@ use std::sync::Arc;
 /// # struct Shop;
 /// # #[devts::node("shop")] impl devts::Node for Shop {}
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Shop).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Shop).await?;
 /// extension::<Visits>(&node).0.fetch_add(1, Relaxed);
 /// assert_eq!(node.with(|_, cx| extension::<Visits>(cx).0.load(Relaxed)).await?, 1);
 /// # Ok(node.stop().await?) }) }

@@ -31,7 +31,8 @@ const DEFAULT_CAPACITY: usize = 1024;
 /// # #[devts::node("shop")] impl devts::Node for Shop {}
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Shop::default()).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Shop::default()).await?;
 /// let mut sales = node.with(|shop, cx| shop.sales.subscribe(cx)).await?;
 /// node.with(|shop, _| shop.sales.send(7)).await?;
 /// node.stop().await?;

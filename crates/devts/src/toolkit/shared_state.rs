@@ -99,7 +99,8 @@ impl<T> Slot<T> {
 /// # #[devts::node("shop")] impl devts::Node for Shop {}
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Shop::default()).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Shop::default()).await?;
 /// let prices = node.reader(|shop| &mut shop.prices);
 /// node.with(|shop, _| shop.prices.push(7)).await?;
 /// assert_eq!(prices.read(|prices| prices[0]).await?, 7);

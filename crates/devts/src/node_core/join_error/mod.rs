@@ -18,8 +18,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// An error from [`join`](crate::join). After a failed join, none of the node's tasks are running and its
-/// port is released.
+/// An error from [`Process::join`](crate::Process::join) or [`join`](crate::join). After a failed join, none
+/// of the node's tasks are running, and its port is released unless other nodes of its process use it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum JoinError {

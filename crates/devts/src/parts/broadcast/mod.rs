@@ -31,7 +31,8 @@ use subscription::{Subscription, Subscriptions};
 /// impl devts::Node for Shop {}
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Shop::default()).await?;
+/// # let process = devts::Process::new(());
+/// let node = process.join(Shop::default()).await?;
 /// let mut tea = node.with(|shop, _| shop.prices.subscribe("tea")).await??;
 /// node.with(|shop, _| shop.prices.publish("tea", &450)).await??;
 /// assert_eq!(tea.next().await, Some(FeedItem::Item(450)));
