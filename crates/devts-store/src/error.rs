@@ -17,8 +17,8 @@ pub enum StoreError {
     /// expected nodes for its first start. A call also fails this way on a node that is not receiving or
     /// persisting the entries of the quorum.
     NoMajority,
-    /// The outcome is unknown, because the response was lost. The write may have been applied, or may still
-    /// be applied.
+    /// The outcome is unknown, because the response was lost or did not arrive before the timeout. The write
+    /// may have been applied, or may still be applied.
     ///
     /// Retry a write only with [`if_version`](super::Put::if_version), so that it is applied at most once.
     /// Reading the key does not always reveal the outcome, because a later write may have replaced it.
@@ -40,14 +40,19 @@ pub enum StoreError {
     Full,
     /// Until the timeout, too many other calls were in flight, or the replica of this node or of the leader
     /// was too far behind. The call can be retried.
+    ///
+    /// Calls wait while 1 024 map writes or 8 MiB are uncommitted, while 192 calls are being forwarded to
+    /// another node, or while 8 MiB of commands are queued on the caller's node or on the leader. Lease
+    /// operations are exempt.
     Busy,
-    /// The key, value, command or state cannot be stored.
+    /// The key, value, command or state cannot be stored, or the call is not possible on this node or for
+    /// this index. The method's documentation lists the cases.
     Invalid {
         /// The reason.
         text: &'static str,
     },
-    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The
-    /// command was not applied.
+    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine), or this
+    /// request. The call had no effect.
     NotYet {
         /// The node to upgrade first.
         node: NodeId,

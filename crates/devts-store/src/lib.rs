@@ -1,12 +1,45 @@
-//! A linearizable store replicated with Raft: a small map, leases, cron schedules and your own state machine.
+//! A linearizable store replicated with Raft: your own state machine, a small map, leases and cron schedules.
 //!
-//! Start a [`Store`] node in each instance of your service, and use it through a [`StoreHandle`]:
+//! Start a [`Store`] node in each instance of your service, and use it through a [`StoreHandle`]. This
+//! program replicates a counter. Its [`Process`](devts::Process) takes the addresses, the number of voters
+//! and the data directory from [environment variables](devts::Process::from_env), and runs alone if there are
+//! none.
+//!
+//! ```no_run
+//! use devts::{Process, Result};
+//! use devts_store::{At, Machine, Store, StoreHandle};
+//!
+//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! struct Counter(u64);
+//!
+//! impl Machine for Counter {
+//!     const NAME: &'static str = "counter";
+//!     type Command = u64;
+//!     type Reply = u64;
+//!
+//!     fn apply(&mut self, amount: u64, _at: &mut At) -> u64 {
+//!         self.0 = self.0.saturating_add(amount);
+//!         self.0
+//!     }
+//! }
+//!
+//! fn main() -> Result {
+//!     devts::block_on(async {
+//!         let process = Process::from_env()?;
+//!         let store = Store::on(process.disk("counter")?).machine::<Counter>();
+//!         let counter = StoreHandle::from(process.join(store).await?);
+//!         println!("this is start number {}", counter.apply(1).await?);
+//!         process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
+//!     })
+//! }
+//! ```
+//!
+//! Every store also contains a key-value map, with or without a state machine:
 //!
 //! ```
-//! use devts_store::{Store, StoreError, StoreHandle};
-//!
+//! # use devts_store::{Store, StoreError, StoreHandle};
 //! # fn main() -> devts::Result { devts::block_on(async {
-//! let process = devts::Process::temporary()?; // in production, `Process::from_env()`
+//! # let process = devts::Process::temporary()?;
 //! let store = StoreHandle::from(process.join(Store::on(process.disk("store")?)).await?);
 //!
 //! let version = store.put("limits/api", "100").await?; // durable on a quorum
@@ -17,53 +50,41 @@
 //! # process.stop().await }) }
 //! ```
 //!
-//! | to | use |
+//! The first start needs as many instances as `DEVTS_EXPECT` says. After that, the store makes progress as
+//! long as a quorum of its voters can reach each other. Calls are retried through leader elections until they
+//! [time out](StoreHandle::within), and [`StoreError`] says whether a failed write may have been applied.
+//!
+//! # Where to start
+//!
+//! | To | Use |
 //! |---|---|
-//! | read, write and compare-and-swap keys | [`StoreHandle::get`], [`StoreHandle::put`], [`Put::if_version`] |
-//! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
-//! | run a cron job on one node | [`LeaseBuilder::schedule`] |
 //! | replicate your own state | [`Machine`], [`StoreHandle::apply`] |
 //! | replicate a storage engine, such as SQLite | [`DiskMachine`], [`StoreHandle::barrier`] |
 //! | apply a command at a later time | [`At::timers`] |
-//! | use the map from a node of another kind | [`RemoteStore`] |
+//! | read, write and compare-and-swap keys | [`StoreHandle::get`], [`StoreHandle::put`], [`Put::if_version`] |
+//! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
+//! | run a cron job on one node | [`LeaseBuilder::schedule`] |
+//! | use a store from a script, or from a node of another kind | [`RemoteStore`] |
 //! | follow or move the leadership | [`StoreHandle::watch_leader`], [`StoreHandle::take_leadership`] |
 //! | inspect the cluster | [`status()`], [`leases()`] |
 //!
 //! `devts-nodes` builds job queues, streams and backups on this crate, and re-exports it as
 //! `devts_nodes::store`. The log targets of a store start with that path, whichever crate you depend on.
 //!
-//! # Availability
+//! # The manual
 //!
-//! Pass the number of voters to [`expect`](devts::Builder::expect). The first start needs at least that many
-//! nodes. After that, the store makes progress as long as a quorum (more than half) of the voters can reach
-//! each other. Calls retry through leader elections, and fail after 10 s unless [`StoreHandle::within`] sets
-//! another timeout. [`StoreError`] says whether a failed write may have been applied.
+//! These pages of the repository describe the rules, the limits and the operation of a store:
 //!
-//! [`vote`](devts::Builder::vote) and [`zone`](devts::Builder::zone) control which nodes become voters.
-//!
-//! # Limits
-//!
-//! A key can have up to 1 KiB, a value up to 1 MiB, and the whole map up to 8 MiB. Leases have another 7 MiB,
-//! and a state machine has its own limit, [`Machine::MAX_BYTES`].
-//!
-//! Calls are retried until they time out while 1 024 map writes or 8 MiB are uncommitted, while 192 calls are
-//! being forwarded to another node, or while 8 MiB of commands are queued on the caller's node or on the
-//! leader. Lease operations are exempt. A backup that is uploaded for a restore can have twice
-//! [`Machine::MAX_BYTES`], plus 64 MiB.
-//!
-//! # Timing
-//!
-//! - A follower starts an election after 1 to 2 s without a leader, or 2 to 4 s with `Profile::Wan`.
-//! - A spare takes over the vote of a voter that has been missing from the view for 1 s. The leader removes a
-//!   spare or a surplus voter that has been missing for 10 s.
-//! - Two spares that have run beside a single voter for 10 s become voters, even with `expect(1)`.
-//! - A voter reports its progress every 500 ms, which reveals an old copy of its disk.
-//! - With surplus nodes, the first start waits until the set of nodes has been stable for 2 s.
-//! - `can_serve()` stops waiting for the store once a starting node has known of no leader for 3 s.
-//! - Each node logs a warning once the store has been less available than intended for 30 s.
-//! - A stopping voter has 5 s to transfer its vote. It stays for other stopping nodes for 22 s from its own
-//!   signal, or for as long as their drain timeout and grace periods need.
-//! - A recovery waits 10 s for an election before the store counts as having no quorum.
+//! | Page | Topic |
+//! |---|---|
+//! | `docs/store.md` | State machines in memory |
+//! | `docs/disk-machines.md` | State machines in a storage engine |
+//! | `docs/store-guarantees.md` | What a store guarantees |
+//! | `docs/recipes.md` | Code for common tasks |
+//! | `docs/leadership.md` | Voters and the leader |
+//! | `docs/operating.md` | Running a store in production |
+//! | `docs/bugs.md` | Recovering from a bug in a state machine |
+//! | `docs/backups.md` | Backups, restores and recovery |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

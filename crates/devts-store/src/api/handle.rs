@@ -256,8 +256,8 @@ impl<M: Machine> StoreHandle<M> {
     /// After [`StoreError::Unknown`] or [`StoreError::Stopped`], the command may have been applied, or may
     /// still be applied later. After any other error it was not applied:
     ///
-    /// - [`StoreError::NoMajority`] or [`StoreError::Busy`] if there was no quorum, or no capacity, before
-    ///   the timeout.
+    /// - [`StoreError::NoMajority`] or [`StoreError::Busy`] if there was no quorum, or no capacity, for three
+    ///   quarters of the timeout. A command that was sent any later would probably end in `Unknown`.
     /// - [`StoreError::NotYet`] or [`StoreError::Unresponsive`] if another node cannot decode the command, or
     ///   did not confirm that it can.
     /// - [`StoreError::Full`] if the state exceeds [`Machine::MAX_BYTES`].

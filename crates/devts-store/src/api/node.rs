@@ -55,8 +55,9 @@ const GAUGES: Duration = Duration::from_secs(1);
 
 /// A node of a linearizable store that is replicated with Raft.
 ///
-/// Pass it to [`Process::join`], and use it through a [`StoreHandle`](crate::StoreHandle). `M` is an
-/// optional [state machine](Machine). See the [crate documentation](crate) for an overview.
+/// Create it with [`Store::on`], pass it to [`Process::join`], and use it through a
+/// [`StoreHandle`](crate::StoreHandle). `M` is an optional [state machine](Machine). See the [crate
+/// documentation](crate) for an overview.
 ///
 /// To run several stores with the same state machine in one cluster, join each under its own `.name(..)`. A
 /// store consists only of the nodes with the same name, and its directories are tied to that name.
@@ -71,8 +72,8 @@ pub struct Store<M: Machine = ()> {
 impl Store {
     /// Creates a node that stores its data in `directory`, which is created if it does not exist.
     ///
-    /// Each node needs its own directory. A copy of it is not a backup, because it is missing writes and
-    /// votes that the node acknowledged later. Use `devts_nodes::backup` instead.
+    /// Choose this over [`Store::on`] only if there is no [`Process`], or if the directory is outside of its
+    /// data directory, because a path into the file system does not work in a simulation.
     ///
     /// # Examples
     ///
@@ -100,6 +101,9 @@ impl Store {
 
     /// Creates a node that stores its data on `disk`. With [`Process::disk`], the same code runs in
     /// production and in a simulation.
+    ///
+    /// Each node needs its own directory. A copy of it is not a backup, because it is missing writes and
+    /// votes that the node acknowledged later. Use `devts_nodes::backup` instead.
     ///
     /// # Examples
     ///

@@ -26,8 +26,9 @@ use std::time::Duration;
 /// its own clock is reached early. Compute such times from
 /// [`StoreHandle::time`](crate::StoreHandle::time).
 ///
-/// During a rolling upgrade, timers are held back with a warning while a running node cannot apply a due one.
-/// A binary refuses a stored state whose timers it cannot apply.
+/// During a rolling upgrade, timers are held back with a warning while a running node cannot apply a due one,
+/// or while a node is down that may not know its command. A binary refuses a stored state whose timers it
+/// cannot apply.
 ///
 /// # Examples
 ///

@@ -32,8 +32,9 @@ use std::fmt;
 /// [`StoreHandle::barrier`], and then use your own connection to the engine. `docs/disk-machines.md` has a
 /// complete program. For a state that fits into memory, a [`Machine`] is simpler.
 ///
-/// The methods run on a blocking thread, one at a time. A slow one delays later commands, but causes no
-/// election.
+/// The methods run on a blocking thread, one at a time. A slow one delays later commands, but no heartbeats.
+/// A leader whose machine is stuck hands over to a healthy peer, for example once it is 30 s behind and
+/// refuses further commands.
 ///
 /// # Positions
 ///
@@ -45,11 +46,13 @@ use std::fmt;
 /// An error or a panic stops this node, which resumes at the same command after a restart. So return an error
 /// only for a failure of this node, such as an I/O error. A command that is invalid would stop every node:
 /// refuse it in its [`Reply`](DiskMachine::Reply) instead. If a bug does that anyway, the error says how to
-/// skip the command with `DEVTS_SKIP`.
+/// skip the command with `DEVTS_SKIP`. Errors of [`snapshot`](DiskMachine::snapshot) and
+/// [`snapshot_to_compare`](DiskMachine::snapshot_to_compare) have other effects, as described there.
 ///
 /// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a
 /// [full disk](devts::rt::is_full), the node keeps running and retries. Convert your engine's own error for
-/// that, such as `SQLITE_FULL`, if the engine can continue after it.
+/// that, such as `SQLITE_FULL`, if the engine can continue after it. The node still stops if it is founding
+/// a store at that time, or if the failed call has changed the position.
 ///
 /// [`Machine`]: crate::Machine
 /// [`Store::disk_machine`]: crate::Store::disk_machine
@@ -59,16 +62,16 @@ pub trait DiskMachine: Send + 'static {
     /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
     /// `raft-store/<NAME>`.
     const NAME: &'static str;
-    /// How much of the Raft log each node keeps on disk for an absent follower. One that has missed more
-    /// receives a snapshot.
+    /// How much of the Raft log each node keeps on disk for an absent follower. A follower that has missed
+    /// more receives a snapshot. The default is 512 MiB.
     const LOG_BYTES: u64 = 512 << 20;
     /// The maximum size of an encoded command. The default is 1 MiB, and it can be raised to 8 MiB. See
     /// [`Machine::MAX_COMMAND_BYTES`](crate::Machine::MAX_COMMAND_BYTES).
     const MAX_COMMAND_BYTES: usize = 1 << 20;
     /// The input that changes the state. It is encoded as CBOR.
     ///
-    /// Never change what a command does. Add a variant instead. Until all running nodes know it,
-    /// submitting it fails with [`NotYet`](crate::StoreError::NotYet).
+    /// Never change what a command does. Add a variant instead. Until all nodes know it, submitting it fails
+    /// with [`NotYet`](crate::StoreError::NotYet). Its first use also waits for nodes that are down.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// The result of a command. The caller's node computes it, so it need not be serializable.
     type Reply: fmt::Debug + Send + 'static;
@@ -88,7 +91,8 @@ pub trait DiskMachine: Send + 'static {
     /// Makes everything that has been applied durable.
     ///
     /// The store calls this about once a second or after 8 MiB of commands, and keeps the commands until
-    /// then.
+    /// then. An error stops the node even on a full disk, because a second fsync can succeed although the
+    /// data is lost.
     fn sync(&mut self) -> Result;
 
     /// Pins the current state, for a follower or a backup. Typically this starts a read transaction.
@@ -96,8 +100,12 @@ pub trait DiskMachine: Send + 'static {
     /// The snapshot is read on other threads while the other methods continue, and must not show their
     /// effects. Several snapshots can exist at once. One whose receiver stalls is dropped within a minute.
     ///
+    /// An error fails only the transfer or the backup, and a leader hands over after three errors within five
+    /// minutes.
+    ///
     /// A node whose files contain no command also reads a snapshot when it starts, to find out whether they
-    /// are a database to import.
+    /// are a database to import. If that fails before the first record, the files count as empty, and **those
+    /// of another node can replace them**. If it fails later, the node does not start.
     fn snapshot(&mut self) -> Result<Snapshot>;
 
     /// Replaces the whole state with the records of a snapshot, and stores `position`.

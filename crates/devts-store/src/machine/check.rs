@@ -28,15 +28,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// # Examples
 ///
 /// ```
-/// use devts::sim::{Faults, Sim, seeds};
+/// use devts::sim::{Faults, Sim};
 /// use devts_store::{Check, Machine, Store};
 ///
 /// fn is_linearizable<M: Machine>(sim: &mut Sim<Store<M>>) {
 ///     let check = Check::<M>::default();
-///     let seen = check.clone();
-///     sim.joining(3, move |place| {
-///         let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
-///         devts::join(place.seeds(), Store::on(disk).machine::<M>().check(&seen)).expect(3)
+///     let recorder = check.clone();
+///     sim.processes(3, move |process, _place| {
+///         let recorder = recorder.clone();
+///         async move {
+///             let store = Store::on(process.disk("store")?).machine::<M>().check(&recorder);
+///             Ok(process.join(store))
+///         }
 ///     });
 ///     sim.faults(Faults::all());
 ///     sim.always("the machine is linearizable", move || check.verdict());

@@ -69,7 +69,7 @@ use timers::{PendingTimers, Refusals};
 /// }
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let process = devts::Process::temporary()?; // in production, `Process::from_env()`
+/// # let process = devts::Process::temporary()?;
 /// let store = Store::on(process.disk("bank")?).machine::<Bank>();
 /// let bank = StoreHandle::from(process.join(store).await?);
 /// let savings = bank.apply(Order::Pay { from: "wages".into(), to: "savings".into(), amount: 5 }).await?;
@@ -100,7 +100,12 @@ use timers::{PendingTimers, Refusals};
 /// may still contain them. The first start with a new field rewrites the stored state, which takes several
 /// times as long as a normal start.
 ///
-/// To add a state machine to a store that has none, restore a backup of that store into the new one.
+/// # Adding a state machine to a store
+///
+/// A store with a state machine has another node kind than one without, so it is a new store. To keep the map
+/// and the leases, stop writing to the old store and back it up with `devts backup --via raft-store`. Before
+/// the first start of the new store, put that backup into the empty directory of one of its voters, as a file
+/// named `backup`. `devts restore` cannot do this, because it looks for nodes of the old kind.
 ///
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
@@ -117,7 +122,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// must check the size itself.
     ///
     /// A node needs memory for two copies of the state. From 4 MiB on, it keeps the encoding in files. See
-    /// "Large states" in `docs/store.md` for the disk space, and for what the allocator may retain.
+    /// "Large states" in the manual for the disk space, and for what the allocator may retain.
+    ///
+    /// A backup that is uploaded for a restore can have twice this size, plus 64 MiB.
     const MAX_BYTES: usize = 256 << 20;
     /// The maximum size of a command, encoded as CBOR. The default is 1 MiB, and it can be raised to 8 MiB.
     ///

@@ -72,6 +72,9 @@ impl RemoteStore {
     /// Applies a command to the state machine with this [name](crate::Machine::NAME), and returns the
     /// result of [`Machine::encode_reply`](crate::Machine::encode_reply).
     ///
+    /// `command` is the CBOR encoding of a [`Machine::Command`](crate::Machine::Command). Unlike those of a
+    /// [`StoreHandle`](crate::StoreHandle), concurrent commands are applied in any order.
+    ///
     /// ```no_run
     /// # async fn example(store: devts_store::RemoteStore) -> devts::Result {
     /// let command = devts::toolkit::to_cbor(&5_u64)?;

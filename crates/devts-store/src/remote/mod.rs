@@ -32,26 +32,46 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// not learn whether a write was applied.
 const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 
-/// A client of a [`Store`](crate::Store), for use by nodes of other kinds, such as guests.
+/// A client of a [`Store`](crate::Store), for scripts and for nodes of other kinds.
+///
+/// A script creates it with [`RemoteStore::connect`]. A node that is already a member of the cluster uses
+/// [`RemoteStore::of_kind`].
 ///
 /// # Examples
 ///
-/// ```
-/// use devts_store::{RemoteStore, Store};
+/// This script uses a running service whose state machine has the name `counter` and a `u64` as its command.
+/// Its `process` comes from [`Process::from_env`](devts::Process::from_env), with the seed addresses and the
+/// key of that service.
 ///
-/// # struct Quiet;
-/// # #[devts::node("quiet")] impl devts::Node for Quiet {}
+/// ```
+/// use devts::toolkit::to_cbor;
+/// use devts_store::RemoteStore;
+///
+/// # use devts_store::{At, Machine, Store};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Counter(u64);
+/// # impl Machine for Counter {
+/// #     const NAME: &'static str = "counter";
+/// #     type Command = u64;
+/// #     type Reply = u64;
+/// #     fn apply(&mut self, amount: u64, _: &mut At) -> u64 { self.0 += amount; self.0 }
+/// #     fn encode_reply(total: u64) -> Vec<u8> { total.to_string().into() }
+/// # }
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// # let directory = std::env::temp_dir().join(format!("devts-remote-{}", std::process::id()));
-/// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
-/// let guest = devts::join(node.address(), Quiet).guest().await?;
-/// let store = RemoteStore::new(&guest, node.id());
-/// let version = store.write("limit", Some("100".into()), Some(0)).await?; // only if the key is absent
+/// # let service = devts::Process::temporary()?;
+/// # let node = service.join(Store::on(service.disk("counter")?).machine::<Counter>()).await?;
+/// # let process = devts::Process::new(node.address());
+/// let store = RemoteStore::connect(&process, "raft-store/counter").await?;
+///
+/// // A command is encoded as CBOR. This machine's `encode_reply` returns the new total as text.
+/// let total = store.apply("counter", to_cbor(&5_u64)?.into()).await?;
+/// assert_eq!(total, "5");
+///
+/// // Set a key of the map, but only if it is absent.
+/// let version = store.write("limit", Some("100".into()), Some(0)).await?;
 /// assert_eq!(store.get("limit").await?.map(|found| found.version), version);
-/// assert_eq!(store.write("limit", None, Some(0)).await?, None);
-/// # guest.stop().await?; node.stop().await?;
-/// # std::fs::remove_dir_all(directory)?;
-/// # Ok(()) }) }
+/// # assert_eq!(store.write("limit", None, Some(0)).await?, None);
+/// # process.stop().await?; service.stop().await }) }
 /// ```
 ///
 /// # Errors

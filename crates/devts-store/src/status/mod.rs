@@ -151,14 +151,12 @@ pub fn status_rank(status: &Status) -> (Option<u64>, u64) {
 /// use devts_store::{Store, status};
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// # let directory = std::env::temp_dir().join(format!("devts-status-{}", std::process::id()));
-/// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+/// # let process = devts::Process::temporary()?;
+/// let node = process.join(Store::on(process.disk("store")?)).await?;
 /// for (id, status) in status(&node).await {
 ///     println!("node {id} has applied index {}", status?.applied);
 /// }
-/// # node.stop().await?;
-/// # std::fs::remove_dir_all(directory)?;
-/// # Ok(()) }) }
+/// # process.stop().await }) }
 /// ```
 pub async fn status(cluster: &Cluster) -> Vec<(NodeId, Result<Status, RequestError>)> {
     status_within(cluster, STATUS_TIMEOUT)
@@ -211,16 +209,14 @@ pub enum Leases {
 /// use devts_store::{Leases, Store, leases};
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// # let directory = std::env::temp_dir().join(format!("devts-leases-{}", std::process::id()));
-/// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+/// # let process = devts::Process::temporary()?;
+/// let node = process.join(Store::on(process.disk("store")?)).await?;
 /// if let Some(Leases::Current(leases)) = leases(&node).await? {
 ///     for lease in leases {
 ///         println!("{} is held by {:?} until {}", lease.name, lease.node, lease.until);
 ///     }
 /// }
-/// # node.stop().await?;
-/// # std::fs::remove_dir_all(directory)?;
-/// # Ok(()) }) }
+/// # process.stop().await }) }
 /// ```
 ///
 /// # Errors
