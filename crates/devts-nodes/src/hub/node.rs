@@ -106,6 +106,9 @@ impl Hub {
     /// limiter can use up to half of the capacity that the other limiters leave free. Beyond that, checks of
     /// its new keys fail with [`HubError::TooManyKeys`](crate::HubError::TooManyKeys).
     ///
+    /// An attacker therefore cannot reset a victim's limit by sending many other keys. Each key takes a fixed
+    /// amount of memory. A warning names a limiter when it has used 80 % of its share.
+    ///
     /// Keys that the instance takes over from others have separate space, of twice the capacity. If that
     /// overflows, the keys that are closest to a full bucket are dropped, which is logged. A limiter also
     /// gets no new keys while its total, including those keys, is four fifths of the capacity.

@@ -95,6 +95,8 @@ impl KvHandle {
     /// Sets several keys atomically. The writes are replicated as one event, and either all of them are
     /// applied or none.
     ///
+    /// The keys become visible together on each node, even on one that catches up from a snapshot.
+    ///
     /// # Errors
     ///
     /// The same as [`KvHandle::put`]. Also fails with [`KvError::Emit`] if the batch exceeds the maximum size

@@ -53,7 +53,7 @@ pub struct KvInfo {
 ///   [revoked](crate::KvHandle::revoke) keys have separate bounds.
 /// - A read-modify-write inside [`NodeHandle::with`](devts::NodeHandle::with) is atomic on its own node only.
 ///   Concurrent increments on different nodes overwrite each other, so use a [`Store`](crate::store::Store)
-///   for counters and compare-and-swap.
+///   for counters and compare-and-swap, or give each node its own key and add up the values.
 ///
 /// The bounds of a million tombstones, for deleted and for revoked keys, rise with the number of keys in
 /// [`KvConfig::limits`]. Expired and evicted keys share a bound of 100 000 tombstones, and deletes of keys
@@ -62,6 +62,14 @@ pub struct KvInfo {
 /// Tombstones are held while fewer replicas run than [expected](devts::Builder::expect), and otherwise for 14
 /// days after a replica has gone. The map records such an absence as a tombstone under the reserved prefix
 /// `devts/absent/`. A replica that stops gracefully is not waited for if the expected number remains.
+///
+/// If that replica, or one that was away for over 14 days, returns with writes that the others never
+/// received, the others remember only the newest 100 000 deletes, and keys that were deleted earlier can
+/// reappear. Start it with an empty directory. Warnings are logged after the 14 days, and when such keys are
+/// merged.
+///
+/// If more than 100 000 keys expire while a replica is cut off, and that replica has an earlier value of such
+/// a key with a longer TTL or none, the value can reappear, with a warning.
 ///
 /// # Expiry
 ///
@@ -78,6 +86,13 @@ pub struct KvInfo {
 /// - A node that was offline does not bring expired entries back.
 /// - Each node starts its countdown when it receives the write. If a partition delays the write and the
 ///   writing node is then replaced, the entry expires later by the length of that delay.
+///
+/// An entry expires on all nodes together, normally within half a second of its deadline. Watchers see the
+/// expiry as a delete.
+///
+/// After all nodes were down, one wrong clock among three has no effect, provided that `expect` is set to the
+/// number of nodes and that they start within 10 s of each other. Without `expect`, the first node to start
+/// goes by its own clock.
 ///
 /// # Large maps
 ///
@@ -100,6 +115,10 @@ pub struct KvInfo {
 /// A key can have up to 1 KiB, and a value up to 1 MiB. By default the map accepts a million keys and 256 MiB
 /// in total, which [`KvConfig::limits`] can raise. The map is lost when the last node stops, unless the nodes
 /// have a [data directory](devts::Builder::data).
+///
+/// A warning is logged at 80 % of the capacity. The capacity counts only keys and values, and each entry
+/// takes additional memory for its version and the indexes. A write beyond a limit fails with
+/// [`KvError::Write`]. A web service should respond to any other error with status 503.
 ///
 /// A cluster can have several maps. A `Kv` that is joined under a [name](devts::Builder::name) replicates
 /// only with those of the same name.

@@ -32,6 +32,16 @@ fn encode<M: Serialize + DeserializeOwned>(meta: &M) -> Result<Encoded, HubError
 /// topic do that one at a time, so a wave of reconnects delays their snapshots, but not the instance's other
 /// work.
 ///
+/// An instance that starts waits up to 2 s for the existing entries, and gets those of a slower instance
+/// afterwards. An instance that has missed changes fetches the entries again. Its subscribers see the
+/// difference, but not an entry that came and went in the meantime.
+///
+/// An entry whose metadata cannot be decoded is still listed, with the error in its
+/// [`meta`](super::Entry::meta). A rolling upgrade can add a field if it is marked `#[serde(default)]`.
+///
+/// The entries that one instance tracks can have 12 MiB in total. Each counts as its topic, key and metadata
+/// plus 48 bytes, so that is about 100 000 entries with 75 bytes of content.
+///
 /// # Examples
 ///
 /// ```

@@ -17,6 +17,9 @@ impl RemoteQueues {
     /// The client sends its requests to one instance, and [moves to another](RemoteStore::of_kind) when that
     /// one stops or fails. Its clones share the connection, which closes when the last one is dropped.
     ///
+    /// The client therefore keeps working through a deployment. A push that is in flight can still fail with
+    /// an error whose [`may_be_queued`](super::QueueError::may_be_queued) is true.
+    ///
     /// A graceful stop of that instance waits up to 3 s for the pushes that are in flight. In the simulator,
     /// connect with `Process::new(seeds).with_runtime(machine)`.
     ///

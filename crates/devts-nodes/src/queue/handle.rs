@@ -89,6 +89,8 @@ impl QueuesHandle {
 
     /// Makes dead letters ready again, with a fresh count of attempts. Returns how many there were.
     ///
+    /// A retried dead letter can run beside a newer job that has the same [key](super::Push::dedup_key).
+    ///
     /// # Errors
     ///
     /// The same as [`StoreHandle::apply`].

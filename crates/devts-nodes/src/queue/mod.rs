@@ -56,6 +56,9 @@
 //! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code
 //! belongs in [`Queue::blocking_workers`].
 //!
+//! The second, third and fourth time that a job loses its worker, it waits for a random delay of up to 10, 20
+//! and 40 s.
+//!
 //! A worker renews its claims every second, and keeps them for as long as it can reach a quorum and its
 //! replica is current. They expire after 10 s without a renewal, or after 3 s if its node has left the view.
 //! Only time with a quorum counts. A job whose worker was killed after a stop signal does not become a dead
@@ -63,6 +66,22 @@
 //!
 //! While a majority of the wall clocks is wrong, delays and backoff are inaccurate. After those clocks are
 //! set back, and until they have caught up, jobs can be due up to 1 s early, or late.
+//!
+//! # Waiting for a rate limit
+//!
+//! Return the wait of a [rate limiter](crate::rate_limit::RateLimiter) as [`Retry::after`]. When 16 or more
+//! jobs are postponed repeatedly and complete only a few at a time, the workers spread their next runs over
+//! the first half of the time that this backlog needs. The jobs then leave at the limiter's rate, in no
+//! particular order, and each takes only a few runs.
+//!
+//! A job never runs earlier than it has asked for, and is spread over at most eight times as long as it has
+//! been postponed already. It runs on time after its first postponement, and during an outage in which no
+//! postponed job completes. A [concurrency key](Push::concurrency_key) for each tenant keeps a small tenant
+//! from waiting for the backlog of a large one. Jobs that wait for different limits need different keys or
+//! queues, or the slower limit also slows down the others.
+//!
+//! Many jobs that poll with `Retry::after` look like such a backlog. To poll at a fixed interval, let the job
+//! [push its next run](Push::dedup_key).
 //!
 //! # Limits
 //!

@@ -53,6 +53,9 @@ impl<T> Queue<T> {
     /// A queue is also full at 64 MiB. Beyond 100 000 jobs, this call raises that limit to 768 bytes per job,
     /// which allows for jobs that encode to 240 bytes on average. See [`Queue::capacity_bytes`].
     ///
+    /// Within the default 64 MiB, 100 000 jobs fit only if they have about 150 bytes each. A queue logs a
+    /// warning from 80 % of its capacity on.
+    ///
     /// Once a queue makes use of a raised capacity, that capacity also applies to pushes without a setting,
     /// on all instances, until the queue is empty.
     #[must_use]
@@ -195,8 +198,15 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// the order can change, and the handler can make any number of calls. After an error, the same call
     /// resumes too. The handler must await the push itself, not in a task that it spawns.
     ///
+    /// The same holds when a dead letter is retried. The order of a map or a `HashSet` is not part of a job's
+    /// content, but that of a `Vec` is. A plain [`push`](Queue::push) is not remembered, so a retry of the
+    /// handler pushes that job again.
+    ///
     /// A [postponement](super::Retry::after) is not a retry: the next run pushes all its jobs again, unless
     /// the last call for some queue was cancelled, or has failed for another reason than an invalid job.
+    ///
+    /// In those two cases the next run resumes like a retry, in all queues, which is logged. To push once and
+    /// then wait for something, leave the waiting to a second job.
     ///
     /// ```no_run
     /// # async fn readers_of(issue: u32) -> std::io::Result<Vec<String>> { Ok(Vec::new()) }

@@ -76,6 +76,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
     /// job that returns an error or panics is retried, unless the error is a [`Retry`](super::Retry) that
     /// says otherwise.
     ///
+    /// A slot is empty for about one Raft commit between two jobs. If your jobs take only milliseconds, raise
+    /// `concurrency` to make up for that.
+    ///
     /// ```no_run
     /// # #[derive(Clone)] struct Mailer;
     /// # impl Mailer { async fn send(&self, to: &str) -> std::io::Result<()> { Ok(()) } }

@@ -58,6 +58,9 @@ impl Decision {
 /// A bucket is identified by the limiter's name, limit and period, and the key. While a rolling upgrade
 /// changes the limit, a key therefore has both buckets.
 ///
+/// To enforce 10 per second as well as 100 per minute, check two limiters.
+/// [`Hub::rate_limit_capacity`] bounds the number of buckets.
+///
 /// # Failures
 ///
 /// The limit is exact while instances join and stop gracefully, because they hand their buckets over. Wall
@@ -66,6 +69,9 @@ impl Decision {
 ///
 /// While a bucket is being handed over, a check waits for it for three quarters of its timeout. It is then
 /// decided without the previous owner, which is logged and counted. A refund or a reset fails instead.
+///
+/// A graceful stop waits for the handover until its deadline. Some keys get one extra burst if their buckets
+/// cannot move, because an instance responds too late or would inherit more than twice its capacity.
 ///
 /// # Examples
 ///

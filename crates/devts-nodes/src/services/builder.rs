@@ -27,6 +27,8 @@ type FirstNodeOption = Box<dyn FnOnce(Builder<Kv>) -> Builder<Kv> + Send>;
 /// Give all instances the same settings, apart from their addresses and ids. A rolling upgrade can switch
 /// between [`Services::start`], this builder and [`Services::from_parts`].
 ///
+/// A rolling upgrade can also change the capacities and the profile.
+///
 /// # Examples
 ///
 /// ```
@@ -57,6 +59,9 @@ pub struct ServicesBuilder {
 impl ServicesBuilder {
     /// Sets the limits and the other settings of [`Services::kv`], and of the maps from
     /// [`Services::join_map`]. Each map has these limits to itself.
+    ///
+    /// The sessions take their default [capacity](Self::session_capacity) from these limits too, so check how
+    /// much memory an instance then needs.
     pub fn kv_config(mut self, config: KvConfig) -> Self {
         self.settings.kv = config;
         self

@@ -101,6 +101,8 @@ impl Services {
     /// Each node [receives only the events of its own kind](devts::Builder::events_from), so your events cost
     /// these nodes nothing. [`follow`](devts::Cluster::follow) on one of them still yields your events.
     ///
+    /// A slow handler in one of your nodes does not delay the services.
+    ///
     /// Like any join, the call waits until it reaches a running cluster, or until a majority of the expected
     /// instances has started. It does not wait for the store's quorum, so that a rolling upgrade can add the
     /// services to one instance at a time. [`Process::ready`] reports whether the store can serve.
@@ -155,6 +157,10 @@ impl Services {
     /// [data directory](Process::path). A name has 1 to 64 ASCII letters, digits, `_`, `.` or `-`. Never
     /// change it, because a new name is an empty map. The map has the settings of the
     /// [builder](Services::builder).
+    ///
+    /// A rolling upgrade can add a map, and backups include every map. `devts kv scan ADDRESS --map NAME`
+    /// lists its keys. A map adds a member to the cluster for each instance, so use a few maps with fixed
+    /// names, and key prefixes for anything that grows, such as tenants.
     ///
     /// # Examples
     ///

@@ -50,13 +50,48 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - While an instance catches up after a partition, loading an unknown session waits for up to 5 s and then
 ///   fails. It is not reported as missing, which would delete the user's cookie.
 /// - If two requests change a session concurrently, one of the two versions is kept as a whole.
+/// - A logout holds for as long as its session could live, and for at least a week. A million other logouts
+///   or calls of `cycle_id` can displace it earlier, and a warning is logged well before that. Logouts of
+///   sessions that an instance has never received have a [separate limit](KvHandle::revoke) of 100 000.
+///
+/// A change that removes a field at any depth, or sets it to `null`, waits for its fsync like a logout.
+/// Setting a flag to `false` does not. Because renewals are throttled, an idle session can expire early by up
+/// to the interval between them.
+///
+/// # Unreachable instances
 ///
 /// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
 /// the partition heals, that instance still accepts sessions that were logged out elsewhere.
 ///
+/// Later writes do not wait for that instance, and when it reconnects, both sides merge their logins and
+/// logouts. An instance that has stopped or was killed normally leaves the view at once, and so delays no
+/// write. An instance that resumes from a pause waits three seconds for a session that it does not have.
+///
 /// For ten minutes after at least half of the instances have stopped responding, loading a missing session
 /// fails if those instances may have created or renewed it, so that the user keeps the cookie. An id that is
 /// made up, was logged out or had already expired is reported as missing, and its user can log in.
+///
+/// If a session expires during those ten minutes, or expired so long ago that the store has forgotten it, a
+/// browser that still sends its cookie gets the error too. A login that calls `flush` before anything reads
+/// the session works with any cookie, but not behind `axum-login`, which reads the session first.
+///
+/// To take such an instance out of service instead, [make the minority
+/// stop](crate::ServicesBuilder::on_minority), or probe [`Process::ready`](devts::Process::ready) in place of
+/// `can_serve`. In both cases, losing most instances takes the whole site down. Do not probe `ready` on a
+/// platform that replaces an instance which fails the probe, such as Amazon ECS.
+///
+/// # Cookies and other crates
+///
+/// Load the key for `with_signed` or `with_private` from a secret. With `Key::generate()`, each instance
+/// rejects the cookies of the others, and its own after a restart.
+///
+/// All crates that use sessions must depend on `tower-sessions` 0.15. `axum-login` 0.19 does. `axum-messages`
+/// 0.8 needs `tower-sessions` 0.14, so its extractor finds no session.
+///
+/// With `env_logger`, `tower-sessions` logs each of its spans at the level `info`. The filter
+/// `info,tracing::span=off` hides them. With `axum-login`, add `axum_login=warn`.
+///
+/// # Storage
 ///
 /// A session is stored as JSON under a [hash of its id](SessionStore::key). The data of a loaded record has
 /// the additional key `devts.loaded`, from which a save learns what its request changed. Do not wrap this
@@ -82,6 +117,13 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - An instance that restarts with its wall clock far ahead treats sessions as expired until it has compared
 ///   their deadlines with those of the other instances. The same holds for sessions that it has missed, if
 ///   their writer's clock was far behind.
+/// - `cycle_id` copies the data that its request has loaded into a new session. A concurrent logout of the
+///   old id does not end the new session.
+/// - If `Session::remove` leaves other data in the session, it is an ordinary change and not a logout, so a
+///   concurrent request can overwrite it.
+/// - With `with_always_save(true)`, `tower-sessions` sets the cookie in every response. A slow request that
+///   started before a login can therefore put the old id back into the browser, and the user has to log in
+///   again.
 ///
 /// # Errors
 ///
@@ -124,6 +166,10 @@ impl SessionStore {
     ///
     /// If fewer than 1 % of the sessions are unused, the same rule applies to the others. It evicts the
     /// session that has gone longest without a change or renewal, and that user has to log in again.
+    ///
+    /// That 1 % is reserved because a new login also counts as unused until its next request. Evictions of
+    /// the other sessions are counted in `devts_kv_evicted_in_use_total`, and a warning is logged from 80 %
+    /// of the capacity on. A full store needs much more memory than the size of its data.
     ///
     /// The setting applies to all stores of this node. Use the same on every instance.
     ///
@@ -182,6 +228,8 @@ impl SessionStore {
 
     /// Returns the key of a session in the map, which contains a SHA-256 hash of the id and is safe to log.
     ///
+    /// An operator can end a session by deleting this key.
+    ///
     /// A session that 0.1.0 or 0.1.1 has stored under its id is moved to this key in the background.
     pub fn key(id: &Id) -> String {
         Keys::of(id).hashed
@@ -194,6 +242,8 @@ impl SessionStore {
     /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number
     /// equals the string of its digits. A warning is logged if the sessions suggest a mistake, for example if
     /// no session has `field` but one has the id elsewhere.
+    ///
+    /// A wrong `field` that other sessions do have ends nothing, and the call returns `Ok(0)`.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
@@ -240,6 +290,12 @@ impl SessionStore {
     /// After a password change with `axum-login`, also call `AuthSession::login` with the updated user,
     /// before `cycle_id`. `axum-login` otherwise ends the current session itself, because its auth hash is
     /// outdated.
+    ///
+    /// ```text
+    /// sessions.end_others(SessionStore::AXUM_LOGIN_USER, updated_user.id(), &session).await?;
+    /// auth_session.login(&updated_user).await?;
+    /// session.cycle_id().await?;
+    /// ```
     ///
     /// # Examples
     ///

@@ -45,6 +45,10 @@ impl Streams {
     ///
     /// `DEVTS_BOOTSTRAP=never` forbids an empty history, so deploy the release that adds streams without it.
     ///
+    /// With that variable, an instance cannot tell new streams from lost ones, so it fails
+    /// [`Process::can_serve`] and logs what to do. Set the variable again after the rollout. During the
+    /// rollout, appends fail until the expected number of instances runs the streams.
+    ///
     /// # Errors
     ///
     /// Fails if the process has no usable data directory, or with the [`JoinError`](devts::errors::JoinError)
@@ -145,7 +149,7 @@ impl Streams {
     ///
     /// With `None`, the subscription starts at the present. That includes every message that is appended
     /// after this call. It can include earlier ones from other instances, if this one has not received them
-    /// yet.
+    /// yet. An instance that is still catching up can also deliver [`Lagged`](super::StreamItem::Lagged).
     ///
     /// A name that is too long for [`append`](Streams::append) is logged, and its subscription ends at once.
     pub fn subscribe<T>(&self, stream: impl AsRef<str>, after: impl Into<Option<Cursor>>) -> Subscription<T>
@@ -162,6 +166,9 @@ impl Streams {
     /// `[name, message]`. If the streams have different types of messages, make `T` an untagged enum.
     /// A loss in any stream is one [`Lagged`](super::StreamItem::Lagged), after which all continue at the
     /// present.
+    ///
+    /// A client that starts at [`Cursor::OLDEST`] and reconnects during the replay can get a second `Lagged`,
+    /// for a message that was removed before it started.
     ///
     /// A repeated name counts once. More than 1000 streams are refused like a name that is too long.
     ///

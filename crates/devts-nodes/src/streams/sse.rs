@@ -75,6 +75,60 @@ impl<S: Send + Sync> FromRequestParts<S> for LastEventId {
 ///     EventStream(lines.take_until(async { _ = logout.await }))
 /// }
 /// ```
+///
+/// # A client for production
+///
+/// A plain `EventSource` gives up after an error response, and does not notice a dead connection. This client
+/// resumes in both cases:
+///
+/// ```js
+/// function follow(cursor = "", delay = 1000) {
+///   const url = () => `/feed/ada?cursor=${cursor}`;
+///   const events = new EventSource(url());
+///   const close = () => { events.close(); clearTimeout(watchdog); };
+///   const reconnect = () => {
+///     close();
+///     // Backoff and jitter keep all browsers from returning at once.
+///     setTimeout(follow, delay * (0.5 + Math.random() / 2), cursor, Math.min(2 * delay, 30_000));
+///   };
+///   // A connection can die without an error, for example when a phone changes networks.
+///   let watchdog = setTimeout(reconnect, 45_000);
+///   const advance = (event) => {
+///     cursor = event.lastEventId;
+///     delay = 1000;
+///     clearTimeout(watchdog);
+///     watchdog = setTimeout(reconnect, 45_000);
+///   };
+///   events.onmessage = (event) => { advance(event); console.log(JSON.parse(event.data)); };
+///   events.addEventListener("heartbeat", advance); // every 15 s
+///   events.addEventListener("lagged", (event) => { advance(event); console.warn("messages are missing"); });
+///   events.onerror = async () => {
+///     // The browser reconnects by itself, except after an error response.
+///     if (events.readyState !== EventSource.CLOSED) return;
+///     close();
+///     // `EventSource` hides the status, so repeat the request to tell a refusal from a proxy's 502.
+///     const response = await fetch(url(), { signal: AbortSignal.timeout(10_000) }).catch(() => null);
+///     response?.body?.cancel();
+///     if ([400, 401, 403, 404].includes(response?.status)) {
+///       // After a 401, show your login page.
+///       console.error(`cannot follow the feed: status ${response.status}`);
+///     } else {
+///       reconnect();
+///     }
+///   };
+/// }
+/// follow();
+/// ```
+///
+/// # Proxies and connections
+///
+/// Behind one nginx, the response needs no setting, because its header `X-Accel-Buffering` switches off
+/// buffering. nginx does not pass that header on. Behind two nginx hops, set `proxy_http_version 1.1` on the
+/// outer one, which otherwise holds the events back until its buffer is full.
+///
+/// Over HTTP/1.1, a browser opens at most six connections to a host, for all tabs together. Serve HTTP/2 from
+/// your proxy if users keep many tabs open. Each subscriber is also an open file of your process, so raise
+/// `ulimit -n`.
 #[derive(Debug)]
 pub struct EventStream<S>(pub S);
 

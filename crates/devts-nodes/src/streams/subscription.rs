@@ -58,6 +58,28 @@ pub enum StreamItem<T> {
 ///
 /// It ends when the process [shuts down](devts::Process::shutdown_signal), so an open response does not delay
 /// a graceful stop. The client then resumes on another instance.
+///
+/// The exception is a client that has stopped reading, for which the server waits up to 5 s.
+///
+/// # Examples
+///
+/// To serve a WebSocket, read the entries yourself. Send each cursor to the client, including those of
+/// heartbeats:
+///
+/// ```rust
+/// use devts_nodes::streams::{Cursor, StreamItem, Streams};
+///
+/// async fn follow(streams: &Streams, last_seen: Option<&str>) {
+///     let mut lines = streams.subscribe::<String>("room/7", last_seen.map(Cursor::from));
+///     while let Some(entry) = lines.next().await {
+///         match entry.item {
+///             StreamItem::Message(line) => println!("{}: {line}", entry.cursor),
+///             StreamItem::Lagged => println!("{}: reload from the database", entry.cursor),
+///             StreamItem::Heartbeat => println!("{}", entry.cursor), // first, and then every 15 s
+///         }
+///     }
+/// }
+/// ```
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
     streams: Streams,
@@ -128,6 +150,9 @@ impl<T: DeserializeOwned> Subscription<T> {
     /// would have received any of them gets [`Lagged`](StreamItem::Lagged), and then the later messages.
     /// If the backup was taken after an earlier restore, and that was less than 72 minutes before this one,
     /// the messages from between the two restores can stay visible.
+    ///
+    /// In that case, [`clear`](Streams::clear) a confidential stream. If the streams start empty instead of
+    /// being restored, an earlier bound hides nothing.
     ///
     /// ```
     /// use devts_nodes::streams::{Cursor, Streams, Subscription};

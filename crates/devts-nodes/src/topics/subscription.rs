@@ -22,10 +22,11 @@ use std::task::{Context, Poll, ready};
 /// messages, and should reload whatever it derives from them:
 ///
 /// * 4 MiB of messages were queued for this subscriber, and the oldest were dropped.
-/// * A message could not be decoded as a `T`. This is also logged.
-/// * This instance fell behind a publisher, which skipped messages of this topic. Busy topics are skipped
-///   first.
-/// * This instance missed messages of unknown topics, for example during a partition.
+/// * A message could not be decoded as a `T`. This is also logged and counted.
+/// * This instance fell a few MiB behind a publisher, which skipped messages of this topic. Busy topics are
+///   skipped first.
+/// * This instance missed messages of unknown topics, for example during a partition, or messages of more
+///   than 32 topics in a row.
 /// * Another instance failed, so its last messages may be lost, or a failed instance returned or was
 ///   replaced.
 ///
@@ -35,26 +36,75 @@ use std::task::{Context, Poll, ready};
 /// One loss can go unreported: that of messages which an instance publishes while it is cut off from the
 /// subscriber, if it exits before the partition heals.
 ///
+/// # Stopping
+///
+/// During a graceful stop, subscriptions to topics and presence end if the server is still running 2 s after
+/// the [shutdown signal](devts::Process::shutdown_signal) and no job is. Otherwise they stay open until their
+/// node stops. End other endless responses, such as a `watch`, with `take_until(process.shutdown_signal())`.
+///
 /// # Examples
 ///
-/// Invalidate a local cache on all instances:
+/// To keep a cache in each instance, publish the key after every write to the database:
 ///
-/// ```no_run
-/// use devts_nodes::{FeedItem, HubHandle};
-/// use std::collections::BTreeMap;
-/// use std::sync::Mutex;
+/// ```rust
+/// use devts_nodes::{FeedItem, Services};
+/// use std::collections::HashMap;
+/// use std::sync::{Arc, Mutex};
 ///
-/// async fn invalidate(hub: &HubHandle, prices: &Mutex<BTreeMap<String, u64>>) {
-///     let mut changes = hub.subscribe::<String>("prices/changed");
-///     while let Some(change) = changes.next().await {
-///         let mut prices = prices.lock().expect("no thread panics under the lock");
-///         match change {
-///             FeedItem::Item(product) => _ = prices.remove(&product),
-///             FeedItem::Lagged(_) => prices.clear(), // any product may have changed
+/// // These stand for your database.
+/// async fn select_price(_: &str) -> devts::Result<u64> { Ok(0) }
+/// async fn update_price(_: &str, _: u64) -> devts::Result { Ok(()) }
+///
+/// #[derive(Default)]
+/// struct Cache {
+///     prices: HashMap<String, u64>,
+///     invalidations: u64,
+/// }
+///
+/// fn start_cache(services: &Services) -> Arc<Mutex<Cache>> {
+///     let cache = Arc::new(Mutex::new(Cache::default()));
+///     let mut changes = services.subscribe::<String>("prices"); // before anything is cached
+///     let shared = cache.clone();
+///     // Unlike `tokio::spawn`, this also works in the simulator.
+///     services.hub().node().spawn(async move {
+///         while let Some(change) = changes.next().await {
+///             let mut cache = shared.lock().unwrap();
+///             cache.invalidations += 1;
+///             match change {
+///                 FeedItem::Item(product) => _ = cache.prices.remove(&product),
+///                 FeedItem::Lagged(_) => cache.prices.clear(),
+///             }
 ///         }
+///     });
+///     cache
+/// }
+///
+/// async fn price(cache: &Mutex<Cache>, product: &str) -> devts::Result<u64> {
+///     let invalidations = {
+///         let cache = cache.lock().unwrap();
+///         if let Some(price) = cache.prices.get(product) {
+///             return Ok(*price);
+///         }
+///         cache.invalidations
+///     };
+///     let price = select_price(product).await?;
+///     // If an invalidation arrived during the query, the result may already be stale.
+///     let mut cache = cache.lock().unwrap();
+///     if cache.invalidations == invalidations {
+///         cache.prices.insert(product.to_owned(), price);
 ///     }
+///     Ok(price)
+/// }
+///
+/// async fn set_price(services: &Services, product: &str, price: u64) -> devts::Result {
+///     update_price(product, price).await?; // commit first, so that a reload gets the new price
+///     Ok(services.publish("prices", product.to_owned()).await?)
 /// }
 /// ```
+///
+/// Invalidation is asynchronous, and does not cross a partition until that heals. In production, also give
+/// the entries a TTL. It bounds how stale they can get during a partition, or if a request is cancelled
+/// between the write and `publish`.
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
     encoded: parts::Subscription<Encoded>,

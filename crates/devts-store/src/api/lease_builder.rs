@@ -37,6 +37,9 @@ impl<M: Machine> LeaseBuilder<M> {
     /// If the holder fails, another node takes over after 1.2 times this duration. The margin allows for
     /// clock drift. A lease shorter than 6 s can expire while the store itself recovers from a failure.
     ///
+    /// If all nodes stop at once, the work resumes 1.2 times this duration after the restart, because the
+    /// previous holder might be partitioned and still working.
+    ///
     /// On slow disks, a lease stays valid as long as a write takes less than a tenth of this duration.
     #[must_use]
     pub fn duration(mut self, duration: Duration) -> LeaseBuilder<M> {
@@ -55,6 +58,9 @@ impl<M: Machine> LeaseBuilder<M> {
     /// - If the lease is lost, the work is dropped and this node competes again.
     ///
     /// Dropping the returned [`Task`] has no effect. Cancelling it drops the work and releases the lease.
+    ///
+    /// Continuous work has no grace period. In a graceful stop, it moves to another node when the store
+    /// stops.
     ///
     /// # Examples
     ///
@@ -93,6 +99,8 @@ impl<M: Machine> LeaseBuilder<M> {
     ///
     /// The expression has five fields, or six with the seconds first. [`Schedule::missed`] controls what
     /// happens to due times that pass while the job cannot run.
+    ///
+    /// In the field for the weekday, Sunday is 0 or 7.
     ///
     /// When daylight saving time skips a fixed time such as `30 2 * * *`, the job runs at the end of the gap.
     /// When the time is repeated, the job runs only the first time. Intervals, which have `*` or `/` in the

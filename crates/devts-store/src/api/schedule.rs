@@ -37,6 +37,44 @@ use std::time::Duration;
 /// # std::fs::remove_dir_all(directory)?;
 /// # Ok(()) }) }
 /// ```
+///
+/// # Several schedules on one lease
+///
+/// Put schedules on the same lease if their runs must not overlap. Schedules that are due in the same second
+/// run one after the other in an unspecified order, however long each takes. A new holder continues with
+/// those that have not started. If the holder crashes more than a minute into a run, the new holder cannot
+/// rule out an outage, and records the waiting schedules with [`Missed::Skip`] as skipped.
+///
+/// Spawn the schedules of a lease together. A new holder that has fewer of them than the previous one waits
+/// 5 s for the rest, and then logs a warning.
+///
+/// A schedule is identified by its expression and time zone. If two jobs on one lease share both, only the
+/// first runs, and the second is recorded as skipped. Give each a lease of its own, or do both in one run.
+///
+/// # Wrong clocks
+///
+/// Schedules run by the median of the wall clocks of the store's instances. With three or more instances, one
+/// wrong clock therefore changes no run, even if it is that of the holder. Its instance logs a warning.
+///
+/// Two clocks that disagree have no majority, so runs can be early or late by their difference. Both
+/// instances log a warning if that exceeds 10 s. The earlier clock counts, unless it looks set back: it is
+/// more than 10 s behind the time that the holder read last, which for a new holder is that of its own clock.
+/// A clock that jumps therefore changes no run while the holder stays the same, but an instance that acquires
+/// the lease with a wrong clock follows that clock.
+///
+/// If the only clock or most clocks jump ahead, that looks like an outage, and [`missed`](Schedule::missed)
+/// chooses which due times run early. Those do not run a second time. The skipped ones run when they come,
+/// once the clocks are corrected. If a warning then says that the lease skips numbers,
+/// `devts leases ADDRESS --renumber NAME` lets every due time run again.
+///
+/// # Outcomes
+///
+/// For every lease name, the store keeps the count of each [outcome](crate::RunOutcome) and its four most
+/// recent records, in 7 MiB for all leases. Use a small set of names, or remove unused ones with
+/// [`forget`](crate::LeaseBuilder::forget) or `devts leases ADDRESS --forget NAME`.
+///
+/// `devts leases ADDRESS` and the live page show the outcomes. A run whose instance is down or has restarted
+/// `awaits a takeover` there. In the log, repeated skips are summarized once an hour.
 #[derive(Clone, Debug)]
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
@@ -115,6 +153,10 @@ impl<M: Machine> Schedule<M> {
     /// the cluster. Its [outcome](crate::RunOutcome) is recorded in the store, and logged unless the
     /// run completed. As with [`LeaseBuilder::spawn`](crate::LeaseBuilder::spawn), a run is dropped at
     /// its next `.await` if the lease is lost.
+    ///
+    /// After a run has failed, the holder gives up the lease, so a retry or the next run can start on another
+    /// node. The former holder competes again after an exponential backoff of 1 s to 1 minute. To return an
+    /// `anyhow` error from `work`, convert it with [`devts::Error::from_boxed`].
     ///
     /// Schedules on one lease that are due in the same second run one after the other. If several have the
     /// same expression and time zone, only one of them runs, and a warning is logged.

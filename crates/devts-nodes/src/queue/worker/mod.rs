@@ -30,6 +30,34 @@ use threads::Threads;
 /// A handle to the workers started by [`Queue::workers`](super::Queue::workers).
 ///
 /// Dropping it has no effect: the workers run until their node stops.
+///
+/// # Scaling to zero
+///
+/// The jobs of a dead worker return to their queue even while no worker is left. An autoscaler can therefore
+/// scale the workers to zero, and start one when `devts_job_queue_ready` is above zero. The remaining
+/// instances must form a quorum.
+///
+/// # Warnings
+///
+/// Each of these warnings names its queue, and an instance logs it at most once an hour for that queue.
+///
+/// - `no worker has taken its 12 ready jobs`: jobs have been ready for a minute, and none has run. Check the
+///   spelling of the queue's name, and that an instance starts workers for it.
+/// - `job 7 has been running for`: an attempt takes implausibly long. Set a [timeout](super::Queue::timeout).
+///   A generous one also tells devts that long attempts are normal.
+/// - `the handler blocks its thread`: an async handler has not yielded for a second. Use
+///   [`blocking_workers`](super::Queue::blocking_workers).
+/// - `calls of the handler have not returned`: a blocking call has outlasted its attempt. Give the I/O in the
+///   handler a timeout of its own. Restart the instance to free the threads.
+/// - `is still being postponed`: the same job has been postponed repeatedly for an hour or longer. Fix what
+///   it waits for, or delete it.
+/// - `was postponed before its`: the handler has returned `Retry::after` after a failed
+///   [`push_all`](super::Queue::push_all). Do nothing if the next run should resume that push, and otherwise
+///   fix the cause of the failure.
+/// - `cannot delete the placeholder job`: the store failed while a job that had called `push_all` was being
+///   postponed. The queue counts one job too many for a minute, which needs no action.
+/// - `stopped renewing its claims`: an instance has crashed, is cut off, or has all its threads blocked. Read
+///   the log of that instance.
 #[derive(Debug)]
 pub struct Workers {
     stop: oneshot::Sender<()>,

@@ -32,6 +32,9 @@ pub(super) const NO_PEER: Rejection = (
 /// network are one key, because a client can choose the rest of its address. NAT64, Teredo and 6to4
 /// addresses have a key for each IPv4 address that they embed. The key differs from every string.
 ///
+/// The NAT64 prefixes are `64:ff9b::/96` and `64:ff9b:1::/48`. Behind a translator with another prefix,
+/// derive the [key](crate::rate_limit::RateLimitLayer::key) from [`ip`](ClientAddress::ip).
+///
 /// [`RateLimitLayer`](crate::rate_limit::RateLimitLayer) inserts it into the extensions of the request. With
 /// the feature `axum` it is an extractor, which also works without that layer. It then takes the
 /// `TrustedProxies` from the extensions, and responds with 500 if `ConnectInfo` is missing.

@@ -33,6 +33,9 @@ pub enum WhenUnavailable {
     /// Decides from a bucket on this instance while the owner does not respond, so that each instance allows
     /// the limit. Once a check has timed out, only one request per timeout waits for that owner.
     ///
+    /// A local bucket starts full, and local decisions are logged and counted. An instance keeps up to
+    /// 200 000 local buckets, of which one limiter can use half.
+    ///
     /// Responds with 503 if there is no capacity for a new key, or if the local hub has stopped.
     #[default]
     Local,
@@ -54,6 +57,9 @@ type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 ///
 /// The address of the connection is axum's `ConnectInfo<SocketAddr>` with the feature `axum`, or else a
 /// `SocketAddr` in the extensions of the request.
+///
+/// With axum, serve `into_make_service_with_connect_info::<SocketAddr>()`. The feature `axum` needs tokio, so
+/// on smol or with another server, enable only the feature `tower` and insert the address yourself.
 ///
 /// # Examples
 ///

@@ -18,6 +18,11 @@ use std::sync::Arc;
 /// If the addresses of the proxies are unknown, give their [number](TrustedProxies::hops) instead. A text
 /// that is only a number is parsed as that.
 ///
+/// If you miss a proxy, its clients share one limit. A warning names its address and the setting. It is
+/// logged at the first request if that address is private, and otherwise once the proxy has forwarded for
+/// five different clients in a row. Check that the address is yours, because a client can cause that warning
+/// too.
+///
 /// # Examples
 ///
 /// ```
