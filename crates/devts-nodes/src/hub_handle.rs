@@ -27,7 +27,8 @@ use std::time::Duration;
 /// struct Said { user: String, text: String }
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let hub = HubHandle::from(devts::join((), Hub::default()).await?);
+/// let process = devts::Process::temporary()?;
+/// let hub = HubHandle::from(process.join(Hub::default()).await?);
 /// let _online = hub.presence("room/7").track("ada", &()).await?;
 /// let mut lines = hub.subscribe::<Said>("room/7");
 ///
@@ -35,7 +36,7 @@ use std::time::Duration;
 ///     hub.publish("room/7", Said { user: "ada".into(), text: "hello".into() }).await?;
 /// }
 /// assert!(matches!(lines.next().await, Some(FeedItem::Item(said)) if said.text == "hello"));
-/// # Ok(hub.node().stop().await?) }) }
+/// # process.stop().await }) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct HubHandle {

@@ -52,11 +52,12 @@
 //! Two nodes form a cluster. One writes a key, and the other sees the change:
 //!
 //! ```
+//! use devts::Process;
 //! use devts_nodes::{FeedItem, Kv, KvHandle};
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
-//! let first = devts::join((), Kv::default()).await?;
-//! let second = devts::join(first.address(), Kv::default()).must_join().await?;
+//! let first = Process::new(()).join(Kv::default()).await?;
+//! let second = Process::new(first.address()).join(Kv::default()).must_join().await?;
 //! let writer = KvHandle::from(first.clone());
 //! let reader = KvHandle::from(second.clone());
 //!
@@ -76,19 +77,14 @@
 //! ```no_run
 //! use devts_nodes::store::{Store, StoreHandle};
 //!
-//! # async fn example(keyring: devts::security::Keyring) -> devts::Result {
-//! let node = devts::join("jobs-0:2233,jobs-1:2233,jobs-2:2233", Store::open("/var/lib/jobs")?)
-//!     .expect(3)
-//!     .bind("0.0.0.0:2233")
-//!     .advertise(format!("{}:2233", std::env::var("HOSTNAME")?))
-//!     .security(keyring)
-//!     .await?;
-//! let store = StoreHandle::from(node.clone());
+//! # async fn example() -> devts::Result {
+//! let process = devts::Process::from_env()?;
+//! let store = StoreHandle::from(process.join(Store::on(process.disk("jobs")?)).await?);
 //! store.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
 //!     println!("writing the report for {due:.10}");
 //!     Ok(())
 //! });
-//! node.run_until(devts::ctrl_c()).await
+//! process.run_until(std::future::pending::<()>()).await
 //! # }
 //! ```
 //!

@@ -6,10 +6,11 @@
 //! use devts_nodes::{Kv, KvHandle, page::Page};
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
-//! let node = devts::join((), Kv::default()).await?;
+//! let process = devts::Process::temporary()?;
+//! let node = process.join(Kv::default()).await?;
 //! let page = Page::new(&node).store(KvHandle::from(node.clone()));
 //! let application: Router = Router::new().nest_service("/cluster", page.router());
-//! # drop(application); Ok(node.stop().await?) }) }
+//! # drop(application); process.stop().await }) }
 //! ```
 //!
 //! # Access

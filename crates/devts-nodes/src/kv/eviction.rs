@@ -33,14 +33,15 @@ impl Kv {
     /// use devts_nodes::{Kv, KvHandle, Limits, Quota};
     ///
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let kv = KvHandle::from(devts::join((), Kv::default()).await?);
+    /// let process = devts::Process::temporary()?;
+    /// let kv = KvHandle::from(process.join(Kv::default()).await?);
     /// let quota = Quota::new("cache/", Limits { entries: 1, bytes: 1 << 20 });
     /// kv.node().with(|kv, _| kv.set_quota(quota)).await?;
     ///
     /// kv.put("cache/first", "1").await?;
     /// kv.put("cache/second", "2").await?;
     /// assert_eq!(kv.get("cache/first").await?, None);
-    /// # Ok(kv.node().stop().await?) }) }
+    /// # process.stop().await }) }
     /// ```
     pub fn set_quota(&mut self, quota: Quota) {
         if let Some(copy) = &mut self.staging.copy {

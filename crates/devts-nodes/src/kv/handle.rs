@@ -24,11 +24,11 @@ use std::time::Duration;
 /// use devts_nodes::{Kv, KvHandle};
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Kv::default()).await?;
-/// let kv = KvHandle::from(node.clone());
+/// let process = devts::Process::temporary()?;
+/// let kv = KvHandle::from(process.join(Kv::default()).await?);
 /// kv.put("drink", "tea").await?;
 /// assert_eq!(kv.get("drink").await?.as_deref(), Some(&b"tea"[..]));
-/// # Ok(node.stop().await?) }) }
+/// # process.stop().await }) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct KvHandle {

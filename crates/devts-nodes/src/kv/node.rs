@@ -129,7 +129,8 @@ pub struct KvInfo {
 /// use devts_nodes::{Kv, KvHandle};
 ///
 /// # async fn example() -> devts::Result {
-/// let node = devts::join((), Kv::default()).data("/var/lib/settings").await?;
+/// let process = devts::Process::from_env()?;
+/// let node = process.join(Kv::default()).data(process.path("settings")?).await?;
 /// let kv = KvHandle::from(node);
 /// kv.put("flags/dark-mode", "on").await?;
 /// # Ok(()) }

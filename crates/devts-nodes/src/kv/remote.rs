@@ -82,17 +82,19 @@ impl ReadRequest {
 /// # Examples
 ///
 /// ```
+/// use devts::Process;
 /// use devts_nodes::{Kv, RemoteKv};
 ///
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let node = devts::join((), Kv::default()).await?;
-/// let guest = devts::join(node.address(), Quiet).guest().await?;
+/// let process = Process::temporary()?;
+/// let node = process.join(Kv::default()).await?;
+/// let guest = Process::new(node.address()).join_as_guest(Quiet).await?;
 /// let kv = RemoteKv::new(&guest, node.id());
 /// kv.put("drink", "tea").await?;
 /// assert_eq!(kv.scan("").await?, [("drink".to_string(), "tea".into())]);
-/// # guest.stop().await?; Ok(node.stop().await?) }) }
+/// # guest.stop().await?; process.stop().await }) }
 /// ```
 ///
 /// # Errors

@@ -23,9 +23,10 @@ use std::time::Duration;
 /// use std::time::Duration;
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let kv = KvHandle::from(devts::join((), Kv::default()).await?);
+/// let process = devts::Process::temporary()?;
+/// let kv = KvHandle::from(process.join(Kv::default()).await?);
 /// kv.put("banner", "Sale").ttl(Duration::from_secs(1800)).everywhere().await?;
-/// # Ok(kv.node().stop().await?) }) }
+/// # process.stop().await }) }
 /// ```
 #[must_use = "nothing is written until this is awaited"]
 pub struct Writing<'a, T = ()> {

@@ -48,7 +48,8 @@ fn encode<M: Serialize + DeserializeOwned>(meta: &M) -> Result<Encoded, HubError
 /// use devts_nodes::{Hub, HubHandle};
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let hub = HubHandle::from(devts::join((), Hub::default()).await?);
+/// let process = devts::Process::temporary()?;
+/// let hub = HubHandle::from(process.join(Hub::default()).await?);
 /// let room = hub.presence("room/7");
 ///
 /// let laptop = room.track("ada", &String::from("typing")).await?;
@@ -58,7 +59,7 @@ fn encode<M: Serialize + DeserializeOwned>(meta: &M) -> Result<Encoded, HubError
 /// drop(phone);
 /// laptop.update(&String::from("away")).await?;
 /// assert_eq!(room.list::<String>().await?["ada"][0].meta.as_deref(), Ok("away"));
-/// # Ok(hub.node().stop().await?) }) }
+/// # process.stop().await }) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Presence {

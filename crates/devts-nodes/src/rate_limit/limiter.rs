@@ -81,13 +81,14 @@ impl Decision {
 /// use std::time::Duration;
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// let hub = HubHandle::from(devts::join((), Hub::default()).await?);
+/// let process = devts::Process::temporary()?;
+/// let hub = HubHandle::from(process.join(Hub::default()).await?);
 /// let logins = hub.rate_limiter("login", 5, Duration::from_secs(60));
 /// match logins.check("ada").await? {
 ///     Decision::Allowed { remaining } => assert_eq!(remaining, 4),
 ///     Decision::Denied { retry_after } => println!("too many attempts, retry in {retry_after:?}"),
 /// }
-/// # Ok(hub.node().stop().await?) }) }
+/// # process.stop().await }) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct RateLimiter {
@@ -144,12 +145,13 @@ impl RateLimiter {
     ///
     /// ```
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// # let hub = devts_nodes::HubHandle::from(devts::join((), devts_nodes::Hub::default()).await?);
+    /// # let process = devts::Process::temporary()?;
+    /// # let hub = devts_nodes::HubHandle::from(process.join(devts_nodes::Hub::default()).await?);
     /// let pages = hub.rate_limiter("pages", 1000, std::time::Duration::from_secs(86_400));
     /// assert!(pages.check_n("ada", 600).await?.is_allowed());
     /// assert!(!pages.check_n("ada", 600).await?.is_allowed());
     /// assert!(pages.check_n("ada", 400).await?.is_allowed());
-    /// # Ok(hub.node().stop().await?) }) }
+    /// # process.stop().await }) }
     /// ```
     ///
     /// # Errors
@@ -207,12 +209,13 @@ impl RateLimiter {
     ///
     /// ```
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// # let hub = devts_nodes::HubHandle::from(devts::join((), devts_nodes::Hub::default()).await?);
+    /// # let process = devts::Process::temporary()?;
+    /// # let hub = devts_nodes::HubHandle::from(process.join(devts_nodes::Hub::default()).await?);
     /// let logins = hub.rate_limiter("login", 1, std::time::Duration::from_secs(3600));
     /// assert!(logins.check("ada").await?.is_allowed());
     /// logins.reset("ada").await?;
     /// assert!(logins.check("ada").await?.is_allowed());
-    /// # Ok(hub.node().stop().await?) }) }
+    /// # process.stop().await }) }
     /// ```
     ///
     /// # Errors

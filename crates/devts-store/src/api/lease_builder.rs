@@ -117,16 +117,13 @@ impl<M: Machine> LeaseBuilder<M> {
     /// ```
     /// # use devts_store::{Store, StoreHandle};
     /// # fn main() -> devts::Result { devts::block_on(async {
-    /// # let directory = std::env::temp_dir().join(format!("devts-schedule-{}", std::process::id()));
-    /// # let node = devts::join((), Store::open(&directory)?).expect(1).await?;
-    /// let store = StoreHandle::from(node.clone());
+    /// # let process = devts::Process::temporary()?;
+    /// let store = StoreHandle::from(process.join(Store::on(process.disk("store")?)).await?);
     /// store.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
     ///     println!("writing the report for {due:.10}");
     ///     Ok(())
     /// });
-    /// # node.stop().await?;
-    /// # std::fs::remove_dir_all(directory)?;
-    /// # Ok(()) }) }
+    /// # process.stop().await }) }
     /// ```
     ///
     /// # Errors

@@ -22,9 +22,8 @@ use std::time::Duration;
 /// # use std::time::Duration;
 /// # async fn write_invoices(day: String) -> devts::Result { Ok(()) }
 /// # fn main() -> devts::Result { devts::block_on(async {
-/// # let directory = std::env::temp_dir().join(format!("devts-retries-{}", std::process::id()));
-/// # let node = devts::join((), Store::open(&directory)?).expect(1).await?;
-/// # let store = StoreHandle::from(node.clone());
+/// # let process = devts::Process::temporary()?;
+/// # let store = StoreHandle::from(process.join(Store::on(process.disk("store")?)).await?);
 /// store
 ///     .lease("invoices")
 ///     .schedule("0 3 * * *", "Europe/Berlin")?
@@ -33,9 +32,7 @@ use std::time::Duration;
 ///     .retries(3)
 ///     .retry_delay(Duration::from_secs(30))
 ///     .spawn(async |_lease, due| write_invoices(format!("{due:.10}")).await);
-/// # node.stop().await?;
-/// # std::fs::remove_dir_all(directory)?;
-/// # Ok(()) }) }
+/// # process.stop().await }) }
 /// ```
 ///
 /// # Several schedules on one lease
