@@ -1,4 +1,4 @@
-//! `bank ADDRESS DIRECTORY SEEDS`: bank accounts as a Raft-replicated state machine. Run it in three
+//! `bank [ADDRESS DIRECTORY SEEDS]`: bank accounts as a Raft-replicated state machine. Run it in three
 //! terminals:
 //!
 //! ```sh
@@ -9,12 +9,15 @@
 //!
 //! Every second, each process pays 1 into the savings account and prints the sum of all accounts. Kill any
 //! one process: the other two keep working, and the sum stays 0.
+//!
+//! Without arguments, the `DEVTS_*` variables of [`Process::from_env`] configure the process, as in a
+//! deployment. If none is set, it runs alone, with its data in `./devts-data`.
 
 #[path = "bank/machine.rs"]
 mod machine;
 
 use devts::{Process, Result};
-use devts_examples::{argument, keyed, run, say};
+use devts_examples::{process_from_arguments, run, say};
 use devts_store::{Store, StoreHandle};
 use machine::{Bank, Order};
 use std::process::ExitCode;
@@ -22,17 +25,20 @@ use std::time::Duration;
 
 fn main() -> ExitCode {
     run(async |runtime| -> Result {
-        let [address, directory, seeds] =
-            [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let shutdown = devts::ctrl_c();
-        let store = Store::open(directory)?.machine::<Bank>();
-        let process = Process::new(&*seeds).with_runtime(runtime);
-        let node = keyed(process.join(store).expect(3).bind(&*address))?.await?;
+        let (process, directory) = match std::env::args().len() {
+            1 => (Process::from_env()?, "bank".into()),
+            _ => process_from_arguments()?,
+        };
+        let process = process.with_runtime(runtime);
+        let store = Store::on(process.disk(directory)?).machine::<Bank>();
+        let node = process.join(store).await?;
+        let account = node.address().to_string();
         let bank = StoreHandle::from(node.clone());
         let clock = node.clone();
         node.spawn(async move {
             loop {
-                let order = Order::Pay { from: address.clone(), to: "savings".into(), amount: 1 };
+                let order = Order::Pay { from: account.clone(), to: "savings".into(), amount: 1 };
                 let savings = bank.apply(order).await;
                 let sum = bank.read(|bank| bank.0.values().sum::<i64>()).await;
                 say(format_args!("savings: {savings:?}, all accounts: {sum:?}"));

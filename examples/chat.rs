@@ -9,7 +9,8 @@
 use async_channel::Receiver;
 use devts::membership::PeerEvent;
 use devts::{Cluster, Context, Event, Member, Node, Result, ctrl_c};
-use devts_examples::{argument, meet, run, say};
+use devts_examples::{argument, run, say, start_process};
+use futures_util::FutureExt;
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -105,7 +106,7 @@ fn main() -> ExitCode {
     run(async |runtime| {
         let (port, name): (u16, String) = (argument(1, "PORT")?, argument(2, "NAME")?);
         let stop = ctrl_c();
-        let node = meet(port, |seed| devts::join(seed, Chat).info(&name).runtime(runtime.clone())).await?;
+        let (process, node) = start_process(port, runtime, |process| process.join(Chat).info(&name)).await?;
         let typed = async {
             let lines = lines();
             while let Ok(line) = lines.recv().await {
@@ -114,6 +115,6 @@ fn main() -> ExitCode {
                 }
             }
         };
-        node.run_until(select(pin!(stop), pin!(typed))).await
+        process.run_until(select(pin!(stop), pin!(typed)).map(drop)).await
     })
 }

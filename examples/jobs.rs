@@ -1,5 +1,5 @@
-//! `jobs ADDRESS DIRECTORY SEEDS`: a job that runs once per second on exactly one of three processes, guarded
-//! by a lease. Run it in three terminals:
+//! `jobs [ADDRESS DIRECTORY SEEDS]`: a job that runs once per second on exactly one of three processes,
+//! guarded by a lease. Run it in three terminals:
 //!
 //! ```sh
 //! cargo run --example jobs 127.0.0.1:4001 /tmp/jobs-1 127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003
@@ -10,21 +10,25 @@
 //! The lease holder prints reports. If you stop it with ctrl-c, another process takes over immediately. If
 //! you kill it with `kill -9` or pause it with `kill -STOP`, another takes over after six seconds. To run on
 //! three hosts, generate a key with `devts keygen` and set `DEVTS_KEYS` to it on each host.
+//!
+//! Without arguments, the `DEVTS_*` variables of [`Process::from_env`] configure the process, as in a
+//! deployment. If none is set, it runs alone, with its data in `./devts-data`.
 
 use devts::{Process, Result};
-use devts_examples::{argument, keyed, run, say};
+use devts_examples::{process_from_arguments, run, say};
 use devts_store::{Store, StoreHandle};
 use std::process::ExitCode;
 use std::time::Duration;
 
 fn main() -> ExitCode {
     run(async |runtime| -> Result {
-        let [address, directory, seeds] =
-            [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let shutdown = devts::ctrl_c();
-        let store = Store::open(directory)?;
-        let process = Process::new(&*seeds).with_runtime(runtime);
-        let node = keyed(process.join(store).expect(3).bind(address))?.await?;
+        let (process, directory) = match std::env::args().len() {
+            1 => (Process::from_env()?, "jobs".into()),
+            _ => process_from_arguments()?,
+        };
+        let process = process.with_runtime(runtime);
+        let node = process.join(Store::on(process.disk(directory)?)).await?;
         let clock = node.clone();
         let lease = StoreHandle::from(node.clone()).lease("report").duration(Duration::from_secs(5));
         lease.spawn(async move |lease| {

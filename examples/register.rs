@@ -7,8 +7,8 @@
 //! cargo run --example register 2233      # in a second terminal: joins the first node
 //! ```
 
-use devts::{Context, Event, Node, Result, ctrl_c};
-use devts_examples::{argument, kept, meet, run, say};
+use devts::{Context, Event, Node, Process, Result, ctrl_c};
+use devts_examples::{argument, kept, run, say, start_process};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -73,11 +73,8 @@ fn main() -> ExitCode {
         let writes = rest.next_if(|mode| mode == "w").is_some();
         let directory = rest.next();
         let stop = ctrl_c();
-        let join = |seed| {
-            let node = devts::join(seed, Register::<i64>::default()).runtime(runtime.clone());
-            kept(node, directory.as_ref())
-        };
-        let node = meet(port, join).await?;
+        let join = |process: &Process| kept(process.join(Register::<i64>::default()), directory.as_ref());
+        let (process, node) = start_process(port, runtime, join).await?;
         node.with(move |register, cx| {
             say(register.value);
             cx.every(Duration::from_secs(1), move |register, cx| {
@@ -88,6 +85,6 @@ fn main() -> ExitCode {
             });
         })
         .await?;
-        node.run_until(stop).await
+        process.run_until(stop).await
     })
 }

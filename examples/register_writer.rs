@@ -9,7 +9,7 @@
 
 use devts::handlers::{Gap, Rejected};
 use devts::{Context, Event, Node, Result, ctrl_c};
-use devts_examples::{argument, meet, run};
+use devts_examples::{argument, run, start_process};
 use serde::{Deserialize, Serialize};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -67,7 +67,8 @@ fn main() -> ExitCode {
     run(async |runtime| {
         let port: u16 = argument(1, "PORT")?;
         let stop = ctrl_c();
-        let node = meet(port, |seed| devts::join(seed, Writer::default()).runtime(runtime.clone())).await?;
-        node.run_until(stop).await
+        let (process, _node) =
+            start_process(port, runtime, |process| process.join(Writer::default())).await?;
+        process.run_until(stop).await
     })
 }

@@ -16,7 +16,7 @@
 //!   station emits the new version immediately, and the old stations print the events that they reject.
 
 use devts::{Error, Result, ctrl_c};
-use devts_examples::{argument, meet, run};
+use devts_examples::{argument, run, start_process};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -168,17 +168,17 @@ fn main() -> ExitCode {
         match version.as_str() {
             "old" => {
                 let station = || old::Station { name: name.clone(), number: 0 };
-                let node = meet(port, |seed| devts::join(seed, station()).runtime(runtime.clone())).await?;
+                let (process, node) = start_process(port, runtime, |process| process.join(station())).await?;
                 node.with(move |_, cx| cx.every(period, |station, cx| warn(station.measure(cx)))).await?;
-                node.run_until(stop).await
+                process.run_until(stop).await
             }
             "new" | "hasty" => {
                 let station = || new::Station { name: name.clone(), number: 0, hasty: version == "hasty" };
                 let reads = <new::Reading as devts::Event>::VERSION;
-                let join = |seed| devts::join(seed, station()).info(&reads).runtime(runtime.clone());
-                let node = meet(port, join).await?;
+                let (process, node) =
+                    start_process(port, runtime, |process| process.join(station()).info(&reads)).await?;
                 node.with(move |_, cx| cx.every(period, |station, cx| warn(station.measure(cx)))).await?;
-                node.run_until(stop).await
+                process.run_until(stop).await
             }
             _ => Err(Error::msg(format!("the version must be `old` or `new`, not {version:?}"))),
         }

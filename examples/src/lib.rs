@@ -9,10 +9,13 @@ pub mod web;
 use devts::errors::JoinError;
 use devts::rt::Runtime;
 use devts::settings::Profile;
-use devts::{Builder, Error, Node, NodeHandle, Result};
+use devts::{Builder, Error, Node, NodeHandle, Process, Result};
+use std::ffi::OsString;
 use std::fmt::Display;
+use std::fs;
 use std::future::Future;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -31,14 +34,31 @@ pub fn run<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) ->
     }
 }
 
+/// Starts a [`Process`] with the node that `join` adds to it. All local processes with the same `port` form
+/// one cluster, as [`meet`] describes.
+pub async fn start_process<N: Node>(
+    port: u16,
+    runtime: impl Runtime + Clone,
+    join: impl Fn(&Process) -> Builder<N>,
+) -> Result<(Process, NodeHandle<N>)> {
+    // The seed addresses of a process are fixed, so each attempt needs a new process.
+    let mut process = None;
+    let node =
+        meet(port, |seed| join(process.insert(Process::new(seed).with_runtime(runtime.clone())))).await?;
+    Ok((process.expect("a node has joined through it"), node))
+}
+
 /// Starts a node such that all local processes with the same `port` form one cluster. The first process
 /// listens on `port`. Later ones listen on an ephemeral port and use `port` as their seed, which is passed to
 /// `builder`.
 ///
 /// If the first process exits, the next one to start founds a new cluster on `port`. The remaining members
 /// keep redialling that port, every few seconds with [`Profile::Local`], so the two clusters merge.
-pub async fn meet<N: Node>(port: u16, builder: impl Fn(Option<u16>) -> Builder<N>) -> Result<NodeHandle<N>> {
-    let builder = |seed| builder(seed).profile(Profile::Local);
+pub async fn meet<N: Node>(
+    port: u16,
+    mut builder: impl FnMut(Option<u16>) -> Builder<N>,
+) -> Result<NodeHandle<N>> {
+    let mut builder = |seed| builder(seed).profile(Profile::Local);
     // Never try to bind a privileged port.
     if port >= 1024 {
         // If several processes start at the same time, only one bind succeeds.
@@ -58,13 +78,27 @@ pub fn kept<N: Node>(node: Builder<N>, directory: Option<&String>) -> Builder<N>
     }
 }
 
-/// Encrypts the node's connections with the cluster key in `DEVTS_KEYS`, if that variable is set.
-#[cfg(feature = "tls")]
-pub fn keyed<N: Node>(node: Builder<N>) -> Result<Builder<N>> {
-    Ok(match std::env::var_os("DEVTS_KEYS") {
-        Some(_) => node.security(devts::security::Keyring::from_env("DEVTS_KEYS")?),
-        None => node,
-    })
+/// Creates one of three processes from the arguments `ADDRESS DIRECTORY SEEDS`, and the cluster key in
+/// `DEVTS_KEYS` if that variable is set. Also returns the name under which [`Process::disk`] opens
+/// `DIRECTORY`.
+pub fn process_from_arguments() -> Result<(Process, PathBuf)> {
+    let address: OsString = argument(1, "ADDRESS")?;
+    let directory: PathBuf = argument(2, "DIRECTORY")?;
+    let seeds: OsString = argument(3, "SEEDS")?;
+    // `DIRECTORY` belongs to one node, so the data directory of the process is its parent.
+    let resolved = fs::create_dir_all(&directory).and_then(|()| directory.canonicalize());
+    let unusable =
+        |reason: String| Error::msg(format!("cannot keep data in {}: {reason}", directory.display()));
+    let resolved = resolved.map_err(|error| unusable(error.to_string()))?;
+    let (parent, name) =
+        resolved.parent().zip(resolved.file_name()).ok_or_else(|| unusable("name a subdirectory".into()))?;
+    let process = Process::from_vars([
+        ("DEVTS_BIND", address),
+        ("DEVTS_SEEDS", seeds),
+        ("DEVTS_EXPECT", "3".into()),
+        ("DEVTS_KEYS", std::env::var_os("DEVTS_KEYS").unwrap_or_default()),
+    ])?;
+    Ok((process.with_data(parent), name.into()))
 }
 
 /// Parses the command line argument at `position` (starting at 1). `name` is used in error messages.
@@ -103,7 +137,7 @@ pub fn say(line: impl Display) {
 
 #[cfg(all(test, feature = "sim"))]
 mod tests {
-    use super::meet;
+    use super::start_process;
     use devts::sim::World;
     use std::time::Duration;
 
@@ -116,7 +150,11 @@ mod tests {
     fn new_process_on_the_founders_port_merges_with_remaining_members() {
         let world = World::new(7);
         let machine = world.machine("n1");
-        let start = || meet(2233, |seed| devts::join(seed, Quiet).runtime(machine.clone()));
+        let start = async || {
+            let (_process, node) =
+                start_process(2233, machine.clone(), |process| process.join(Quiet)).await?;
+            devts::Result::Ok(node)
+        };
         let members = world.block_on(async {
             let first = start().await?;
             let second = start().await?;

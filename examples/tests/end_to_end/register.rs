@@ -152,8 +152,9 @@ fn all_members_report_a_killed_process() {
         node.wait_log(&failed(&ports[4]));
     }
     for node in &nodes {
-        let failures: Vec<String> =
-            node.logged().into_iter().filter(|line| line.contains(" failed: ")).collect();
+        // A failure is logged once for the member, and once more for its instance.
+        let is_failure = |line: &String| line.contains(": member ") && line.contains(" failed: ");
+        let failures: Vec<String> = node.logged().into_iter().filter(is_failure).collect();
         assert_eq!(failures.len(), 1, "one process was killed: {failures:?}");
     }
 }
