@@ -1,0 +1,55 @@
+//! Serves the live page of devts, with a panel for the counts and the kill button. The driver serves it, so
+//! its address outlasts every instance.
+
+use crate::progress::{Progress, Report};
+use axum::body::to_bytes;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_LENGTH;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use devts::{Cluster, Result};
+use devts_nodes::page::{Page, same_site, this_machine};
+use std::net::SocketAddr;
+use tokio::net::TcpListener;
+
+const PANEL: &str = include_str!("panel.html");
+const MAX_PAGE_BYTES: usize = 1 << 20;
+
+pub(crate) async fn serve(listener: TcpListener, cluster: &Cluster, progress: Progress) -> Result {
+    // The button needs no login, so other machines and other web sites must not reach it.
+    let routes = Router::new()
+        .route("/report", get(report))
+        .route("/kill", post(kill).layer(from_fn(same_site)))
+        .with_state(progress)
+        .merge(Page::new(cluster).router().layer(from_fn(insert_panel)))
+        .layer(from_fn(this_machine));
+    Ok(axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>()).await?)
+}
+
+async fn report(State(progress): State<Progress>) -> Json<Report> {
+    Json(progress.report())
+}
+
+/// Requests a failover. Only one runs at a time, because the store needs two of its three instances.
+async fn kill(State(progress): State<Progress>) -> StatusCode {
+    let mut was_idle = false;
+    progress.update(|report| was_idle = std::mem::take(&mut report.is_idle));
+    if was_idle { StatusCode::ACCEPTED } else { StatusCode::CONFLICT }
+}
+
+/// The live page refuses to be shown in a frame, so the panel goes into its HTML instead.
+async fn insert_panel(request: Request, next: Next) -> Response {
+    if request.uri().path() != "/" {
+        return next.run(request).await;
+    }
+    let (mut head, body) = next.run(request).await.into_parts();
+    let Ok(html) = to_bytes(body, MAX_PAGE_BYTES).await else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    head.headers.remove(CONTENT_LENGTH);
+    let html = String::from_utf8_lossy(&html).replacen("<main>", &format!("{PANEL}<main>"), 1);
+    Response::from_parts(head, html.into())
+}
