@@ -1,13 +1,13 @@
 //! Errors from opening a data directory.
 
-use super::names::TAKE_OVER;
+use super::names::{COPY, TAKE_OVER};
 use devts_rt::is_full;
 use std::error::Error as StdError;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// An error from opening a data directory. The directory is left unchanged.
+/// An error from opening a data directory. Its data is left unchanged.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum DataError {
@@ -59,7 +59,8 @@ pub enum DataError {
         /// The kind of the running node.
         kind: String,
     },
-    /// The directory is a copy of a running node's directory, so both have the same node id.
+    /// The directory is a copy of a running node's directory, so both have the same node id. The node leaves
+    /// a file `copy-of-another-node` in it, and refuses later starts too.
     Copied {
         /// The address of the running node.
         address: SocketAddr,
@@ -153,8 +154,9 @@ impl fmt::Display for DataError {
             ),
             DataError::Copied { address } => write!(
                 f,
-                "the directory is a copy: the running node at {address} has the node id that is stored here. To add \
-                 a node, start it with an empty directory. To move a node, stop the original first"
+                "the directory is a copy: the node at {address} was running with the node id that is stored here. \
+                 To add a node, start it with an empty directory. To move a node, stop the original first, and \
+                 then copy its directory. If this is the original, stop that node, and delete the file `{COPY}` here"
             ),
             DataError::Mixed { file, other } => {
                 write!(

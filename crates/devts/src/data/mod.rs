@@ -1,6 +1,7 @@
 //! Persistent storage: the [`Journal`], a write-ahead log in a directory, and its errors.
 
 mod checkpoint;
+pub(crate) mod copy_mark;
 mod directory;
 mod error;
 mod first_start;

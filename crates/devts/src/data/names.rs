@@ -2,6 +2,8 @@
 
 /// If a file with this name exists, the next node to start takes over the directory, regardless of its owner.
 pub(super) const TAKE_OVER: &str = "take-over";
+/// If a file with this name exists, the directory is a copy, and no node starts with it.
+pub(super) const COPY: &str = "copy-of-another-node";
 /// The running node holds a lock on this file.
 pub(super) const LOCK: &str = "lock";
 /// Explains the directory to operators.

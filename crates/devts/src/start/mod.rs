@@ -60,8 +60,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     options.id = identity::node_id(&options, &*runtime)?;
     descriptors::check(&options.config);
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
-    let id_stored_in = options.data.as_ref().filter(|_| options.id.is_none());
-    let id_stored_in = id_stored_in.map(|path| runtime.disk_location(path));
+    let id_stored_in = options.data.clone().filter(|_| options.id.is_none());
     let data = match options.data.take() {
         Some(path) => Some(
             recovery::open(&runtime, &path, options::owner(&options), options.config.join_timeout).await?,
@@ -78,12 +77,20 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let must_be_reached = must_join && options.advertise.is_some();
     let joined = oneshot();
     let dialled_back = oneshot();
-    let core = launch::launch(options, node, data, runtime, transport, endpoint, (joined.0, dialled_back.0))?;
+    let core = launch::launch(
+        options,
+        node,
+        data,
+        runtime.clone(),
+        transport,
+        endpoint,
+        (joined.0, dialled_back.0),
+    )?;
     let joining = Joining::new(core.clone(), until);
-    joining
-        .wait(joined.1, must_be_reached.then_some(dialled_back.1), may_wait_for_others.then_some(seeds))
-        .await
-        .map_err(|error| recovery::explain_copied_directory(error, id_stored_in))?;
+    let dialled_back = must_be_reached.then_some(dialled_back.1);
+    if let Err(error) = joining.wait(joined.1, dialled_back, may_wait_for_others.then_some(seeds)).await {
+        return Err(recovery::refuse_copied_directory(runtime, error, id_stored_in).await);
+    }
     runtimes::node_joined();
     Ok(core)
 }

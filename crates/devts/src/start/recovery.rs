@@ -4,12 +4,13 @@
 use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
-use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
+use crate::data::{DataError, Identity, Journal, Owner, Recovered, copy_mark, when_unused};
 use crate::event_set::Generation;
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
 use crate::message::definitions;
 use crate::node_core::join_error::JoinError;
+use crate::sync::on_disk;
 use crate::text::date::format_utc;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
@@ -53,18 +54,24 @@ pub(super) async fn open(
     Ok((journal, stored))
 }
 
-/// Explains a duplicate node id that was read from `directory` rather than configured.
+/// Explains a duplicate node id that was read from `directory` rather than configured, and marks that
+/// directory as a copy.
 ///
-/// This process holds the directory's lock, so the other one must have read the id from another copy. The
+/// This process has held the directory's lock, so the other one must have read the id from another copy. The
 /// resulting error is not retryable: a clone that keeps retrying would take the id as soon as the original
 /// restarts, and lock the original out.
-pub(super) fn explain_copied_directory(error: JoinError, directory: Option<PathBuf>) -> JoinError {
-    match (error, directory) {
-        (JoinError::IdInUse { address, .. }, Some(directory)) => {
-            JoinError::Data { directory, source: DataError::Copied { address } }
-        }
-        (error, _) => error,
+pub(super) async fn refuse_copied_directory(
+    runtime: Arc<dyn Runtime>,
+    error: JoinError,
+    directory: Option<PathBuf>,
+) -> JoinError {
+    let (&JoinError::IdInUse { address, .. }, Some(path)) = (&error, directory) else { return error };
+    let directory = runtime.disk_location(&path);
+    let files = runtime.clone();
+    if let Err(error) = on_disk(runtime, move || copy_mark::set(&*files.disk(&path)?, address)).await {
+        log::warn!(target: "devts", "cannot mark {} as a copy: {error}", directory.display());
     }
+    JoinError::Data { directory, source: DataError::Copied { address } }
 }
 
 fn read(
@@ -74,6 +81,7 @@ fn read(
     new: Identity,
 ) -> Result<(Journal, Recovered), DataError> {
     let disk = runtime.disk(path).map_err(DataError::io("the directory"))?;
+    copy_mark::check(&*disk)?;
     Journal::open_with(disk, owner, new, Recovered::read)
 }
 

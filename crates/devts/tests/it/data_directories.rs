@@ -167,7 +167,13 @@ async fn copy_of_a_running_nodes_directory_is_reported_and_not_retryable(runtime
     let successor = ledger(&runtime, &seeds, &path()).node_id(node.id()).timeout(Duration::from_secs(5));
     let error = successor.await.map(drop).unwrap_err();
     assert!(matches!(error, JoinError::IdInUse { .. }) && error.is_retryable(), "{error}");
+
+    // A supervisor keeps restarting the clone, also while the original is down.
     node.stop().await.unwrap();
+    let error = ledger(&runtime, &seeds, &copy).await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("delete the file `copy-of-another-node`"), "{error}");
+    runtime.disk(&copy).unwrap().remove("copy-of-another-node").unwrap();
+    ledger(&runtime, &seeds, &copy).await.unwrap().stop().await.unwrap();
     other.stop().await.unwrap();
 }
 
