@@ -92,23 +92,26 @@ impl Engine {
 
     /// Returns the approximate size of an image of the files.
     ///
-    /// A failure before the first record leaves the node running, because a machine may create its tables
-    /// only in its first `apply`. A later one concerns files that have data.
+    /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
+    /// other concerns files that have data.
     pub(crate) fn measure(&mut self) -> Outcome<Result<u64, Postponed>> {
         let mut snapshot = match self.machine.snapshot() {
             Ok(snapshot) => snapshot,
-            Err(error) => return Ok(Err(Postponed(failed("snapshot")(error)))),
+            Err(error) if may_be_new(&error) => return Ok(Err(Postponed(failed("snapshot")(error)))),
+            Err(error) => return Err(failed("snapshot")(error)),
         };
         let mut size = 0;
         while size < MEASURED_BYTES {
-            match snapshot.next().transpose().map_err(failed("snapshot")) {
+            match snapshot.next().transpose() {
                 Ok(Some(record)) => {
                     self.has_records = true;
                     size += (record.len() + FRAMING) as u64;
                 }
                 Ok(None) => return Ok(Ok(size)),
-                Err(why) if size == 0 => return Ok(Err(Postponed(why))),
-                Err(why) => return Err(why),
+                Err(error) if size == 0 && may_be_new(&error) => {
+                    return Ok(Err(Postponed(failed("snapshot")(error))));
+                }
+                Err(error) => return Err(failed("snapshot")(error)),
             }
         }
         Ok(Ok(MEASURED_BYTES.max(snapshot.estimated_size.unwrap_or(0))))
@@ -171,8 +174,8 @@ impl Engine {
 
     /// Returns an image of the files if they have data, and no command has touched them.
     ///
-    /// A machine may create its tables only in its first `apply`, so files that have never yielded a record
-    /// count as empty if they cannot be read.
+    /// Files that cannot be read count as empty if they have never yielded a record, and
+    /// [may be new](may_be_new).
     pub(crate) fn untouched_image(&mut self) -> Result<Option<Image>, Postponed> {
         if self.files.applied.index > 0 || self.files.applied.founder == Some(TRIAL) {
             return Ok(None);
@@ -184,7 +187,9 @@ impl Engine {
                 let snapshot = Snapshot::new(std::iter::once(Ok(first)).chain(rest));
                 Ok(Some(Image::new(snapshot, FilePosition::default())))
             }
-            Err(error) if self.has_records => Err(Postponed(failed("snapshot")(error))),
+            Err(error) if self.has_records || !may_be_new(&error) => {
+                Err(Postponed(failed("snapshot")(error)))
+            }
             Ok((None, _)) | Err(_) => Ok(None),
         }
     }
@@ -321,6 +326,14 @@ fn without_last_record(snapshot: Snapshot, was_stopped: Arc<OnceLock<()>>) -> Sn
 
 fn failed(method: &str) -> impl Fn(Error) -> String {
     move |error| format!("`{method}` has failed: {}", describe(&error))
+}
+
+/// Returns whether new files can explain an error of `snapshot`. A machine may create its files or its tables
+/// only in its first `apply`, and its storage engine reports a missing table in a way of its own. Only the
+/// other I/O errors are certain to come from files that exist.
+fn may_be_new(error: &Error) -> bool {
+    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+    io_errors.all(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 fn is_disk_full(error: &Error) -> bool {

@@ -88,3 +88,28 @@ fn database_is_not_replaced_while_it_cannot_be_saved() {
         });
     }
 }
+
+#[test]
+fn database_with_an_io_error_does_not_count_as_empty() {
+    // The first snapshot measures the files at the start, and a later one saves them.
+    for successes in [0, 1] {
+        with_hosts(5, async |world, hosts| {
+            Instance::start_all(&hosts[..3]).await?[0].store.apply("tea".into()).await?;
+            put_database(&hosts[3], "late")?;
+            let files = directory(&hosts[3], "engine");
+            let ledger = Ledger::open(files.clone())?;
+            let snapshots = Shared::<usize>::default();
+            let hook: Hook = Arc::new(move |method| {
+                let fails = method == "snapshot"
+                    && snapshots.with(|count| std::mem::replace(count, *count + 1)) >= successes;
+                if fails { Err(std::io::Error::other("bad sector").into()) } else { Ok(()) }
+            });
+            ledger.hook.with(|slot| *slot = Some(hook));
+            let entries = ledger.entries.clone();
+            let _late = Instance::start_with(&hosts[3], 3, ledger).await;
+            world.sleep(20 * SECOND).await;
+            assert_eq!(entries.get(), ["late"]);
+            Ok(())
+        });
+    }
+}
