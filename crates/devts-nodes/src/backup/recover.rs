@@ -64,7 +64,8 @@ impl Recovery {
         let why = format!(
             "the node at {} has the longest log of `{}` but no quorum, and other nodes are serving a second store. If \
              that node has a copy, such as one for staging, stop it and check its seeds. If the second store was \
-             started by mistake, discard it with `devts backup --stale` and `devts restore --replace`",
+             started by mistake, discard it: run `devts backup --stale` with the address of that node, and then \
+             `devts restore --replace`",
             self.source.member.address, self.kind
         );
         Err(BackupError::Refused { why })

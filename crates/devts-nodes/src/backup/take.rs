@@ -55,7 +55,8 @@ impl Backups {
     /// Takes a backup without needing a quorum, from the most recent replica of each store that is running.
     ///
     /// Writes that this replica has not received are missing. [`Part::index`](super::Part::index) says how
-    /// far it has got.
+    /// far it has got. If two stores of one kind have met, the backup has that of the
+    /// [preferred](Backups::prefer) instance, even if it is superseded.
     ///
     /// # Errors
     ///
@@ -176,6 +177,18 @@ impl Backups {
         kinds
     }
 
+    /// Returns the node with the most recent data. If two stores have met, it is one of the store that the
+    /// preferred instance has, because the writes of a superseded store can be saved in no other way.
+    async fn newest_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
+        let mut nodes = self.survey(kind).await?;
+        let preferred =
+            nodes.iter().find(|node| node.member.address == self.preferred && node.survey.has_data);
+        if let Some(founders) = preferred.map(|node| node.survey.founders.clone()) {
+            nodes.retain(|node| node.survey.founders == founders || node.survey.backup.is_some());
+        }
+        Ok(newest(kind, &nodes)?.member.id)
+    }
+
     async fn add_store(
         &self,
         mut writer: ArchiveWriter,
@@ -183,7 +196,7 @@ impl Backups {
         is_stale: bool,
     ) -> Result<ArchiveWriter, BackupError> {
         let node = match is_stale {
-            true => newest(&kind, &self.survey(&kind).await?)?.member.id,
+            true => self.newest_replica(&kind).await?,
             false => self.ready_replica(&kind).await?,
         };
         let mut progress = Progress::start(self, format!("downloading {kind}"));

@@ -41,6 +41,28 @@ fn superseded_store_refuses_calls_after_the_other_one_has_died() {
 }
 
 #[test]
+fn stale_backup_of_a_superseded_instance_has_the_superseded_store() {
+    with_hosts(1, async |world, hosts| {
+        let real = start(&hosts[0], &[]).await?;
+        for _ in 0..4 {
+            real.put("key", "real").await?;
+        }
+        real.node().stop().await?;
+        let second = start(&hosts[1], &[]).await?;
+        second.put("key", "second").await?;
+        start(&hosts[0], &["n2:4000"]).await?;
+        world.sleep(5 * SECOND).await;
+        assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
+
+        let backup = Backups::new(second.node()).take_stale().await?;
+        let elsewhere = start(&hosts[2], &[]).await?;
+        Backups::new(elsewhere.node()).replace(&backup).await?;
+        assert_eq!(elsewhere.get("key").await?.unwrap().value, "second");
+        Ok(())
+    });
+}
+
+#[test]
 fn superseded_store_refuses_calls_after_the_other_one_has_lost_its_quorum() {
     with_hosts(2, async |world, hosts| {
         let real = start_all::<Stock>(&hosts[..3]).await?;
