@@ -28,8 +28,10 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 fn clone_error(running: NodeId) -> String {
     format!(
         "node {} is running with the same disk, so one of the two directories is a copy. If it is this one, start \
-         this instance with an empty data directory. Otherwise stop that node, and start this one again",
-        short(running)
+         this instance with an empty data directory. Otherwise stop that node, delete the file `{}` in the \
+         store's directory here if there is one, and start this instance again",
+        short(running),
+        Mark::Copy.file()
     )
 }
 

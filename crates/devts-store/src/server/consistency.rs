@@ -78,7 +78,9 @@ impl Member {
 /// Only an operator can decide which of two diverged replicas has the right data.
 fn diverged(why: &str) -> Fault {
     let text = "Disks were restored from old copies, or have lost data. This node stops to avoid serving \
-                inconsistent results. To continue with the data of the other nodes, restart it with an empty \
-                directory";
+                inconsistent results. Do not delete its directory, which may have the only copy of acknowledged \
+                writes. To continue with the data of the other nodes, move it away and restart the node. To \
+                continue with this node's data, move away the directories of the others instead, start all \
+                instances, and run `devts store recover`";
     Fault::Halt(format!("{why}. {text}"))
 }

@@ -17,7 +17,7 @@ pub(super) enum Mark {
 }
 
 impl Mark {
-    fn file(self) -> &'static str {
+    pub(super) fn file(self) -> &'static str {
         match self {
             Mark::Diverged => "diverged",
             Mark::Copy => "copy-of-another-node",
