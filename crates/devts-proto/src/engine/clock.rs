@@ -39,7 +39,7 @@ pub(super) struct Clock {
 /// The next deadline of one peer.
 struct PeerDeadline {
     at: Instant,
-    /// The deadline depends only on the peer's own record, so it stays valid until that record changes.
+    /// The deadline stays valid until the peer's own record changes, or the neighbours are recomputed.
     is_cacheable: bool,
 }
 
@@ -221,8 +221,8 @@ impl Engine {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
         let in_progress = OnceCell::new();
         let mut earliest = Instant::NEVER;
-        // The deadlines of healthy peers are merged into the cached deadline. Unhealthy peers stay in
-        // `changed`, so their deadlines are recomputed every time.
+        // The deadlines of healthy and of unused peers are merged into the cached deadline. The others stay
+        // in `changed`, so their deadlines are recomputed every time.
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
             let PeerDeadline { at, is_cacheable } = self.peer_deadline(*node, peer, &in_progress);
@@ -249,6 +249,11 @@ impl Engine {
             return PeerDeadline { at: requests.min(slow).min(silence), is_cacheable: true };
         }
         let alive = env.members.alive(node).is_some();
+        // In a large cluster, most records are those of former neighbours, which are neither observed nor
+        // dialled. That ends when their record or the view changes, and both invalidate the cache.
+        if alive && !env.needs_link(node, peer) {
+            return PeerDeadline { at: requests.min(slow), is_cacheable: true };
+        }
         let silence = if alive { self.detector.next_observation(env, node, peer) } else { Instant::NEVER };
         let in_progress = in_progress.get_or_init(|| dials::dials_in_progress(env));
         let dial = dials::member_next_dial(env, node, peer, in_progress);
@@ -366,6 +371,22 @@ mod tests {
                 prop_assert!(known == exact || (engine.env.now < known && known < exact));
             }
         }
+    }
+
+    #[test]
+    fn former_neighbour_is_not_revisited_until_it_fails() {
+        let mut engine = engine(Instant::ZERO);
+        engine.env = Env::linked_to(100, Config::default());
+        let now = engine.env.now;
+        let mut nodes = (2..=101).map(|number| life(number).node);
+        let former = nodes.find(|node| !engine.env.is_neighbour(*node)).unwrap();
+        engine.env.peers.get_mut(&former).unwrap().link = None;
+        assert!(engine.peers_deadline() > now);
+        assert_eq!(engine.env.peers.take_changed(now).0, []);
+
+        engine.env.members.fail(former, now).unwrap();
+        engine.update_neighbours();
+        assert!(engine.env.peers.take_changed(now).0.contains(&former));
     }
 
     #[test]

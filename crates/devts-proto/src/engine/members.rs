@@ -300,6 +300,9 @@ impl Engine {
         let neighbours_now = Neighbours::of(&self.env.members, self.env.config.full_mesh);
         let mesh = neighbours_now.is_mesh();
         let before = core::mem::replace(&mut self.env.neighbours, neighbours_now);
+        if !before.is_mesh() {
+            self.env.peers.invalidate_deadline(); // a member that needed no link may have failed
+        }
         let is_new = |node: &NodeId| !before.contains(*node) || !self.env.peers.contains_key(node);
         let new: Vec<NodeId> = match mesh {
             true => self.env.members.others().map(|claim| claim.life.node).filter(is_new).collect(),

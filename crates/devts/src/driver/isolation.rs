@@ -90,8 +90,10 @@ impl Driver {
     fn stop_in_minority(&mut self, now: Instant) {
         let core = &self.core;
         let expected = self.core.config.engine.expect;
-        let members = self.engine.view().filter(|claim| claim.kind == core.kind).count();
-        if core.on_minority == OnMinority::Continue || members > expected / 2 {
+        // Counting stops at a majority, because this runs every second, and a view can have 2 000 members.
+        let majority = if core.on_minority == OnMinority::Continue { 0 } else { expected / 2 + 1 };
+        let members = self.engine.view().filter(|claim| claim.kind == core.kind).take(majority).count();
+        if members == majority {
             self.isolation.minority_since = None;
             return self.engine.admit_joiners(true);
         }

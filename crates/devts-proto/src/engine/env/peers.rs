@@ -39,8 +39,13 @@ impl Peers {
 
     /// Iterates mutably over all peers, which invalidates the cached deadline.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Peer)> {
-        self.due = Instant::ZERO;
+        self.invalidate_deadline();
         self.records.iter_mut()
+    }
+
+    /// Has the deadlines of all peers recomputed.
+    pub(crate) fn invalidate_deadline(&mut self) {
+        self.due = Instant::ZERO;
     }
 
     /// Like [`Self::iter_mut`], without the node ids.
@@ -60,7 +65,7 @@ impl Peers {
     fn mark_changed(&mut self, node: NodeId) {
         if self.changed.len() > self.records.len() {
             // Recomputing all deadlines is now cheaper than working through the list.
-            self.due = Instant::ZERO;
+            self.invalidate_deadline();
             self.changed.clear();
         }
         self.changed.push(node);
