@@ -11,7 +11,7 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns the leader as this node knows it, or `None` during an election and without a quorum.
     ///
     /// The call neither waits nor contacts another node. **The result is advisory:** after a pause or a
-    /// partition, two nodes can briefly both report that they lead. `docs/leadership.md` shows how to fence a
+    /// partition, two nodes can briefly both report that they lead. `docs/recipes.md` shows how to fence a
     /// duty of the leader.
     ///
     /// # Examples

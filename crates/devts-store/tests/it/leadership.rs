@@ -1,15 +1,14 @@
-//! Following the leader, moving the leadership, and fencing a duty of the leader.
+//! Following the leader, and moving the leadership.
 
 use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::leader_changes::leader;
 use crate::mixed_versions::{Order, Stock};
 use crate::placement::{self, NEVER, own_status};
-use devts::sim::{Fault, Shared, World};
+use devts::sim::{Fault, World};
 use devts::{Feed, FeedItem, NodeId, Result};
-use devts_store::{At, Leader, Machine, StoreError, StoreHandle};
+use devts_store::{Leader, Machine, StoreError, StoreHandle};
 use futures_util::FutureExt;
-use futures_util::future::{Either, join, join_all, select, try_join_all};
-use serde::{Deserialize, Serialize};
+use futures_util::future::{join, join_all, select, try_join_all};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -183,93 +182,6 @@ fn successor_with_a_full_disk_fails_without_deposing_the_leader() {
             Err(StoreError::StorageFull)
         );
         assert!(stores[first].leader().unwrap().is_local);
-        Ok(())
-    });
-}
-
-/// The recipe of `docs/leadership.md`.
-#[derive(Default, Serialize, Deserialize)]
-struct Duty {
-    token: u64,
-    /// The token of each step that was accepted.
-    steps: Vec<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum Command {
-    TakeOver,
-    Step { token: u64 },
-}
-
-impl Machine for Duty {
-    const NAME: &'static str = "duty";
-    type Command = Command;
-    type Reply = u64;
-
-    fn apply(&mut self, command: Command, at: &mut At) -> u64 {
-        match command {
-            Command::TakeOver => self.token = at.index(),
-            Command::Step { token } if token == self.token => self.steps.push(token),
-            Command::Step { .. } => {}
-        }
-        self.token
-    }
-}
-
-/// `refused` counts the steps that came with an outdated token.
-async fn do_duty(store: &StoreHandle<Duty>, refused: &Shared<usize>) -> Result {
-    let token = store.apply(Command::TakeOver).await?;
-    while store.apply(Command::Step { token }).await? == token {
-        store.node().sleep(100 * MILLISECOND).await;
-    }
-    refused.with(|count| *count += 1);
-    Ok(())
-}
-
-async fn run_duty_on_leader(store: StoreHandle<Duty>, refused: Shared<usize>) {
-    let mut changes = store.watch_leader();
-    loop {
-        let duty = async {
-            while store.leader().is_some_and(|leader| leader.is_local) {
-                _ = do_duty(&store, &refused).await;
-                store.node().sleep(SECOND).await;
-            }
-            std::future::pending::<()>().await;
-        };
-        if let Either::Left((None, _)) = select(pin!(changes.next()), pin!(duty)).await {
-            return;
-        }
-    }
-}
-
-#[test]
-fn fencing_token_keeps_a_paused_leader_from_continuing_its_duty() {
-    with_hosts(8, async |world, hosts| {
-        let stores = start_all::<Duty>(&hosts[..3]).await?;
-        let refused = Shared::<usize>::default();
-        stores
-            .iter()
-            .for_each(|store| _ = store.node().spawn(run_duty_on_leader(store.clone(), refused.clone())));
-        let steps = async || stores[0].read(|duty| duty.steps.clone()).await;
-        let first = leader(&stores).await?;
-        world.sleep(SECOND).await;
-        let old_token = steps().await?[0];
-
-        // The duty of the old leader is in the middle of a step when its process is paused.
-        world.apply(&Fault::pause(hosts[first].id(), 4 * SECOND))?;
-        world.sleep(6 * SECOND).await;
-        let new_token = stores[first].apply(Command::Step { token: old_token }).await?;
-        assert!(new_token > old_token);
-
-        // Its `TakeOver` can arrive late too, and the real leader then has to fetch a new token.
-        let late_token = stores[first].apply(Command::TakeOver).await?;
-        world.sleep(3 * SECOND).await;
-        let steps = steps().await?;
-        assert!(
-            steps.is_sorted() && steps.contains(&new_token) && steps.last() > Some(&late_token),
-            "{steps:?}"
-        );
-        assert!(refused.get() > 0);
         Ok(())
     });
 }

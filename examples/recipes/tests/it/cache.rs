@@ -1,0 +1,101 @@
+//! The disk machine that the recipes extend. Its files are in memory, because no test restarts it.
+
+use crate::cluster;
+use crate::expiry::{Command, DEADLINES, ENTRIES, execute, insert};
+use crate::waiters::Waiters;
+use devts::{Result, sim};
+use devts_store::{At, DiskMachine, OnDisk, Snapshot, StoreHandle};
+use redb::backends::InMemoryBackend;
+use redb::{Database, ReadableDatabase, TableDefinition};
+use std::sync::Arc;
+
+const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
+
+#[derive(Clone)]
+pub(crate) struct Cache {
+    pub(crate) database: Arc<Database>,
+    pub(crate) waiters: Arc<Waiters>,
+}
+
+impl Cache {
+    pub(crate) fn open() -> Result<Cache> {
+        let database = Database::builder().create_with_backend(InMemoryBackend::new())?;
+        let transaction = database.begin_write()?;
+        transaction.open_table(ENTRIES)?;
+        transaction.open_table(DEADLINES)?;
+        transaction.open_table(POSITION)?;
+        transaction.commit()?;
+        Ok(Cache { database: database.into(), waiters: Waiters::new().into() })
+    }
+
+    /// Reads the local replica, regardless of the deadline.
+    pub(crate) fn stored(&self, key: &str) -> Result<Option<String>> {
+        let entry = self.database.begin_read()?.open_table(ENTRIES)?.get_owned(key)?;
+        Ok(entry.map(|entry| entry.value().1.into()))
+    }
+}
+
+impl DiskMachine for Cache {
+    const NAME: &'static str = "cache";
+    type Command = Command;
+    type Reply = ();
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        let position = self.database.begin_read()?.open_table(POSITION)?.get_owned(())?;
+        Ok(position.map(|position| position.value().into()))
+    }
+
+    fn apply(&mut self, batch: Vec<(Command, At)>, position: &[u8]) -> Result<Vec<()>> {
+        let transaction = self.database.begin_write()?;
+        let replies = batch.iter().map(|(command, at)| execute(&transaction, command, at));
+        let replies = replies.collect::<Result<_>>()?;
+        transaction.open_table(POSITION)?.insert((), position)?;
+        transaction.commit()?;
+        for (command, _) in &batch {
+            if let Command::Set { key, .. } = command {
+                self.waiters.wake(key);
+            }
+        }
+        Ok(replies)
+    }
+
+    fn sync(&mut self) -> Result {
+        Ok(()) // every commit is durable
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        let rows = self.database.begin_read()?.open_table(ENTRIES)?.range_owned(..)?;
+        Ok(Snapshot::new(rows.map(|row| {
+            let (key, entry) = row?;
+            Ok(postcard::to_allocvec(&(key.value(), entry.value()))?)
+        })))
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        let transaction = self.database.begin_write()?;
+        transaction.open_table(ENTRIES)?.retain(|_, _| false)?;
+        transaction.open_table(DEADLINES)?.retain(|_, ()| false)?;
+        for record in snapshot {
+            let (key, (deadline, value)): (String, (u64, String)) = postcard::from_bytes(&record?)?;
+            insert(&transaction, &key, &value, deadline)?;
+        }
+        transaction.open_table(POSITION)?.insert((), position)?;
+        transaction.commit()?;
+        self.waiters.wake_all();
+        Ok(())
+    }
+}
+
+pub(crate) type CacheStore = StoreHandle<OnDisk<Cache>>;
+
+pub(crate) fn open_three() -> Result<[Cache; 3]> {
+    Ok([Cache::open()?, Cache::open()?, Cache::open()?])
+}
+
+pub(crate) async fn start(hosts: &[sim::Machine], caches: &[Cache]) -> Result<Vec<CacheStore>> {
+    cluster::start(hosts, |store, index| store.disk_machine(caches[index].clone())).await
+}
+
+pub(crate) fn set(key: &str, value: &str, ttl_seconds: u64) -> Command {
+    Command::Set { key: key.into(), value: value.into(), ttl_seconds }
+}
