@@ -1,4 +1,4 @@
-//! Evaluates the alerts from the monitoring page with Prometheus: none may fire for a healthy cluster,
+//! Evaluates the alerts from the manual with Prometheus: none may fire for a healthy cluster,
 //! and each fault must trigger at least one. Skipped if `promtool` is not installed.
 
 use crate::partition::skipped;
@@ -6,12 +6,13 @@ use crate::process::Directory;
 use serde_json::{Value, json};
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../../docs/monitoring.md");
+const PAGES: [&str; 2] =
+    [include_str!("../../../docs/monitoring.md"), include_str!("../../../docs/operating.md")];
 
-/// Extracts the alert expressions from the page. As the page instructs, a bare counter name is expanded to
+/// Extracts the alert expressions from the pages. As they instruct, a bare counter name is expanded to
 /// the expression for its increase.
 fn alerts() -> Vec<String> {
-    let (_, page) = PAGE.split_once("\n## Alerts\n").unwrap();
+    let page = PAGES.map(|page| page.split_once("\n## Alerts\n").unwrap().1).concat();
     let (_, rest) = page.split_once("```promql\n").unwrap();
     let increase = rest.split("\n```").next().unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split(" |").next());
