@@ -64,7 +64,11 @@ fn spawn_expiry(store: StoreHandle<OnDisk<Cache>>, cache: Cache) {
     });
 }
 
-async fn get(store: &StoreHandle<OnDisk<Cache>>, cache: &Cache, key: &str) -> Result<Option<String>> {
+pub(crate) async fn get(
+    store: &StoreHandle<OnDisk<Cache>>,
+    cache: &Cache,
+    key: &str,
+) -> Result<Option<String>> {
     store.barrier().await?;
     let now = store.time().await?.as_secs();
     let entry = cache.database.begin_read()?.open_table(ENTRIES)?.get_owned(key)?;

@@ -2,8 +2,8 @@
 
 use crate::cache::Cache;
 use crate::expiry::insert;
-use devts::Result;
-use devts_store::{At, Machine, StoreHandle};
+use devts::{Error, Result};
+use devts_store::{At, DiskMachine, Machine, StoreHandle};
 use std::collections::BTreeMap;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -20,7 +20,10 @@ impl Machine for InMemory {
 }
 
 /// Copies the state into new files. They get no position, so the new store imports them.
-async fn export(old: &StoreHandle<InMemory>, new: &Cache) -> Result {
+async fn export(old: &StoreHandle<InMemory>, new: &mut Cache) -> Result {
+    if new.applied()?.is_some() || new.snapshot()?.next().is_some() {
+        return Err(Error::msg("the files are those of an earlier attempt"));
+    }
     let entries = old.read(|state| state.0.clone()).await?;
     let transaction = new.database.begin_write()?;
     for (key, value) in &entries {
@@ -39,8 +42,9 @@ mod tests {
         simulate(async |_, hosts| {
             let old = start(hosts, |store, _| store.machine::<InMemory>()).await?;
             old[0].apply(("tea".into(), "green".into())).await?;
-            let caches = crate::cache::open_three()?;
-            export(&old[1], &caches[1]).await?;
+            let mut caches = crate::cache::open_three()?;
+            export(&old[1], &mut caches[1]).await?;
+            assert!(export(&old[1], &mut caches[1]).await.is_err());
             try_join_all(old.iter().map(|store| store.node().stop())).await?;
 
             for (store, cache) in crate::cache::start(hosts, &caches).await?.iter().zip(&caches) {

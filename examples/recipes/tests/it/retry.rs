@@ -3,6 +3,7 @@
 use devts_store::{At, Machine, StoreError, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
@@ -22,12 +23,12 @@ struct Account {
 impl Machine for Account {
     const NAME: &'static str = "account";
     type Command = (RequestId, u64);
-    type Reply = Option<u64>; // the new balance, or `None` if the id is too old to be recognized
+    type Reply = Option<u64>; // the new balance, or `None` if the id is outside the remembered time
 
     fn apply(&mut self, (id, amount): Self::Command, at: &mut At) -> Option<u64> {
         let oldest = RequestId { issued: at.time().saturating_sub(REMEMBERED_FOR), random: 0 };
         self.replies = self.replies.split_off(&oldest);
-        if id < oldest {
+        if id.issued.abs_diff(at.time()) > REMEMBERED_FOR {
             return None;
         }
         let reply = self.replies.entry(id).or_insert_with(|| {
@@ -38,16 +39,18 @@ impl Machine for Account {
     }
 }
 
-async fn deposit(account: &StoreHandle<Account>, amount: u64, random: u64) -> Result<u64, StoreError> {
-    let id = RequestId { issued: account.time().await?, random };
+async fn deposit(account: &StoreHandle<Account>, amount: u64) -> Result<u64, StoreError> {
+    let id = RequestId { issued: account.time().await?, random: RandomState::new().hash_one(()) };
     let mut may_be_applied = false;
     let mut error = StoreError::Unknown;
     for _attempt in 0..5 {
         match account.apply((id, amount)).await {
-            Ok(reply) => return reply.ok_or(StoreError::Unknown),
+            Ok(Some(balance)) => return Ok(balance),
+            Ok(None) => error = StoreError::Invalid { text: "the request has expired" },
             Err(StoreError::Unknown | StoreError::Stopped) => may_be_applied = true,
             Err(refusal) => error = refusal,
         }
+        account.node().sleep(Duration::from_secs(1)).await;
     }
     Err(if may_be_applied { StoreError::Unknown } else { error })
 }
@@ -64,7 +67,7 @@ mod tests {
         simulate(async |world, hosts| {
             let stores = start(hosts, |store, _| store.machine::<Account>()).await?;
             let (caller, leader) = (find(&stores, false), find(&stores, true));
-            deposit(&stores[caller], 0, 1).await?;
+            deposit(&stores[caller], 0).await?;
             for other in hosts.iter().filter(|host| host.id() != hosts[caller].id()) {
                 world.apply(&Fault::one_way(other.id(), hosts[caller].id()))?;
             }
@@ -73,7 +76,7 @@ mod tests {
                 assert_eq!(stores[leader].read(|account| account.balance).await, Ok(5));
                 world.apply(&Fault::Heal)
             };
-            let (outcome, healed) = join(deposit(&stores[caller], 5, 2), outage).await;
+            let (outcome, healed) = join(deposit(&stores[caller], 5), outage).await;
             healed?;
             assert_eq!(outcome, expected);
             assert_eq!(stores[leader].read(|account| account.balance).await?, 5);
@@ -99,5 +102,13 @@ mod tests {
         assert_eq!(account.apply(command, &mut At::new(2, SECOND + REMEMBERED_FOR)), Some(5));
         assert_eq!(account.apply(command, &mut At::new(3, 2 * SECOND + REMEMBERED_FOR)), None);
         assert_eq!((account.balance, account.replies.len()), (5, 0));
+    }
+
+    #[test]
+    fn id_from_the_future_is_not_remembered() {
+        let mut account = Account::default();
+        let command = (RequestId { issued: 1000 * SECOND, random: 7 }, 5);
+        assert_eq!(account.apply(command, &mut At::new(1, SECOND)), None);
+        assert!(account.replies.is_empty());
     }
 }

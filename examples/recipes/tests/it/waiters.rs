@@ -1,9 +1,14 @@
 //! Waking only the tasks that wait for one key of a disk machine.
 
 use crate::cache::Cache;
+use crate::expiry::get;
 use devts::Result;
+use devts_store::{OnDisk, StoreHandle};
 use event_listener::Event;
+use futures_util::future::select;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
+use std::time::Duration;
 
 /// Keys share a fixed number of events, so a waiter that gives up leaves nothing behind.
 pub(crate) struct Waiters(Vec<Event>);
@@ -19,7 +24,7 @@ impl Waiters {
         &self.0[hasher.finish() as usize % self.0.len()]
     }
 
-    /// `apply` calls this for each changed key, after its commit.
+    /// `apply` calls this for each key that it has set, after its commit.
     pub(crate) fn wake(&self, key: &str) {
         self.event(key).notify(usize::MAX);
     }
@@ -30,47 +35,62 @@ impl Waiters {
     }
 }
 
-async fn wait_for(cache: &Cache, key: &str) -> Result<String> {
+async fn wait_for(store: &StoreHandle<OnDisk<Cache>>, cache: &Cache, key: &str) -> Result<String> {
     loop {
         let changed = cache.waiters.event(key).listen(); // before the read, so that no change is missed
-        if let Some(value) = cache.stored(key)? {
+        if let Some(value) = get(store, cache, key).await? {
             return Ok(value);
         }
-        changed.await;
+        // Nothing wakes a waiter on a node that is cut off. After the timeout, its read reports that.
+        select(changed, pin!(store.node().sleep(Duration::from_secs(10)))).await;
     }
 }
 
 mod tests {
     use super::*;
     use crate::cache::{open_three, set, start};
-    use crate::cluster::simulate;
+    use crate::cluster::{SECOND, simulate};
+    use devts::sim::Fault;
     use devts_store::DiskMachine;
     use futures_util::FutureExt;
-    use std::pin::pin;
+    use futures_util::future::join;
 
     #[test]
     fn command_on_another_instance_wakes_only_the_waiters_of_its_key() -> Result {
-        simulate(async |_, hosts| {
+        simulate(async |world, hosts| {
             let caches = open_three()?;
             let stores = start(hosts, &caches).await?;
             let other_key = caches[1].waiters.event("cake").listen();
-            let mut waiting = pin!(wait_for(&caches[1], "tea"));
-            assert!(waiting.as_mut().now_or_never().is_none());
-            stores[0].apply(set("tea", "green", 60)).await?;
-            assert_eq!(waiting.await?, "green");
+            let started = world.now();
+            let write = world.sleep(SECOND).then(|()| stores[0].apply(set("tea", "green", 60)));
+            let (value, written) = join(wait_for(&stores[1], &caches[1], "tea"), write).await;
+            written?;
+            assert_eq!(value?, "green");
+            assert!(world.now() - started < 2 * SECOND, "the timeout has woken the waiter");
             assert!(other_key.now_or_never().is_none());
             Ok(())
         })
     }
 
     #[test]
+    fn waiter_on_a_node_that_is_cut_off_gets_an_error() -> Result {
+        simulate(async |world, hosts| {
+            let caches = open_three()?;
+            let stores = start(hosts, &caches).await?;
+            let cut = world.sleep(SECOND).map(|()| world.apply(&Fault::isolate(hosts[1].id(), hosts.len())));
+            let (value, cut) = join(wait_for(&stores[1], &caches[1], "tea"), cut).await;
+            cut?;
+            assert!(value.is_err());
+            Ok(())
+        })
+    }
+
+    #[test]
     fn snapshot_wakes_the_waiters() -> Result {
-        let [mut donor, receiver, _] = open_three()?;
-        let mut waiting = pin!(wait_for(&receiver, "tea"));
-        assert!(waiting.as_mut().now_or_never().is_none());
-        donor.apply(vec![(set("tea", "green", 60), devts_store::At::new(1, Default::default()))], b"1")?;
-        receiver.clone().install(donor.snapshot()?, b"1")?;
-        assert_eq!(waiting.now_or_never().transpose()?.as_deref(), Some("green"));
+        let [mut donor, mut receiver, _] = open_three()?;
+        let changed = receiver.waiters.event("tea").listen();
+        receiver.install(donor.snapshot()?, b"position")?;
+        assert!(changed.now_or_never().is_some());
         Ok(())
     }
 }
