@@ -12,6 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) const LOG_TARGET: &str = "devts_nodes::backup";
+
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which an operation polls the nodes while it waits for them.
 pub(super) const POLL: Duration = Duration::from_millis(100);

@@ -1,7 +1,8 @@
 //! Reports the progress of a long step to the callback of [`Backups::on_progress`].
 
-use super::client::Backups;
-use devts::toolkit::format_size;
+use super::client::{Backups, LOG_TARGET};
+use devts::toolkit::{format_size, log_line};
+use log::Level;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,16 @@ pub(super) struct Callback(pub(super) Arc<dyn Fn(&str) + Send + Sync>);
 impl fmt::Debug for Callback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Callback")
+    }
+}
+
+impl Backups {
+    /// Logs a warning, and also shows it to an operator who follows the progress.
+    pub(super) fn warn(&self, text: &str) {
+        log_line(&self.cluster, Level::Warn, LOG_TARGET, text);
+        if let Some(Callback(report)) = &self.progress {
+            report(text);
+        }
     }
 }
 

@@ -181,12 +181,22 @@ impl Backups {
     /// preferred instance has, because the writes of a superseded store can be saved in no other way.
     async fn newest_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
         let mut nodes = self.survey(kind).await?;
-        let preferred =
-            nodes.iter().find(|node| node.member.address == self.preferred && node.survey.has_data);
-        if let Some(founders) = preferred.map(|node| node.survey.founders.clone()) {
-            nodes.retain(|node| node.survey.founders == founders || node.survey.backup.is_some());
+        let with_data = || nodes.iter().filter(|node| node.survey.has_data);
+        let has_two_stores =
+            with_data().zip(with_data().skip(1)).any(|(a, b)| a.survey.founders != b.survey.founders);
+        let preferred = with_data().find(|node| node.member.address == self.preferred);
+        if let Some(founders) = preferred.filter(|_| has_two_stores).map(|node| node.survey.founders.clone())
+        {
+            nodes.retain(|node| node.survey.founders == founders);
         }
-        Ok(newest(kind, &nodes)?.member.id)
+        let source = &newest(kind, &nodes)?.member;
+        if has_two_stores {
+            self.warn(&format!(
+                "`{kind}` has more than one store, and the backup has only that of the instance at {}",
+                source.address
+            ));
+        }
+        Ok(source.id)
     }
 
     async fn add_store(

@@ -1,6 +1,6 @@
 //! Downloads the state of a user's node from its most complete replica.
 
-use super::client::Backups;
+use super::client::{Backups, LOG_TARGET};
 use super::error::BackupError;
 use super::progress::Progress;
 use super::replicas::{Replicas, node_of, unexpected};
@@ -54,12 +54,7 @@ impl Backups {
 
     /// Logs an omission, because a scheduled backup has no reader for its result.
     fn warn_of_omission(&self, kind: &str, reason: String) -> String {
-        log_line(
-            &self.cluster,
-            Level::Warn,
-            "devts_nodes::backup",
-            format!("the backup omits {kind}: {reason}"),
-        );
+        log_line(&self.cluster, Level::Warn, LOG_TARGET, format!("the backup omits {kind}: {reason}"));
         reason
     }
 

@@ -4,7 +4,7 @@ use crate::hosts::{SECOND, start_all, with_hosts};
 use crate::mixed_versions::Stock;
 use devts::Result;
 use devts::rt::Runtime;
-use devts::sim::{self, Fault};
+use devts::sim::{self, Fault, Shared};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreError, StoreHandle};
 
@@ -54,7 +54,11 @@ fn stale_backup_of_a_superseded_instance_has_the_superseded_store() {
         world.sleep(5 * SECOND).await;
         assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
 
-        let backup = Backups::new(second.node()).take_stale().await?;
+        let lines = Shared::<String>::default();
+        let printed = lines.clone();
+        let backups = Backups::new(second.node()).on_progress(move |line| printed.with(|all| *all += line));
+        let backup = backups.take_stale().await?;
+        assert!(lines.get().contains("more than one store"));
         let elsewhere = start(&hosts[2], &[]).await?;
         Backups::new(elsewhere.node()).replace(&backup).await?;
         assert_eq!(elsewhere.get("key").await?.unwrap().value, "second");
