@@ -329,11 +329,11 @@ fn failed(method: &str) -> impl Fn(Error) -> String {
 }
 
 /// Returns whether new files can explain an error of `snapshot`. A machine may create its files or its tables
-/// only in its first `apply`, and its storage engine reports a missing table in a way of its own. Only the
-/// other I/O errors are certain to come from files that exist.
+/// only in its first `apply`, and report their absence in any way, even as an `io::Error` of its own. Only
+/// the operating system's errors say for certain that something exists and cannot be read.
 fn may_be_new(error: &Error) -> bool {
     let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
-    io_errors.all(|error| error.kind() == io::ErrorKind::NotFound)
+    io_errors.all(|error| error.raw_os_error().is_none() || error.kind() == io::ErrorKind::NotFound)
 }
 
 fn is_disk_full(error: &Error) -> bool {

@@ -104,10 +104,10 @@ pub trait DiskMachine: Send + 'static {
     /// minutes.
     ///
     /// A node whose files contain no command also reads a snapshot when it starts, to find out whether they
-    /// are a database to import. If that fails, the node does not start. The exception is a failure before
-    /// the first record that new files can explain, such as a missing table: the files then count as empty,
-    /// and **those of another node can replace them**. So report unreadable files as an
-    /// [`io::Error`](std::io::Error) of another kind than `NotFound`.
+    /// are a database to import. If that fails after the first record, or with an
+    /// [`io::Error`](std::io::Error) of the operating system other than `NotFound`, the node does not start.
+    /// Any other failure can come from a table that does not exist yet. The files then count as empty, and
+    /// **those of another node can replace them**.
     fn snapshot(&mut self) -> Result<Snapshot>;
 
     /// Replaces the whole state with the records of a snapshot, and stores `position`.

@@ -91,6 +91,7 @@ fn database_is_not_replaced_while_it_cannot_be_saved() {
 
 #[test]
 fn database_with_an_io_error_does_not_count_as_empty() {
+    const EIO: i32 = 5;
     // The first snapshot measures the files at the start, and a later one saves them.
     for successes in [0, 1] {
         with_hosts(5, async |world, hosts| {
@@ -102,7 +103,7 @@ fn database_with_an_io_error_does_not_count_as_empty() {
             let hook: Hook = Arc::new(move |method| {
                 let fails = method == "snapshot"
                     && snapshots.with(|count| std::mem::replace(count, *count + 1)) >= successes;
-                if fails { Err(std::io::Error::other("bad sector").into()) } else { Ok(()) }
+                if fails { Err(std::io::Error::from_raw_os_error(EIO).into()) } else { Ok(()) }
             });
             ledger.hook.with(|slot| *slot = Some(hook));
             let entries = ledger.entries.clone();
