@@ -78,9 +78,9 @@ pub fn kept<N: Node>(node: Builder<N>, directory: Option<&String>) -> Builder<N>
     }
 }
 
-/// Creates one of three processes from the arguments `ADDRESS DIRECTORY SEEDS`, and the cluster key in
-/// `DEVTS_KEYS` if that variable is set. Also returns the name under which [`Process::disk`] opens
-/// `DIRECTORY`.
+/// Creates one of three processes from the arguments `ADDRESS DIRECTORY SEEDS`, and the variables for the
+/// cluster key, the advertised address and skipped commands. Also returns the name under which
+/// [`Process::disk`] opens `DIRECTORY`.
 pub fn process_from_arguments() -> Result<(Process, PathBuf)> {
     let address: OsString = argument(1, "ADDRESS")?;
     let directory: PathBuf = argument(2, "DIRECTORY")?;
@@ -92,12 +92,11 @@ pub fn process_from_arguments() -> Result<(Process, PathBuf)> {
     let resolved = resolved.map_err(|error| unusable(error.to_string()))?;
     let (parent, name) =
         resolved.parent().zip(resolved.file_name()).ok_or_else(|| unusable("name a subdirectory".into()))?;
-    let process = Process::from_vars([
-        ("DEVTS_BIND", address),
-        ("DEVTS_SEEDS", seeds),
-        ("DEVTS_EXPECT", "3".into()),
-        ("DEVTS_KEYS", std::env::var_os("DEVTS_KEYS").unwrap_or_default()),
-    ])?;
+    let arguments = [("DEVTS_BIND", address), ("DEVTS_SEEDS", seeds), ("DEVTS_EXPECT", "3".into())];
+    let inherited = ["DEVTS_ADVERTISE", "DEVTS_KEYS", "DEVTS_KEY_FILE", "DEVTS_SKIP"]
+        .into_iter()
+        .filter_map(|name| Some((name, std::env::var_os(name)?)));
+    let process = Process::from_vars(arguments.into_iter().chain(inherited))?;
     Ok((process.with_data(parent), name.into()))
 }
 

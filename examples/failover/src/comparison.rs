@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Mismatch {
     /// Acknowledged writes that are missing, or have another text.
     pub(crate) lost: BTreeSet<u64>,
-    /// Writes that are present more than once.
+    /// Writes that are present more than once, because the state machine has not recognized a retry.
     pub(crate) duplicated: BTreeSet<u64>,
 }
 

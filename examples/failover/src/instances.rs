@@ -73,7 +73,7 @@ impl Instances {
             for instance in &self.all {
                 let status = instance.child.borrow_mut().as_mut().map(Child::try_wait).transpose()?;
                 let Some(status) = status.flatten() else { continue };
-                if status.code().is_some_and(|code| code != 0) {
+                if has_failed(status) {
                     return Err(Error::msg(format!(
                         "the instance at {instance} has failed ({status}): see its error above"
                     )));
@@ -84,6 +84,16 @@ impl Instances {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Returns whether a process has exited with an error or has crashed, instead of being stopped or killed.
+fn has_failed(status: std::process::ExitStatus) -> bool {
+    #[cfg(unix)]
+    if let Some(signal) = std::os::unix::process::ExitStatusExt::signal(&status) {
+        const SIGHUP_SIGINT_SIGKILL_SIGTERM: [i32; 4] = [1, 2, 9, 15];
+        return !SIGHUP_SIGINT_SIGKILL_SIGTERM.contains(&signal);
+    }
+    !status.success()
 }
 
 impl Drop for Instances {
