@@ -66,7 +66,8 @@ mod tests {
     fn deposit_during(outage: Duration, expected: Result<u64, StoreError>) -> devts::Result {
         simulate(async |world, hosts| {
             let stores = start(hosts, |store, _| store.machine::<Account>()).await?;
-            let (caller, leader) = (find(&stores, false), find(&stores, true));
+            let caller = find(&stores, false);
+            let leader = find(&stores, true);
             deposit(&stores[caller], 0).await?;
             for other in hosts.iter().filter(|host| host.id() != hosts[caller].id()) {
                 world.apply(&Fault::one_way(other.id(), hosts[caller].id()))?;
