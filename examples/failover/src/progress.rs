@@ -1,4 +1,4 @@
-//! What has happened so far: the counts and the narrative that the terminal and the page show.
+//! The counters and the log of steps that the terminal and the page show.
 
 use serde::Serialize;
 use std::collections::VecDeque;

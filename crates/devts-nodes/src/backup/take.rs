@@ -55,8 +55,8 @@ impl Backups {
     /// Takes a backup without needing a quorum, from the most recent replica of each store that is running.
     ///
     /// Writes that this replica has not received are missing. [`Part::index`](super::Part::index) says how
-    /// far it has got. If two stores of one kind have met, the backup has that of the
-    /// [preferred](Backups::prefer) instance, even if it is superseded.
+    /// far it has got. If the cluster has two stores of one kind, this logs a warning and backs up the store
+    /// of the [preferred](Backups::prefer) instance, even if that store is superseded.
     ///
     /// # Errors
     ///
@@ -177,8 +177,8 @@ impl Backups {
         kinds
     }
 
-    /// Returns the node with the most recent data. If two stores have met, it is one of the store that the
-    /// preferred instance has, because the writes of a superseded store can be saved in no other way.
+    /// Returns the node with the most recent data. If the cluster has two stores of this kind, it considers
+    /// only the store of the preferred instance, so that an operator can back up a superseded store.
     async fn newest_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
         let mut nodes = self.survey(kind).await?;
         let with_data = || nodes.iter().filter(|node| node.survey.has_data);

@@ -221,8 +221,8 @@ impl Engine {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
         let in_progress = OnceCell::new();
         let mut earliest = Instant::NEVER;
-        // The deadlines of healthy and of unused peers are merged into the cached deadline. The others stay
-        // in `changed`, so their deadlines are recomputed every time.
+        // The deadlines of peers that are healthy or need no link are merged into the cached deadline. The
+        // other peers stay in `changed`, so their deadlines are recomputed every time.
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
             let PeerDeadline { at, is_cacheable } = self.peer_deadline(*node, peer, &in_progress);
@@ -250,7 +250,8 @@ impl Engine {
         }
         let alive = env.members.alive(node).is_some();
         // In a large cluster, most records are those of former neighbours, which are neither observed nor
-        // dialled. That ends when their record or the view changes, and both invalidate the cache.
+        // dialled. Such a peer needs a link again only after its record or the view has changed, and both
+        // invalidate its cached deadline.
         if alive && !env.needs_link(node, peer) {
             return PeerDeadline { at: requests.min(slow), is_cacheable: true };
         }

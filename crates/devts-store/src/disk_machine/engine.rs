@@ -93,7 +93,7 @@ impl Engine {
     /// Returns the approximate size of an image of the files.
     ///
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
-    /// other concerns files that have data.
+    /// other failure stops it, because the files may have data to import.
     pub(crate) fn measure(&mut self) -> Outcome<Result<u64, Postponed>> {
         let mut snapshot = match self.machine.snapshot() {
             Ok(snapshot) => snapshot,

@@ -17,6 +17,7 @@ pub(crate) fn set(disk: &dyn Disk, original: SocketAddr) -> io::Result<()> {
     disk.sync()
 }
 
+/// Fails if the directory is marked. The address is unspecified if a full disk has left the mark empty.
 pub(crate) fn check(disk: &dyn Disk) -> Result<(), DataError> {
     match disk.read(COPY) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -91,6 +91,7 @@ impl Driver {
         let core = &self.core;
         let expected = self.core.config.engine.expect;
         // Counting stops at a majority, because this runs every second, and a view can have 2 000 members.
+        // A node that continues in a minority needs no members at all.
         let majority = if core.on_minority == OnMinority::Continue { 0 } else { expected / 2 + 1 };
         let members = self.engine.view().filter(|claim| claim.kind == core.kind).take(majority).count();
         if members == majority {

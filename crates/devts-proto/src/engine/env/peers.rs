@@ -43,7 +43,7 @@ impl Peers {
         self.records.iter_mut()
     }
 
-    /// Has the deadlines of all peers recomputed.
+    /// Invalidates the cached deadline, so that those of all peers are recomputed.
     pub(crate) fn invalidate_deadline(&mut self) {
         self.due = Instant::ZERO;
     }
