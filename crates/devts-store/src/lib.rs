@@ -116,10 +116,11 @@ mod support;
 mod triage;
 mod waiters;
 
-pub use api::handle::{Put, StoreHandle};
+pub use api::handle::StoreHandle;
 pub use api::lease::Lease;
 pub use api::lease_builder::LeaseBuilder;
 pub use api::node::Store;
+pub use api::put::Put;
 pub use api::schedule::Schedule;
 pub use api::timers::Timers;
 pub use cron::schedule::{Due, ScheduleError};

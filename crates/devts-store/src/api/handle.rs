@@ -2,6 +2,7 @@
 
 use super::lease_builder::LeaseBuilder;
 use super::node::Store;
+use super::put::Put;
 use crate::client::Client;
 use crate::error::StoreError;
 use crate::lease::LeaseClient;
@@ -9,15 +10,12 @@ use crate::machine::Machine;
 use crate::machine::erased::downcast_state;
 use crate::machine::format::encode_checked;
 use crate::server::context::Handle;
-use crate::storage::map::{Precondition, Versioned, Write};
+use crate::storage::map::Versioned;
 use crate::support::hash::hash_bytes;
 use crate::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::{Feed, NodeHandle};
 use std::any::Any;
-use std::future::IntoFuture;
-use std::marker::PhantomData;
-use std::pin::Pin;
 use std::time::Duration;
 
 /// A handle to a [`Store`] node, for use from any task. Cheap to clone.
@@ -103,7 +101,7 @@ impl<M: Machine> StoreHandle<M> {
     /// leader. Treat a cancelled write like [`StoreError::Unknown`]: it is applied at most once, possibly
     /// after the future was dropped. To retry it safely, use [`Put::if_version`].
     pub fn put(&self, key: impl Into<String>, value: impl AsRef<[u8]>) -> Put<M> {
-        self.write(key.into(), Some(Bytes::copy_from_slice(value.as_ref())))
+        Put::new(self.client.clone(), key.into(), Some(Bytes::copy_from_slice(value.as_ref())))
     }
 
     /// Deletes a key. Awaiting the result performs the write and returns its version.
@@ -116,15 +114,7 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// The same as [`StoreHandle::put`].
     pub fn delete(&self, key: impl Into<String>) -> Put<M> {
-        self.write(key.into(), None)
-    }
-
-    fn write(&self, key: String, value: Option<Bytes>) -> Put<M> {
-        Put {
-            client: self.client.clone(),
-            write: Write { key, value, precondition: Precondition::Always },
-            machine: PhantomData,
-        }
+        Put::new(self.client.clone(), key.into(), None)
     }
 
     /// Returns the value and the version of a key.
@@ -471,46 +461,4 @@ impl<M: Machine> StoreHandle<M> {
 /// Fails if the node has stopped.
 pub async fn applied_index<M: Machine>(store: &StoreHandle<M>) -> Result<u64, StoreError> {
     Ok(store.client.node().with(|server, _| server.applied()).await?)
-}
-
-/// A write that is performed when it is awaited. Created by [`StoreHandle::put`] and [`StoreHandle::delete`].
-#[must_use = "a write does nothing until it is awaited"]
-#[derive(Clone, Debug)]
-pub struct Put<M: Machine = ()> {
-    client: Client,
-    write: Write,
-    machine: PhantomData<fn() -> M>,
-}
-
-impl<M: Machine> Put<M> {
-    /// Makes the write a compare-and-swap: it is applied only if the key has this
-    /// [version](Versioned::version), and fails with [`StoreError::Changed`] otherwise. Version 0 means that
-    /// the key must not exist.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
-    /// use devts_store::StoreError;
-    ///
-    /// match store.put("users/ada", "ada@example.com").if_version(0).await {
-    ///     Ok(_) => println!("registered"),
-    ///     Err(StoreError::Changed { .. }) => println!("the name is taken"),
-    ///     Err(error) => return Err(error.into()),
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn if_version(mut self, version: u64) -> Put<M> {
-        self.write.precondition = Precondition::Version(version);
-        self
-    }
-}
-
-impl<M: Machine> IntoFuture for Put<M> {
-    type Output = Result<u64, StoreError>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        self.client.put(self.write)
-    }
 }

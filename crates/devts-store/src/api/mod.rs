@@ -10,6 +10,7 @@ mod leadership;
 pub(crate) mod lease;
 pub(crate) mod lease_builder;
 pub(crate) mod node;
+pub(crate) mod put;
 pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;

@@ -89,10 +89,12 @@ impl Driver {
     /// Stops a node that has been without a majority of the expected nodes for too long.
     fn stop_in_minority(&mut self, now: Instant) {
         let core = &self.core;
-        let expected = self.core.config.engine.expect;
+        if core.on_minority == OnMinority::Continue {
+            return;
+        }
+        let expected = core.config.engine.expect;
+        let majority = expected / 2 + 1;
         // Counting stops at a majority, because this runs every second, and a view can have 2 000 members.
-        // A node that continues in a minority needs no members at all.
-        let majority = if core.on_minority == OnMinority::Continue { 0 } else { expected / 2 + 1 };
         let members = self.engine.view().filter(|claim| claim.kind == core.kind).take(majority).count();
         if members == majority {
             self.isolation.minority_since = None;

@@ -4,9 +4,9 @@ use crate::api::events::Events;
 use crate::api::handle::NodeHandle;
 use crate::api::node::Node;
 use crate::config::{Config, OnMinority, OnPanic, Profile};
-use crate::diagnostics::monitor::{NoopObserver, Turns};
+use crate::diagnostics::monitor::Turns;
 use crate::dispatch::any_node::NewNode;
-use crate::members::info::{Published, encode_info};
+use crate::members::info::encode_info;
 use crate::node_core::Core;
 use crate::node_core::join_error::JoinError;
 use crate::secure::Protection;
@@ -106,43 +106,6 @@ pub struct Builder<N> {
 
 /// Starts a node from its options. A `Process` uses its own, which fills in the shared settings.
 pub(crate) type Starter = Box<dyn FnOnce(Options, NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> + Send>;
-
-impl Options {
-    fn new(seeds: Vec<String>, kind: String) -> Options {
-        Options {
-            kind,
-            name: None,
-            events_from: None,
-            default_events_from: None,
-            seeds,
-            must_join: false,
-            cluster: None,
-            expect: None,
-            bootstrap: None,
-            skip: None,
-            start_alone: None,
-            vote: None,
-            zone: None,
-            remove_after: None,
-            timeout: None,
-            on_minority: OnMinority::default(),
-            id: None,
-            bind: None,
-            advertise: None,
-            port: None,
-            config: Config::default(),
-            has_own_config: false,
-            runtime: None,
-            transport: None,
-            security: None,
-            rule: None,
-            info: Ok(Published::default()),
-            on_panic: OnPanic::default(),
-            data: None,
-            monitor: Arc::new(NoopObserver),
-        }
-    }
-}
 
 fn start_alone(options: Options, node: NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> {
     Box::pin(start::start(options, node))

@@ -15,7 +15,7 @@ use crate::members::info::Published;
 use crate::message::definitions;
 use crate::node_core::addresses::Addresses;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::joining::{JoinState, StoreSettings};
+use crate::node_core::joining::JoinState;
 use crate::node_core::{Core, Parts};
 use crate::secure::Protection;
 use crate::start::identity::{new_life, random};
@@ -51,12 +51,13 @@ pub(super) fn launch(
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
     let origins = options.origins();
+    let may_start_alone = options.may_start_alone();
+    let joining = JoinState::new(options.store_settings(), may_start_alone, join, dialled_back);
     let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
     let config = complete_config(options.config, options.security.as_ref());
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
     announce_schemas(&mut engine, &schema, &state_hooks);
-    let may_start_alone = options.start_alone == Some(true);
     if may_start_alone && !options.must_join {
         let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
         engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
@@ -66,17 +67,10 @@ pub(super) fn launch(
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.evaluate(claim, names));
     }
-    let stores = StoreSettings {
-        // A node that may be on the smaller side of a partition cannot know that no store exists.
-        may_bootstrap: options.bootstrap.unwrap_or(true) && !may_start_alone,
-        may_vote: options.vote.unwrap_or(true),
-        zone: options.zone,
-        skip: options.skip.unwrap_or_default(),
-    };
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
-        joining: JoinState::new(stores, may_start_alone, join, dialled_back),
+        joining,
         kind: options.kind,
         origins,
         config,

@@ -3,12 +3,13 @@
 use crate::api::state_hooks::StateHooks;
 use crate::config::{Config, ConfigError, OnMinority, OnPanic};
 use crate::data::Owner;
-use crate::diagnostics::monitor::Observer;
+use crate::diagnostics::monitor::{NoopObserver, Observer};
 use crate::driver::port::Port;
 use crate::members::info::{InfoError, Published};
 use crate::members::kind::{self, KindTag};
 use crate::members::origins::Origins;
 use crate::node_core::join_error::JoinError;
+use crate::node_core::joining::StoreSettings;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::text::address;
@@ -67,6 +68,41 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(super) fn new(seeds: Vec<String>, kind: String) -> Options {
+        Options {
+            kind,
+            name: None,
+            events_from: None,
+            default_events_from: None,
+            seeds,
+            must_join: false,
+            cluster: None,
+            expect: None,
+            bootstrap: None,
+            skip: None,
+            start_alone: None,
+            vote: None,
+            zone: None,
+            remove_after: None,
+            timeout: None,
+            on_minority: OnMinority::default(),
+            id: None,
+            bind: None,
+            advertise: None,
+            port: None,
+            config: Config::default(),
+            has_own_config: false,
+            runtime: None,
+            transport: None,
+            security: None,
+            rule: None,
+            info: Ok(Published::default()),
+            on_panic: OnPanic::default(),
+            data: None,
+            monitor: Arc::new(NoopObserver),
+        }
+    }
+
     /// Makes the node's name a part of its kind.
     pub(super) fn append_name(&mut self) -> Result<(), JoinError> {
         let Some(name) = &self.name else { return Ok(()) };
@@ -79,6 +115,20 @@ impl Options {
         }
         self.kind = kind::named(&self.kind, name);
         Ok(())
+    }
+
+    pub(super) fn may_start_alone(&self) -> bool {
+        self.start_alone == Some(true)
+    }
+
+    pub(super) fn store_settings(&self) -> StoreSettings {
+        StoreSettings {
+            // A node that may be on the smaller side of a partition cannot know that no store exists.
+            may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
+            may_vote: self.vote.unwrap_or(true),
+            zone: self.zone.clone(),
+            skip: self.skip.clone().unwrap_or_default(),
+        }
     }
 
     /// Returns the table in which the node decides whose events it takes.
@@ -129,7 +179,7 @@ pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinErr
         let must = "the number of nodes, for `OnMinority::Stop`";
         return Err(JoinError::config("expect", must));
     }
-    if options.on_minority == OnMinority::Stop && options.start_alone == Some(true) {
+    if options.on_minority == OnMinority::Stop && options.may_start_alone() {
         let must = "`Continue` for a node that may start alone (`start_alone` or DEVTS_START_ALONE)";
         return Err(JoinError::config("on_minority", must));
     }
