@@ -95,26 +95,25 @@ impl Engine {
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
     /// other failure stops it, because the files may have data to import.
     pub(crate) fn measure(&mut self) -> Outcome<Result<u64, Postponed>> {
-        let mut snapshot = match self.machine.snapshot() {
-            Ok(snapshot) => snapshot,
-            Err(error) if may_be_new(&error) => return Ok(Err(Postponed(failed("snapshot")(error)))),
-            Err(error) => return Err(failed("snapshot")(error)),
-        };
         let mut size = 0;
-        while size < MEASURED_BYTES {
-            match snapshot.next().transpose() {
-                Ok(Some(record)) => {
-                    self.has_records = true;
-                    size += (record.len() + FRAMING) as u64;
-                }
-                Ok(None) => return Ok(Ok(size)),
-                Err(error) if size == 0 && may_be_new(&error) => {
-                    return Ok(Err(Postponed(failed("snapshot")(error))));
-                }
-                Err(error) => return Err(failed("snapshot")(error)),
-            }
+        let outcome = self.add_size_of_image(&mut size);
+        self.has_records |= size > 0;
+        match outcome {
+            Ok(()) => Ok(Ok(size)),
+            Err(error) if size == 0 && may_be_new(&error) => Ok(Err(Postponed(failed("snapshot")(error)))),
+            Err(error) => Err(failed("snapshot")(error)),
         }
-        Ok(Ok(MEASURED_BYTES.max(snapshot.estimated_size.unwrap_or(0))))
+    }
+
+    /// Counts the first records of a snapshot, and trusts the machine's estimate for a larger one.
+    fn add_size_of_image(&mut self, size: &mut u64) -> Result<(), Error> {
+        let mut snapshot = self.machine.snapshot()?;
+        while *size < MEASURED_BYTES {
+            let Some(record) = snapshot.next().transpose()? else { return Ok(()) };
+            *size += (record.len() + FRAMING) as u64;
+        }
+        *size = MEASURED_BYTES.max(snapshot.estimated_size.unwrap_or(0));
+        Ok(())
     }
 
     /// Makes the present files the initial state of the store of `founder`, or else of no store.
@@ -331,9 +330,13 @@ fn failed(method: &str) -> impl Fn(Error) -> String {
 /// Returns whether new files can explain an error of `snapshot`. A machine may create its files or its tables
 /// only in its first `apply`, and report their absence in any way, even as an `io::Error` of its own. Only
 /// the operating system's errors say for certain that something exists and cannot be read.
+///
+/// This reads the messages, because some storage engines, such as redb, quote such an error without
+/// returning it as their `source`.
 fn may_be_new(error: &Error) -> bool {
-    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
-    io_errors.all(|error| error.raw_os_error().is_none() || error.kind() == io::ErrorKind::NotFound)
+    let text = describe(error);
+    let mut codes = text.split("(os error ").skip(1).filter_map(|rest| rest.split_once(')')?.0.parse().ok());
+    codes.all(|code| io::Error::from_raw_os_error(code).kind() == io::ErrorKind::NotFound)
 }
 
 fn is_disk_full(error: &Error) -> bool {

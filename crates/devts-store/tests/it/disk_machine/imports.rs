@@ -7,6 +7,7 @@ use crate::hosts::{SECOND, with_hosts};
 use devts::sim::{Machine, Shared};
 use devts::{Error, Result};
 use devts_nodes::backup::Backup;
+use std::io;
 use std::sync::Arc;
 
 fn put_database(host: &Machine, entry: &'static str) -> Result {
@@ -89,9 +90,19 @@ fn database_is_not_replaced_while_it_cannot_be_saved() {
     }
 }
 
+const EIO: i32 = 5;
+
 #[test]
 fn database_with_an_io_error_does_not_count_as_empty() {
-    const EIO: i32 = 5;
+    assert_database_is_kept(|| io::Error::from_raw_os_error(EIO).into());
+}
+
+#[test]
+fn database_whose_engine_only_quotes_an_io_error_does_not_count_as_empty() {
+    assert_database_is_kept(|| Error::msg(format!("I/O error: {}", io::Error::from_raw_os_error(EIO))));
+}
+
+fn assert_database_is_kept(snapshot_error: fn() -> Error) {
     // The first snapshot measures the files at the start, and a later one saves them.
     for successes in [0, 1] {
         with_hosts(5, async |world, hosts| {
@@ -103,7 +114,7 @@ fn database_with_an_io_error_does_not_count_as_empty() {
             let hook: Hook = Arc::new(move |method| {
                 let fails = method == "snapshot"
                     && snapshots.with(|count| std::mem::replace(count, *count + 1)) >= successes;
-                if fails { Err(std::io::Error::from_raw_os_error(EIO).into()) } else { Ok(()) }
+                if fails { Err(snapshot_error()) } else { Ok(()) }
             });
             ledger.hook.with(|slot| *slot = Some(hook));
             let entries = ledger.entries.clone();
