@@ -15,3 +15,12 @@ pub(super) fn words(words: &[u64]) -> u64 {
     words.iter().for_each(|word| hasher.write(&word.to_le_bytes()));
     hasher.finish()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn stored_hashes_never_change() {
+        assert_eq!(super::bytes(b"mail"), 0xb602_b781_10e4_ab1e);
+        assert_eq!(super::words(&[1, 2, 3]), 0x8acb_6513_5d8f_2da1);
+    }
+}

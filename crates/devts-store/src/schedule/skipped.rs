@@ -92,3 +92,17 @@ fn is_unstarted(ledger: &Ledger, record: &RunRecord, due: u64) -> bool {
         && (secs(record.due)..=last).contains(&due)
         && !ledger.runs.recent.iter().any(has_run)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Ledger, RunRecord, is_unstarted};
+
+    #[test]
+    fn stored_causes_identify_unstarted_ranges() {
+        let has_not_run =
+            |cause| is_unstarted(&Ledger::default(), &RunRecord::skipped(60, 180, 3, cause), 120);
+        assert!(has_not_run("no node could start it in time, or an earlier run was still in progress"));
+        assert!(has_not_run("a clock was ahead. Each of these times can still run when it comes"));
+        assert!(!has_not_run("a clock was ahead"));
+    }
+}

@@ -261,6 +261,15 @@ mod tests {
     }
 
     #[test]
+    fn stored_retentions_identify_their_causes() {
+        let mut map = KvMap::default();
+        add(&mut map, 0, Duration::from_millis(1));
+        add(&mut map, 1, Duration::from_millis(2));
+        let cause = |key| Cause::of(key, map.entry(key).unwrap());
+        assert_eq!([cause("0"), cause("1")], [Cause::Deleted, Cause::Unverified]);
+    }
+
+    #[test]
     #[ignore = "slow"]
     fn revocations_that_are_discarded_early_are_counted() {
         let mut map = KvMap::default();

@@ -90,3 +90,15 @@ impl Queues {
         (has_pushed && !has_ended).then(|| RoundEnd { marks: markers.map(Marker::mark), children })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Marker;
+
+    #[test]
+    fn stored_markers_never_change() {
+        assert_eq!(Marker::RoundNumber(7).mark(), 0x9e3f_a6b5_8a50_42f8);
+        assert_eq!(Marker::DueTime(7).mark(), 0x957b_376e_fb4a_b749);
+        assert_eq!(Marker::MarkCount(7).mark(), 0x2d82_a040_feab_3b08);
+    }
+}
