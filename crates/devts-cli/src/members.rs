@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Members {
     #[command(flatten)]
     access: Access,
-    /// Also list nodes that have left
+    /// Also list nodes that have left or were replaced by a restart
     #[arg(long)]
     all: bool,
     /// List each node of an instance separately, as `--json` always does
@@ -44,7 +44,10 @@ impl Members {
         if self.access.json {
             json(&listed.collect::<Vec<_>>())?;
         } else if self.nodes || !instances.iter().any(Instance::is_shared) {
-            line(table(["node", "kind", "address", "state"], listed.map(|node| node_row(&known, node))))?;
+            // A store has a new node id after each restart, so its previous ones would look like failures.
+            let is_current = |node| instances.iter().any(|instance| instance.nodes.contains(&node));
+            let shown = listed.filter(|node| self.nodes || self.all || is_current(*node));
+            line(table(["node", "kind", "address", "state"], shown.map(|node| node_row(&known, node))))?;
         } else {
             let rows = instances.iter().map(|instance| instance_row(&known, instance));
             line(table(["instance", "kinds", "state"], rows))?;

@@ -252,6 +252,20 @@ fn address_selects_current_member_over_previous_processes() {
 }
 
 #[test]
+fn members_omits_a_failed_node_that_a_restart_has_replaced() {
+    let [first, second] = cluster();
+    let address = second.address();
+    second.kill();
+    first.wait_for(1);
+    let _again =
+        Member::of(devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(4).unwrap()));
+    first.wait_for(2);
+    let is_listed =
+        |options: &[&str]| text(&[&["members", &first.port()], options].concat()).contains("\nn2 ");
+    assert_eq!([is_listed(&[]), is_listed(&["--nodes"]), is_listed(&["--all"])], [false, true, true]);
+}
+
+#[test]
 fn downtime_is_unknown_to_member_that_joined_later() {
     let [first, _second] = cluster();
     let newcomer = Member::start(4, Some(&first));
