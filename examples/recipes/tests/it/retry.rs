@@ -3,7 +3,6 @@
 use devts_store::{At, Machine, StoreError, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
@@ -40,7 +39,8 @@ impl Machine for Account {
 }
 
 async fn deposit(account: &StoreHandle<Account>, amount: u64) -> Result<u64, StoreError> {
-    let id = RequestId { issued: account.time().await?, random: RandomState::new().hash_one(()) };
+    let random = account.node().with(|_, cx| cx.random()).await?; // the simulator can replay this generator
+    let id = RequestId { issued: account.time().await?, random };
     let mut may_be_applied = false;
     let mut error = StoreError::Unknown;
     for _attempt in 0..5 {
@@ -93,6 +93,21 @@ mod tests {
     #[test]
     fn refusals_after_an_unknown_outcome_leave_it_unknown() -> devts::Result {
         deposit_during(55 * SECOND, Err(StoreError::Unknown))
+    }
+
+    #[test]
+    fn simulation_replays_the_same_ids() -> devts::Result {
+        let mut ids = Vec::new();
+        for _run in 0..2 {
+            simulate(async |_, hosts| {
+                let stores = start(hosts, |store, _| store.machine::<Account>()).await?;
+                deposit(&stores[0], 5).await?;
+                ids.push(stores[0].read(|account| account.replies.keys().next().map(|id| id.random)).await?);
+                Ok(())
+            })?;
+        }
+        assert!(ids[0].is_some() && ids[0] == ids[1], "{ids:?}");
+        Ok(())
     }
 
     #[test]
