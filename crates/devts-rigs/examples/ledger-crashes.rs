@@ -13,11 +13,11 @@ mod ledger;
 
 use devts::{Builder, Node, NodeHandle, NodeId, Result};
 use devts_examples::{argument, run, say};
+use devts_rigs::child::free_ports;
 use ledger::{Book, Booked, Numbers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -28,7 +28,8 @@ fn main() -> ExitCode {
         return ledger::main();
     }
     run(async |runtime| {
-        let seeds = ports()?.map(|port| format!("127.0.0.1:{port}")).join(",");
+        let first = free_ports(3)?;
+        let seeds = [0, 1, 2].map(|node| format!("127.0.0.1:{}", first + node)).join(",");
         let client = devts::join(&*seeds, Client).runtime(runtime).guest();
         storm(argument(1, "KILLS")?, &seeds, client).await
     })
@@ -40,16 +41,6 @@ struct Client;
 impl Node for Client {
     #[on]
     fn booked(&mut self, _: Booked) {}
-}
-
-/// Returns three free TCP ports.
-fn ports() -> Result<[u16; 3]> {
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
-    let mut ports = [0; 3];
-    for (port, listener) in ports.iter_mut().zip(listeners) {
-        *port = listener?.local_addr()?.port();
-    }
-    Ok(ports)
 }
 
 /// Returns a random number, using `RandomState` to avoid a dependency.

@@ -1,5 +1,6 @@
 //! Three instances on loopback, and a minimal HTTP client for them.
 
+use crate::ports::free_ports;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -20,11 +21,9 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Chooses a directory and six consecutive ports below the ephemeral range.
+    /// Chooses a directory and six consecutive ports.
     pub(crate) fn stopped() -> Cluster {
-        let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-        let mut candidates = std::iter::repeat_with(|| 10_000 + 6 * fastrand::u16(..1600));
-        let first = candidates.find(|first| (*first..first + 6).all(is_free)).unwrap();
+        let first = free_ports(6).unwrap() as u16;
         let directory = std::env::temp_dir().join(format!("devts-sqlite-{}", fastrand::u64(..)));
         fs::create_dir(&directory).unwrap();
         Cluster {
@@ -45,6 +44,10 @@ impl Cluster {
         self.directory.join(index.to_string())
     }
 
+    fn log(&self, index: usize) -> PathBuf {
+        self.data(index).with_extension("log")
+    }
+
     pub(crate) fn start(&mut self, index: usize) {
         self.start_with(index, &[]);
     }
@@ -52,7 +55,7 @@ impl Cluster {
     /// Starts an instance with further variables, which override the usual ones.
     pub(crate) fn start_with(&mut self, index: usize, variables: &[(&str, &str)]) {
         let seeds = self.clients.map(|client| format!("127.0.0.1:{}", client.0 + 3));
-        let log = File::options().create(true).append(true).open(self.data(index).with_extension("log"));
+        let log = File::options().create(true).append(true).open(self.log(index));
         let child = Command::new(PROGRAM)
             .args(["serve", &format!("127.0.0.1:{}", self.clients[index].0)])
             .env("DEVTS_BIND", &seeds[index])
@@ -87,6 +90,12 @@ impl Cluster {
         }
     }
 
+    fn print_end_of_log(&self, index: usize) {
+        let log = fs::read_to_string(self.log(index)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        eprintln!("-- instance {index}\n{}", lines[lines.len().saturating_sub(20)..].join("\n"));
+    }
+
     /// Polls a condition, and fails if an instance exits by itself meanwhile.
     pub(crate) fn wait_for(&mut self, what: &str, condition: impl Fn() -> bool) {
         let start = Instant::now();
@@ -104,6 +113,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         (0..3).for_each(|index| self.kill(index));
         if thread::panicking() {
+            (0..3).for_each(|index| self.print_end_of_log(index));
             eprintln!("the data and the logs are in {}", self.directory.display());
         } else {
             fs::remove_dir_all(&self.directory).unwrap();

@@ -1,9 +1,12 @@
 //! Child processes that a rig controls through lines of text, and the ports on which they listen.
 
+mod ports;
+
+pub use ports::free_ports;
+
 use devts::{Error, Result};
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -76,14 +79,4 @@ impl Drop for Child {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Returns the first of `count` consecutive free ports. They are below the ephemeral range, so that no
-/// outgoing connection takes one while its instance restarts.
-pub fn free_ports(count: usize) -> Result<usize> {
-    let is_free = |port: usize| TcpListener::bind((Ipv4Addr::LOCALHOST, port as u16)).is_ok();
-    let mut candidates = (10_000 + std::process::id() as usize % 5_000..20_000).step_by(count);
-    candidates
-        .find(|first| (*first..first + count).all(is_free))
-        .ok_or_else(|| Error::msg("no ports are free"))
 }
