@@ -10,11 +10,12 @@ const PORTS: Range<usize> = 10_000..20_000;
 /// Returns the first of `count` consecutive free ports. No other call, in any process, returns one of them
 /// until this process exits.
 pub fn free_ports(count: usize) -> io::Result<usize> {
-    // Processes start at different ports, so that they do not meet the children that a killed test left.
+    // Processes start at different ports, because orphans of a killed test may still dial the old ones.
     let start = PORTS.start + std::process::id() as usize % (PORTS.len() / 2);
     for first in (start..PORTS.end - count).step_by(count) {
         let reservations: Option<Vec<_>> = (first..first + count).map(reserve).collect();
         if let Some(reservations) = reservations {
+            // The sockets stay open until the process exits.
             std::mem::forget(reservations);
             return Ok(first);
         }
@@ -22,12 +23,12 @@ pub fn free_ports(count: usize) -> io::Result<usize> {
     Err(io::Error::other(format!("no {count} consecutive ports are free")))
 }
 
-/// A TCP port is unused until its instance has started, and again while that is down. The UDP port with the
-/// same number serves as its lock meanwhile.
+/// Locks a TCP port by binding the UDP port with the same number. The TCP port itself looks free whenever its
+/// instance is down.
 fn reserve(port: usize) -> Option<UdpSocket> {
     let address = (Ipv4Addr::LOCALHOST, port as u16);
     let lock = UdpSocket::bind(address).ok()?;
-    // A listener would be a worse probe: a child that another thread is spawning inherits it until its `exec`.
+    // Connect instead of binding: a forked child could keep a listener open.
     TcpStream::connect(address).is_err().then_some(lock)
 }
 
