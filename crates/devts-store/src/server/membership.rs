@@ -127,7 +127,8 @@ impl Member {
         (!self.is_quorum_present()).then(|| {
             format!(
                 "the store has no quorum: it needs more than half of its {} voters, and these are missing: {}. \
-                 Restart these nodes with their existing directories. If those are lost, run `devts store recover`",
+                 If these nodes are running, check the network and the seeds. Otherwise restart them with their \
+                 existing directories. If those are lost, run `devts store recover`",
                 voters.voters.len(),
                 missing.join(", ")
             )

@@ -415,14 +415,14 @@ impl Dispatch {
     }
 
     async fn peer(&mut self, event: PeerEvent) {
-        self.turn(None, "hook `peer`", |node| node.peer(event)).await;
+        self.turn(None, "Node::peer", |node| node.peer(event)).await;
     }
 
     /// Runs the `rejected` hook. `is_expected_rejection` marks an expected rejection that should not be
     /// logged as a warning.
     async fn rejected(&mut self, rejected: crate::message::rejected::Rejected, is_expected_rejection: bool) {
         self.core.log_line(Level::Debug, "devts::node", &rejected);
-        self.turn(None, "hook `rejected`", |node| {
+        self.turn(None, "Node::rejected", |node| {
             node.turn().is_expected_rejection = is_expected_rejection;
             node.rejected(rejected)
         })
@@ -435,7 +435,7 @@ impl Dispatch {
 
     /// Runs the `joined` hook, and announces this node as ready.
     async fn enter(&mut self) {
-        match self.turn(None, "hook `joined`", |node| node.joined()).await {
+        match self.turn(None, "Node::joined", |node| node.joined()).await {
             Some(Ok(())) => {
                 self.joined = true;
                 self.note_initial_state();

@@ -59,7 +59,7 @@ impl Dispatch {
         }
         if self.joined {
             if !std::mem::replace(&mut self.has_run_last_hook, true) {
-                self.turn(None, "hook `stopping`", |node| node.stopping()).await;
+                self.turn(None, "Node::stopping", |node| node.stopping()).await;
                 if self.ended.is_none() && self.core.outbox().refuse_own(true) {
                     self.core.mailbox.push(Item::Stop);
                     return;

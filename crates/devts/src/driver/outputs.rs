@@ -201,7 +201,7 @@ impl Driver {
         if peer.is_some() {
             self.name_watcher.link_closed();
         }
-        let name = || peer.map_or("a relayed node".into(), |peer| peer.to_string());
+        let name = || peer.map_or("a peer".into(), |peer| peer.to_string());
         let machine = || peer.map_or(String::new(), |peer| peer.ip().to_string());
         match reason {
             CloseReason::Misbehaved(text) => {

@@ -78,7 +78,7 @@ impl Dispatch {
             let missed = &mut self.core.counted().missed;
             *missed = missed.saturating_add(gap.last + 1 - gap.first);
         }
-        self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
+        self.turn(Some(gap.origin), "Node::gap", |node| node.gap(gap)).await;
     }
 
     /// Handles a peer's gap rank, which it announces on each new link and whenever the rank changes.
