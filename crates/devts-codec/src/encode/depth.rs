@@ -39,19 +39,28 @@ pub(super) fn refuse() {
 /// Runs a closure that encodes or decodes a state. If it hits the depth limit for messages, it is run again
 /// on a thread with a larger stack and a higher limit.
 pub fn with_state_depth<T: Send>(state: &mut (dyn FnMut() -> T + Send)) -> T {
+    let mut result = None;
+    run_with_state_depth(&mut || result = Some(state()));
+    result.expect("the closure has run")
+}
+
+/// This function is not generic, so that the code for threads is compiled only in this crate.
+fn run_with_state_depth(state: &mut (dyn FnMut() + Send)) {
     REFUSED.set(false);
-    let result = state();
+    state();
     if !REFUSED.take() {
-        return result;
+        return;
     }
     thread::scope(|scope| {
         let deep = || {
             LIMIT.set(MAX_STATE_DEPTH);
-            state()
+            state();
         };
-        let thread = thread::Builder::new().stack_size(STACK).spawn_scoped(scope, deep);
-        thread.map_or(result, |thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
-    })
+        // Without a thread, the caller gets the error of the first attempt.
+        if let Ok(thread) = thread::Builder::new().stack_size(STACK).spawn_scoped(scope, deep) {
+            thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+        }
+    });
 }
 
 /// Wraps serde's deserializers, visitors and accessors, and counts the remaining depth.

@@ -1,7 +1,7 @@
 //! The tracing `Deserializer`. It supplies a small sample for every value and records the requested type in
 //! the tree. Types call the same methods as with postcard, so the recorded schema matches the wire format.
 
-use super::named;
+use super::named::{self, Fields, Selection};
 use super::pass::{SampleRejected, Tracer, at_node, enter};
 use super::tree::{Id, Kind, MAX_FULL_ATTEMPTS};
 use serde::de::value::U32Deserializer;
@@ -86,36 +86,61 @@ impl<'t> TracingDeserializer<'_, 't> {
 
     /// Enters a compound type, records it and visits its parts.
     fn compound<'de, V: Visitor<'de>>(
-        self,
+        mut self,
         (kind, names): (Kind, &'static [&'static str]),
         visitor: V,
         visit: impl FnOnce(V, TracingDeserializer<'_, 't>) -> Result<V::Value, SampleRejected>,
     ) -> Result<V::Value, SampleRejected> {
-        let TracingDeserializer { tracer, node_id, sample } = self;
-        let node_id = tracer.open(node_id, type_name::<V::Value>(), true)?;
-        let at = TracingDeserializer { tracer: &mut *tracer, node_id, sample };
-        let result = at.content((kind, names), visitor, visit);
-        tracer.outer.pop();
+        self.open(type_name::<V::Value>(), kind, names)?;
+        let result = visit(visitor, self.reborrow());
+        self.close(result.is_ok());
         result
     }
 
     /// Records a compound value and visits its parts. Called directly for variants, whose enum has already
     /// been entered.
     fn content<'de, V: Visitor<'de>>(
-        self,
+        mut self,
         (kind, names): (Kind, &'static [&'static str]),
         visitor: V,
         visit: impl FnOnce(V, TracingDeserializer<'_, 't>) -> Result<V::Value, SampleRejected>,
     ) -> Result<V::Value, SampleRejected> {
-        let TracingDeserializer { tracer, node_id, sample } = self;
-        if let Some(id) = node_id {
-            tracer.tree.set_kind(id, kind, names);
-        }
-        let result = visit(visitor, TracingDeserializer { tracer: &mut *tracer, node_id, sample });
-        if let Some(id) = node_id {
-            tracer.tree.leave(id, result.is_ok());
-        }
+        self.begin_content(kind, names);
+        let result = visit(visitor, self.reborrow());
+        self.end_content(result.is_ok());
         result
+    }
+
+    fn reborrow(&mut self) -> TracingDeserializer<'_, 't> {
+        TracingDeserializer { tracer: &mut *self.tracer, node_id: self.node_id, sample: self.sample }
+    }
+
+    fn open(
+        &mut self,
+        name: &'static str,
+        kind: Kind,
+        names: &'static [&'static str],
+    ) -> Result<(), SampleRejected> {
+        self.node_id = self.tracer.open(self.node_id, name, true)?;
+        self.begin_content(kind, names);
+        Ok(())
+    }
+
+    fn close(&mut self, is_made: bool) {
+        self.end_content(is_made);
+        self.tracer.outer.pop();
+    }
+
+    fn begin_content(&mut self, kind: Kind, names: &'static [&'static str]) {
+        if let Some(id) = self.node_id {
+            self.tracer.tree.set_kind(id, kind, names);
+        }
+    }
+
+    fn end_content(&mut self, is_made: bool) {
+        if let Some(id) = self.node_id {
+            self.tracer.tree.leave(id, is_made);
+        }
     }
 
     /// Returns whether to put an element into an option, sequence or map.
@@ -125,13 +150,20 @@ impl<'t> TracingDeserializer<'_, 't> {
 
     /// Visits the fields of a struct: all by position, or the required ones by name.
     fn fields<'de, V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, SampleRejected> {
-        match self.node_id.filter(|_| self.tracer.named) {
-            Some(node_id) => named::visit(self.tracer, (node_id, self.sample), visitor),
-            None => match self.node_id.filter(|node_id| self.tracer.tree.goes_by_name(*node_id)) {
-                Some(node_id) => named::visit_possible(self.tracer, (node_id, self.sample), visitor),
-                None => visitor.visit_seq(self.items(len, false)),
-            },
+        match self.fields_by_name() {
+            Some(fields) => fields.visit(visitor),
+            None => visitor.visit_seq(self.items(len, false)),
         }
+    }
+
+    /// Returns the fields of a struct, if this pass supplies them by name.
+    fn fields_by_name(&mut self) -> Option<Fields<'_, 't>> {
+        let node_id = self.node_id?;
+        let selection = match self.tracer.named {
+            true => Selection::Required,
+            false => self.tracer.tree.goes_by_name(node_id).then_some(Selection::Possible)?,
+        };
+        Some(Fields::new(self.tracer, node_id, self.sample, selection))
     }
 
     /// Visits the members of a tuple or array.
@@ -329,19 +361,11 @@ fn small_enum<'de, V: Visitor<'de>>(
     (name, variants): (&'static str, usize),
     visitor: V,
 ) -> Result<V::Value, SampleRejected> {
-    let tracer = at.tracer;
-    if tracer.small.iter().any(|(outer, _)| *outer == name) {
-        return Err(tracer.choose_next());
-    }
-    tracer.small.push((name, variants));
-    let index = tracer.choices.get(name).copied().unwrap_or(0);
-    let at = TracingDeserializer { tracer: &mut *tracer, node_id: None, sample: at.sample };
-    let result = visitor.visit_enum(Variant { at, index, by_name: None });
-    let result = match result {
-        Err(SampleRejected { recorded: false, .. }) => Err(tracer.choose_next()),
-        result => result,
-    };
-    tracer.small.pop();
+    let TracingDeserializer { tracer, sample, .. } = at;
+    let index = tracer.enter_small_enum(name, variants)?;
+    let at = TracingDeserializer { tracer: &mut *tracer, node_id: None, sample };
+    let mut result = visitor.visit_enum(Variant { at, index, by_name: None });
+    tracer.leave_small_enum(result.as_mut().err());
     result
 }
 

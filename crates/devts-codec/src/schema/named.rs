@@ -5,44 +5,11 @@
 //! reaches the fields after one that cannot be constructed.
 
 use super::pass::{SampleRejected, Tracer, enter};
-use super::tree::{Id, Tree};
+use super::tree::Id;
 use serde::de::{DeserializeSeed, IntoDeserializer, MapAccess, Visitor, value::StrDeserializer};
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::discriminant;
-
-/// Visits a struct with the fields that are known to be required.
-pub(super) fn visit<'de, V: Visitor<'de>>(
-    tracer: &mut Tracer<'_>,
-    (node_id, sample): (Id, usize),
-    visitor: V,
-) -> Result<V::Value, SampleRejected> {
-    let result = visitor.visit_map(&mut Fields::new(tracer, node_id, sample, Tree::required_field));
-    result.map_err(|refused| match refused.missing {
-        Some(name) if tracer.tree.require(node_id, name) => SampleRejected::RECORDED,
-        _ => refused,
-    })
-}
-
-/// Visits a struct by name, supplying only the fields for which a sample can be constructed. If any field has
-/// to be omitted, the struct itself cannot be constructed, but the supplied fields are still traced.
-pub(super) fn visit_possible<'de, V: Visitor<'de>>(
-    tracer: &mut Tracer<'_>,
-    (node_id, sample): (Id, usize),
-    visitor: V,
-) -> Result<V::Value, SampleRejected> {
-    let mut fields = Fields::new(tracer, node_id, sample, Tree::possible_field);
-    let result = visitor.visit_map(&mut fields);
-    let Fields { next, is_useful, .. } = fields;
-    match result {
-        // A duplicate field means that this name is an alias of an earlier one.
-        Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(node_id, next),
-        result if tracer.tree.is_by_name() && !tracer.tree.is_broken(node_id) => return result,
-        _ if !is_useful => tracer.tree.finish(node_id),
-        _ => {}
-    }
-    Err(SampleRejected::RECORDED)
-}
 
 /// Deserializes a field or variant name, and also returns an id of the field or variant that the name refers
 /// to. Names with the same id are aliases.
@@ -55,29 +22,92 @@ pub(super) fn part<'de, S: DeserializeSeed<'de>>(
 ) -> Result<(S::Value, Option<u64>), SampleRejected> {
     let name: StrDeserializer<'_, SampleRejected> = name.into_deserializer();
     let part = seed.deserialize(name)?;
-    let mut hasher = DefaultHasher::new();
-    discriminant(&part).hash(&mut hasher);
-    let is_derived = type_name::<S::Value>().ends_with("::__Field");
-    Ok((part, is_derived.then(|| hasher.finish())))
+    let id = part_id(type_name::<S::Value>(), &|mut hasher| discriminant(&part).hash(&mut hasher));
+    Ok((part, id))
 }
 
-/// Finds the next field to visit at or after an index. Returns its index and name.
-type Find = fn(&Tree, Id, usize) -> Option<(usize, &'static str)>;
+fn part_id(type_name: &str, hash_discriminant: &dyn Fn(&mut dyn Hasher)) -> Option<u64> {
+    let mut hasher = DefaultHasher::new();
+    hash_discriminant(&mut hasher);
+    type_name.ends_with("::__Field").then(|| hasher.finish())
+}
+
+/// The fields that a pass supplies.
+#[derive(Clone, Copy)]
+pub(super) enum Selection {
+    /// The fields that are known to be required.
+    Required,
+    /// The fields for which a sample can be constructed. If any field has to be omitted, the struct itself
+    /// cannot be constructed, but the supplied fields are still traced.
+    Possible,
+}
 
 /// Supplies the names and values of selected fields.
-struct Fields<'a, 't> {
+pub(super) struct Fields<'a, 't> {
     tracer: &'a mut Tracer<'t>,
     node_id: Id,
     sample: usize,
-    find: Find,
+    selection: Selection,
     next: usize,
     /// Whether this pass has visited a field that was not fully traced yet.
     is_useful: bool,
 }
 
 impl<'a, 't> Fields<'a, 't> {
-    fn new(tracer: &'a mut Tracer<'t>, node_id: Id, sample: usize, find: Find) -> Fields<'a, 't> {
-        Fields { tracer, node_id, sample, find, next: 0, is_useful: false }
+    pub(super) fn new(tracer: &'a mut Tracer<'t>, node_id: Id, sample: usize, selection: Selection) -> Self {
+        Fields { tracer, node_id, sample, selection, next: 0, is_useful: false }
+    }
+
+    pub(super) fn visit<'de, V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, SampleRejected> {
+        let result = visitor.visit_map(&mut self);
+        if self.record_outcome(result.as_ref().err()) { Err(SampleRejected::RECORDED) } else { result }
+    }
+
+    /// Records what the visitor's result says about the fields. Returns `true` if the pass fails because of that.
+    fn record_outcome(&mut self, error: Option<&SampleRejected>) -> bool {
+        let tree = &mut *self.tracer.tree;
+        if let Selection::Required = self.selection {
+            return error
+                .and_then(|error| error.missing)
+                .is_some_and(|name| tree.require(self.node_id, name));
+        }
+        if error.is_some_and(|error| error.is_duplicate) {
+            tree.skip_alias(self.node_id, self.next); // this name is an alias of an earlier one
+        } else if tree.is_by_name() && !tree.is_broken(self.node_id) {
+            return false;
+        } else if !self.is_useful {
+            tree.finish(self.node_id);
+        }
+        true
+    }
+
+    /// Advances to the next selected field, and returns its name.
+    fn next_name(&mut self) -> Option<&'static str> {
+        let (number, name) = match self.selection {
+            Selection::Required => self.tracer.tree.required_field(self.node_id, self.next),
+            Selection::Possible => self.tracer.tree.possible_field(self.node_id, self.next),
+        }?;
+        self.next = number;
+        Some(name)
+    }
+
+    /// Records the id of the current field. Returns `true` if its name is an alias of an earlier one.
+    fn is_alias(&mut self, part: Option<u64>) -> bool {
+        let tree = &mut *self.tracer.tree;
+        let is_alias = tree.is_by_name() && tree.set_part(self.node_id, self.next, part);
+        if is_alias {
+            tree.skip_alias(self.node_id, self.next);
+            self.is_useful = true;
+        }
+        is_alias
+    }
+
+    /// Returns the tree node of the current field's value, and moves past the field.
+    fn take_value(&mut self) -> Option<Id> {
+        let node_id = self.tracer.child(Some(self.node_id), self.next);
+        self.is_useful |= node_id.is_some_and(|node_id| !self.tracer.tree.is_done(node_id));
+        self.next += 1;
+        node_id
     }
 }
 
@@ -88,25 +118,19 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, SampleRejected> {
-        let Some((number, name)) = (self.find)(self.tracer.tree, self.node_id, self.next) else {
-            return Ok(None);
-        };
-        self.next = number;
+        let Some(name) = self.next_name() else { return Ok(None) };
         let (key, part) = part(seed, name)?;
-        if self.tracer.tree.is_by_name() && self.tracer.tree.set_part(self.node_id, number, part) {
-            self.tracer.tree.skip_alias(self.node_id, number);
-            self.is_useful = true;
-            return Err(SampleRejected::RECORDED);
-        }
-        Ok(Some(key))
+        if self.is_alias(part) { Err(SampleRejected::RECORDED) } else { Ok(Some(key)) }
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, SampleRejected> {
-        let node_id = self.tracer.child(Some(self.node_id), self.next);
-        self.is_useful |= node_id.is_some_and(|node_id| !self.tracer.tree.is_done(node_id));
-        self.next += 1;
-        let value = enter(self.tracer, node_id, self.sample, seed);
-        // A missing or duplicate field inside the value belongs to a nested struct, not to this one.
-        value.map_err(|refused| SampleRejected { missing: None, is_duplicate: false, ..refused })
+        let node_id = self.take_value();
+        let mut value = enter(self.tracer, node_id, self.sample, seed);
+        if let Err(refused) = &mut value {
+            // A missing or duplicate field inside the value belongs to a nested struct, not to this one.
+            refused.missing = None;
+            refused.is_duplicate = false;
+        }
+        value
     }
 }

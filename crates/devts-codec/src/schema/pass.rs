@@ -7,6 +7,9 @@
 //!
 //! Where a type contains itself, the inner values are not recorded again (`node_id` is `None`), and are kept
 //! as small as possible.
+//!
+//! Whatever is generic over a visitor or a seed is compiled again for each traced type and each of its fields.
+//! Such functions here, in `de` and in `named` therefore leave all bookkeeping to functions that are not generic.
 
 use super::de::TracingDeserializer;
 use super::tree::{Id, Kind, MAX_DEPTH, MAX_FULL_ATTEMPTS, MAX_NODES, ROOT, Tree};
@@ -129,9 +132,9 @@ pub(super) struct Tracer<'t> {
     innermost: (Id, &'static str),
     /// The enclosing enums inside a recursive type, with their variant counts. Each needs a variant that does
     /// not recurse, so that the sample is finite.
-    pub(super) small: Vec<(&'static str, usize)>,
+    small: Vec<(&'static str, usize)>,
     /// The variant currently chosen for each enum in `small`. The default is the first variant.
-    pub(super) choices: BTreeMap<&'static str, usize>,
+    choices: BTreeMap<&'static str, usize>,
     steps: usize,
     limits: Limits,
     /// Whether the codec has field names.
@@ -189,9 +192,30 @@ impl<'t> Tracer<'t> {
         (if self.named { Kind::Named } else { Kind::Struct }, fields)
     }
 
+    /// Enters an enum inside a recursive type, and returns the variant to try. Fails if the enum encloses itself.
+    pub(super) fn enter_small_enum(
+        &mut self,
+        name: &'static str,
+        variants: usize,
+    ) -> Result<usize, SampleRejected> {
+        if self.small.iter().any(|(outer, _)| *outer == name) {
+            return Err(self.choose_next());
+        }
+        self.small.push((name, variants));
+        Ok(self.choices.get(name).copied().unwrap_or(0))
+    }
+
+    /// Leaves such an enum. If its variant has failed, the next pass tries another one.
+    pub(super) fn leave_small_enum(&mut self, error: Option<&mut SampleRejected>) {
+        if let Some(error) = error.filter(|error| !error.recorded) {
+            *error = self.choose_next();
+        }
+        self.small.pop();
+    }
+
     /// Backtracks after a variant has failed or recursed: selects the next variant of the innermost enum in
     /// `small` that still has an untried one.
-    pub(super) fn choose_next(&mut self) -> SampleRejected {
+    fn choose_next(&mut self) -> SampleRejected {
         for (name, variants) in self.small.iter().rev() {
             let choice = self.choices.entry(name).or_default();
             if *choice + 1 < *variants {
@@ -205,6 +229,34 @@ impl<'t> Tracer<'t> {
     pub(super) fn child(&mut self, node_id: Option<Id>, number: usize) -> Option<Id> {
         self.tree.child(node_id?, number)
     }
+
+    /// Makes a tree node the innermost one.
+    fn enter_node(&mut self, node_id: Option<Id>, sample: usize, name: &'static str) -> EnteredNode {
+        let outer = self.innermost;
+        let Some(id) = node_id else { return EnteredNode { node: None, outer, sample } };
+        self.innermost = (id, name);
+        EnteredNode { node: Some((id, name)), outer, sample: self.tree.attempts(id).max(sample) }
+    }
+
+    /// Records the outcome of a tree node, and marks its error as recorded.
+    fn leave_node(&mut self, entered: &EnteredNode, error: Option<&mut SampleRejected>) {
+        let Some((id, name)) = entered.node else { return };
+        self.innermost = entered.outer;
+        let Some(error) = error else { return self.tree.made(id) };
+        if !error.recorded {
+            self.tree.refused(id, name);
+        }
+        *error = SampleRejected::RECORDED;
+    }
+}
+
+/// A tree node whose value is being deserialized.
+struct EnteredNode {
+    /// The node and its type name, unless it is not recorded.
+    node: Option<(Id, &'static str)>,
+    /// The node that was the innermost one before.
+    outer: (Id, &'static str),
+    sample: usize,
 }
 
 /// Deserializes the value of one tree node.
@@ -226,18 +278,8 @@ pub(super) fn at_node<'t, R>(
     name: &'static str,
     make: impl FnOnce(TracingDeserializer<'_, 't>) -> Result<R, SampleRejected>,
 ) -> Result<R, SampleRejected> {
-    let Some(id) = node_id else { return make(TracingDeserializer { tracer, node_id, sample }) };
-    let outer = std::mem::replace(&mut tracer.innermost, (id, name));
-    let sample = tracer.tree.attempts(id).max(sample);
-    let result = make(TracingDeserializer { tracer: &mut *tracer, node_id, sample });
-    tracer.innermost = outer;
-    if result.is_ok() {
-        tracer.tree.made(id);
-    }
-    result.map_err(|refused| {
-        if !refused.recorded {
-            tracer.tree.refused(id, name);
-        }
-        SampleRejected::RECORDED
-    })
+    let entered = tracer.enter_node(node_id, sample, name);
+    let mut result = make(TracingDeserializer { tracer: &mut *tracer, node_id, sample: entered.sample });
+    tracer.leave_node(&entered, result.as_mut().err());
+    result
 }
