@@ -332,10 +332,13 @@ pub mod settings {
 #[doc(hidden)]
 pub use compat::*;
 
-/// Support for the code that the macros generate. Not part of the public API.
+/// Support for the code that the macros generate, and for `devts-store` and `devts-nodes`. Not part of the
+/// public API. Those two always have the version of this crate, through exact dependencies on `devts-codec`.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};
     pub use crate::api::returned::{Fallible, Other, Returned};
+    pub use crate::sync::erased::ErasedFuture;
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Compares two strings in a const context.

@@ -100,6 +100,13 @@ fn smol() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 /// Returns the future's error. Also fails if no runtime feature is enabled, or if the runtime cannot be
 /// started.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut output = None;
+    run_to_completion(Box::pin(async { future.await.map(|value| output = Some(value)) }))?;
+    Ok(output.expect("the future has completed"))
+}
+
+/// This function is not generic, so that the runtime is compiled only in this crate.
+fn run_to_completion(future: Pin<Box<dyn Future<Output = Result> + '_>>) -> Result {
     #[cfg(feature = "tokio")]
     {
         let text = "cannot start the tokio runtime: the system is out of threads or file descriptors";

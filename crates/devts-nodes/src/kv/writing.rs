@@ -130,9 +130,8 @@ impl<T> Future for Writing<'_, T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let running = this
-            .running
-            .get_or_insert_with(|| Box::pin(write(this.node, this.operation.clone(), this.options)));
+        let running =
+            this.running.get_or_insert_with(|| start(this.node, this.operation.clone(), this.options));
         running.as_mut().poll(cx).map_ok(this.output)
     }
 }
@@ -141,6 +140,11 @@ impl<T> fmt::Debug for Writing<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Writing").field(&self.operation).finish()
     }
+}
+
+#[inline(never)] // so that the write is compiled in this crate
+fn start(node: &NodeHandle<Kv>, operation: Arc<Operation>, options: WriteOptions) -> Running<'_> {
+    Box::pin(write(node, operation, options))
 }
 
 async fn write(

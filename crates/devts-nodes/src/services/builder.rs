@@ -9,6 +9,7 @@ use crate::limits::Limits;
 use crate::queue::Queues;
 use crate::session_policy::SessionPolicy;
 use crate::session_policy::running::record_policy;
+use devts::__private::ErasedFuture;
 use devts::rt::Transport;
 use devts::security::{Peer, Protection};
 use devts::settings::{OnMinority, Profile};
@@ -203,27 +204,34 @@ impl ServicesBuilder {
     ///
     /// Dropping the future leaves the nodes that have already joined running. [`Process::stop`] stops them.
     pub async fn start(self, process: &Process) -> devts::Result<Services> {
-        let ServicesBuilder { settings, hub, sessions, first_node } = self;
-        // A problem with the data directory is found before the other instances see a new member.
-        let kv_directory = process.path(KV_DIRECTORY)?;
-        let neighbours = vec![process.data_dir()?, kv_directory.clone()];
-        let store = store_in_process::<Queues>(process, STORE_DIRECTORY, neighbours)?;
+        self.join_nodes(process).await
+    }
 
-        // Sessions arrive from the disk and from other instances while the node joins.
-        let mut kv = Kv::new(settings.kv.clone());
-        sessions.install(&mut kv, None);
+    #[inline(never)]
+    fn join_nodes(self, process: &Process) -> ErasedFuture<'_, devts::Result<Services>> {
+        ErasedFuture::new(async move {
+            let ServicesBuilder { settings, hub, sessions, first_node } = self;
+            // A problem with the data directory is found before the other instances see a new member.
+            let kv_directory = process.path(KV_DIRECTORY)?;
+            let neighbours = vec![process.data_dir()?, kv_directory.clone()];
+            let store = store_in_process::<Queues>(process, STORE_DIRECTORY, neighbours)?;
 
-        // The order must never change, because all instances must found a cluster with the same kind of node.
-        // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
-        // store is last so that it stops first: work under its leases can use the other two until it ends.
-        let kv = settings.join(process, kv).data(kv_directory);
-        let kv = first_node.into_iter().fold(kv, |kv, option| option(kv)).await?;
-        record_policy(&kv, sessions);
-        let hub = stop_on_error(&kv, settings.join(process, hub).await).await?;
-        let store = stop_on_error(&hub, settings.join(process, store).await).await;
-        let store = stop_on_error(&kv, store).await?;
-        let services = Services::from_parts(kv.into(), hub.into(), store.into());
-        Ok(Services { settings: Arc::new(settings), ..services })
+            // Sessions arrive from the disk and from other instances while the node joins.
+            let mut kv = Kv::new(settings.kv.clone());
+            sessions.install(&mut kv, None);
+
+            // The order must never change, because all instances must found a cluster with the same kind of node.
+            // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
+            // store is last so that it stops first: work under its leases can use the other two until it ends.
+            let kv = settings.join(process, kv).data(kv_directory);
+            let kv = first_node.into_iter().fold(kv, |kv, option| option(kv)).await?;
+            record_policy(&kv, sessions);
+            let hub = stop_on_error(&kv, settings.join(process, hub).await).await?;
+            let store = stop_on_error(&hub, settings.join(process, store).await).await;
+            let store = stop_on_error(&kv, store).await?;
+            let services = Services::from_parts(kv.into(), hub.into(), store.into());
+            Ok(Services { settings: Arc::new(settings), ..services })
+        })
     }
 }
 

@@ -18,6 +18,7 @@ use crate::session_policy::running::ensure_policy;
 #[cfg(feature = "sessions")]
 use crate::sessions::SessionStore;
 use crate::topics::Subscription;
+use devts::__private::ErasedFuture;
 use devts::Process;
 use devts_store::{LeaseBuilder, StoreHandle};
 use serde::Serialize;
@@ -200,9 +201,21 @@ impl Services {
         name: &str,
         config: KvConfig,
     ) -> devts::Result<KvHandle> {
-        // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
-        let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
-        Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
+        self.join_named_map(process, name, config).await
+    }
+
+    #[inline(never)]
+    fn join_named_map<'a>(
+        &'a self,
+        process: &'a Process,
+        name: &'a str,
+        config: KvConfig,
+    ) -> ErasedFuture<'a, devts::Result<KvHandle>> {
+        ErasedFuture::new(async move {
+            // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
+            let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
+            Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
+        })
     }
 
     /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.

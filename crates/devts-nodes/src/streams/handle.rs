@@ -9,6 +9,7 @@ use super::machine::{Command, History, Operation};
 use super::mirror::Mirror;
 use super::retention::{MESSAGE_MAX, NAME_MAX, Retention, SUBSCRIBED_MAX, TOTAL_MAX};
 use super::subscription::{Decoder, Subscription};
+use devts::__private::ErasedFuture;
 use devts::codecs::Codec;
 use devts::toolkit::{to_cbor, warn_throttled};
 use devts::{Error, Process};
@@ -78,21 +79,28 @@ impl Streams {
     ///
     /// The same as [`start`](Streams::start). Also fails if the total size exceeds 1 GiB.
     pub async fn start_with(process: &Process, retention: Retention) -> devts::Result<Streams> {
-        if retention.total_bytes > TOTAL_MAX {
-            return Err(Error::msg("cannot start the streams: `Retention::total_bytes` exceeds 1 GiB"));
-        }
-        let store = store_in_process::<History>(process, DIRECTORY, Vec::new())?;
-        let store = StoreHandle::from(process.join(store).await?);
-        let streams = Streams { store, mirror: Arc::default(), retention };
-        delivery::start(streams.store.clone(), streams.mirror.clone());
-        let catch_up = async {
-            // Without this, a subscription right after a restart would take old messages for new ones.
-            streams.cursor().await?;
-            // A deployment may stop the peers as soon as this instance has started.
-            backfill::first_attempt(&streams.store).await
-        };
-        _ = streams.store.node().with_timeout(START_TIMEOUT, catch_up).await;
-        Ok(streams)
+        Streams::join_store(process, retention).await
+    }
+
+    #[inline(never)]
+    fn join_store(process: &Process, retention: Retention) -> ErasedFuture<'_, devts::Result<Streams>> {
+        ErasedFuture::new(async move {
+            if retention.total_bytes > TOTAL_MAX {
+                return Err(Error::msg("cannot start the streams: `Retention::total_bytes` exceeds 1 GiB"));
+            }
+            let store = store_in_process::<History>(process, DIRECTORY, Vec::new())?;
+            let store = StoreHandle::from(process.join(store).await?);
+            let streams = Streams { store, mirror: Arc::default(), retention };
+            delivery::start(streams.store.clone(), streams.mirror.clone());
+            let catch_up = async {
+                // Without this, a subscription right after a restart would take old messages for new ones.
+                streams.cursor().await?;
+                // A deployment may stop the peers as soon as this instance has started.
+                backfill::first_attempt(&streams.store).await
+            };
+            _ = streams.store.node().with_timeout(START_TIMEOUT, catch_up).await;
+            Ok(streams)
+        })
     }
 
     /// Appends a message to a stream, and returns the cursor just after it. The first message creates the

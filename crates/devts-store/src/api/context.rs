@@ -2,11 +2,8 @@
 
 use super::node::Store;
 use crate::machine::Machine;
-use crate::raft::message::Packet;
-use crate::server::context::{
-    AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Outgoing, Periodic, TooLarge,
-};
-use devts::errors::{SendError, TurnError};
+use crate::server::context::{AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Periodic};
+use devts::errors::TurnError;
 use devts::{Context, NodeHandle, NodeId, toolkit};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
@@ -22,21 +19,6 @@ impl<M: Machine> ErasedContext for Context<Store<M>> {
 
     fn handle(&self) -> Handle {
         Handle::new(Context::handle(self))
-    }
-
-    fn send(&mut self, to: NodeId, message: Outgoing) {
-        match message {
-            Outgoing::Hello(hello) => _ = Context::send(self, to, hello),
-            Outgoing::ProposalPosition(position) => _ = Context::send(self, to, position),
-            Outgoing::ClientRequest(request) => _ = Context::send(self, to, request),
-        }
-    }
-
-    fn send_packet(&mut self, to: NodeId, packet: Packet) -> Result<(), TooLarge> {
-        match Context::send(self, to, packet) {
-            Err(SendError::TooLarge { len, max, .. }) => Err(TooLarge { len, max }),
-            _ => Ok(()),
-        }
     }
 
     fn every(&self, period: Duration, mut turn: Periodic) {

@@ -6,6 +6,7 @@
 mod context;
 mod disk_handle;
 pub(crate) mod handle;
+mod handlers;
 mod leadership;
 pub(crate) mod lease;
 pub(crate) mod lease_builder;

@@ -1,49 +1,22 @@
-//! `Store`: the node type. It routes hooks and events to the [`Server`].
+//! `Store`: the node type. It routes its hooks to the [`Server`], and [`handlers`] routes its events.
 
+use super::handlers;
 use crate::disk_machine::DiskMachine;
 use crate::disk_machine::on_disk::OnDisk;
-use crate::lease_state::runs::Runs;
 use crate::machine::Machine;
 use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType, STORE, is_store_kind};
 use crate::raft::lateness::TICK;
-use crate::raft::message::{
-    ClientRequest, ClientResponse, Hello, Introduction, LeadershipQuery, NewerLogQuery, Packet,
-    ProposalPosition, ProposeInTerm, Refusal, WaitForApplied,
-};
-use crate::raft::placement::Placement;
-use crate::remote::backup::{BackupRequest, StaleBackupRequest};
-use crate::remote::handlers::{self, ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
-use crate::remote::lead::LeadRequest;
-use crate::remote::machine::MachineRequest;
 use crate::schedule::abandoned_runs::AbandonedRuns;
-use crate::server::consistency::{COMPARE_INTERVAL, DigestRequest};
+use crate::server::consistency::COMPARE_INTERVAL;
 use crate::server::context::Cx;
-use crate::server::disk_machine::leadership::CampaignRequest;
-use crate::server::disk_machine::repair::SnapshotRequest;
-use crate::server::diverged::DivergenceNotice;
-use crate::server::machine::commands::{BatchResponse, CommandBatch};
-use crate::server::machine::polling::{MachineInfo, MachineInfoRequest};
-use crate::server::pieces::ResumeSnapshot;
-use crate::server::restore::replace::Replace;
-use crate::server::restore::survey::{Survey, SurveyRequest};
-use crate::server::restore::upload::{CheckUpload, Upload};
-use crate::server::retention::horizon::HorizonNotice;
-use crate::server::rollback::{ProgressReport, ProgressResponse, RolledBack};
-use crate::server::second_store::Reinstate;
-use crate::server::shutdown::handover::{LeavePermission, StopAnnouncement};
-use crate::server::shutdown::standby::{Activity, ActivityRequest};
-use crate::server::snapshot::SnapshotOffer;
-use crate::server::succession::YieldRequest;
 use crate::server::{Checked, Server};
-use crate::status::{RunsRequest, Status, StatusRequest};
-use crate::storage::backup::Piece;
-use bytes::Bytes;
-use devts::handlers::Deferred;
+use devts::handlers::Events;
 use devts::membership::PeerEvent;
 use devts::rt::{self, Disk};
 use devts::{Context, Process, Result};
-use std::collections::BTreeMap;
+use std::borrow::BorrowMut;
+use std::fmt;
 use std::io;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -65,8 +38,18 @@ const GAUGES: Duration = Duration::from_secs(1);
 pub struct Store<M: Machine = ()> {
     /// The mutex is only here to make `Store` `Sync`: `Server` contains the user's state machine, which need
     /// only be `Send`. It is never locked, because every access has `&mut self` and uses `Mutex::get_mut`.
-    server: Mutex<Server>,
+    server: Mutex<Box<dyn OwnedServer>>,
     machine: PhantomData<fn() -> M>,
+}
+
+/// A [`Server`]. Behind a trait object, the code that drops it is compiled in this crate, and not in each program.
+trait OwnedServer: BorrowMut<Server> + fmt::Debug + Send {}
+
+impl OwnedServer for Server {}
+
+#[inline(never)]
+fn new_server(directory: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Box<dyn OwnedServer> {
+    Box::new(Server::new(directory, disk, machine_type))
 }
 
 impl Store {
@@ -139,12 +122,11 @@ impl Store {
         store
     }
 
-    fn with_machine_type<M: Machine>(self) -> Store<M> {
+    fn with_machine_type<M: Machine>(mut self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
         const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` must not exceed 2 GiB") };
         const { assert!(M::MAX_COMMAND_BYTES <= 8 << 20, "`MAX_COMMAND_BYTES` must not exceed 8 MiB") };
-        let server = self.server.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let (directory, disk) = server.into_storage();
+        let (directory, disk) = self.server().storage();
         Store::new(directory, disk)
     }
 
@@ -177,15 +159,17 @@ pub fn store_in_process<M: Machine>(
 }
 
 impl<M: Machine> Store<M> {
-    const KIND: &'static str = Kind::<M>::NAME;
-
     fn new(directory: PathBuf, disk: Arc<dyn Disk>) -> Store<M> {
-        let server = Server::new(directory, disk, MachineType::of::<M>());
+        let server = new_server(directory, disk, MachineType::of::<M>());
         Store { server: Mutex::new(server), machine: PhantomData }
     }
 
     pub(super) fn server(&mut self) -> Checked<'_> {
-        Checked(self.server.get_mut().unwrap_or_else(PoisonError::into_inner))
+        Checked(self.unchecked_server())
+    }
+
+    fn unchecked_server(&mut self) -> &mut Server {
+        self.server.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().borrow_mut()
     }
 
     /// Reports this node's commands and reads to a linearizability checker, for tests. See [`Check`].
@@ -216,9 +200,16 @@ fn start_background_work(cx: &Cx) {
     Server::prepare_shutdown(cx);
 }
 
-#[devts::node("raft-store", kind = Self::KIND)]
 impl<M: Machine> devts::Node for Store<M> {
     const EVENTS_FROM: Option<&'static [&'static str]> = Some(&[]);
+
+    fn kind() -> &'static str {
+        Kind::<M>::NAME
+    }
+
+    fn events(on: &mut Events<Self>) {
+        handlers::all().register(on, |store, cx| (store.unchecked_server(), cx));
+    }
 
     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
         self.server().set_kind(cx.kind());
@@ -233,244 +224,5 @@ impl<M: Machine> devts::Node for Store<M> {
 
     async fn stopping(&mut self, cx: &mut Context<Self>) {
         self.server().stop(cx).await;
-    }
-
-    #[on]
-    fn hello(&mut self, hello: Hello, cx: &mut Context<Self>) {
-        self.server().on_hello(hello, Placement::default(), cx);
-    }
-
-    #[on]
-    fn introduction(&mut self, Introduction { hello, placement }: Introduction, cx: &mut Context<Self>) {
-        self.server().on_hello(hello, placement, cx);
-    }
-
-    #[on]
-    fn raft(&mut self, packet: Packet, cx: &mut Context<Self>) {
-        self.server().on_packet(packet, cx);
-    }
-
-    #[on]
-    fn snapshot_offer(&mut self, offer: SnapshotOffer, cx: &mut Context<Self>) -> Result {
-        self.server().on_snapshot_offer(offer, cx.accept()?, cx);
-        Ok(())
-    }
-
-    #[on]
-    fn resume_snapshot(&mut self, _: ResumeSnapshot, cx: &mut Context<Self>) -> Result {
-        self.server().on_snapshot_resumed(cx.accept()?);
-        Ok(())
-    }
-
-    #[on]
-    fn divergence_notice(&mut self, notice: DivergenceNotice) {
-        self.server().on_divergence_notice(notice);
-    }
-
-    #[on]
-    fn horizon_notice(&mut self, notice: HorizonNotice) {
-        self.server().on_horizon_notice(notice);
-    }
-
-    #[on]
-    fn reinstate(&mut self, reinstate: Reinstate, cx: &mut Context<Self>) {
-        self.server().on_reinstate(reinstate, cx);
-    }
-
-    #[on]
-    fn campaign_request(&mut self, request: CampaignRequest, cx: &mut Context<Self>) {
-        self.server().on_campaign_request(request, cx);
-    }
-
-    #[on]
-    fn yield_request(&mut self, request: YieldRequest, cx: &mut Context<Self>) -> Deferred<Option<Duration>> {
-        let (reply, deferred) = cx.defer();
-        self.server().on_yield_request(request, reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn lead(&mut self, request: LeadRequest, cx: &mut Context<Self>) -> Deferred<()> {
-        let (reply, deferred) = cx.defer();
-        request.respond(reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn snapshot_request(&mut self, request: SnapshotRequest, cx: &mut Context<Self>) {
-        self.server().on_snapshot_request(request, cx);
-    }
-
-    #[on]
-    fn client_request(&mut self, request: ClientRequest, cx: &mut Context<Self>) -> Deferred<ClientResponse> {
-        let (reply, deferred) = cx.defer();
-        match request {
-            ClientRequest::Write(write) => _ = handlers::write(&mut self.server(), write, reply, cx),
-            ClientRequest::Read => self.server().begin_read(reply, cx),
-        }
-        deferred
-    }
-
-    #[on]
-    fn propose_in_term(
-        &mut self,
-        request: ProposeInTerm,
-        cx: &mut Context<Self>,
-    ) -> Deferred<ClientResponse> {
-        let (reply, deferred) = cx.defer();
-        let mut server = self.server();
-        match request.term == server.term() {
-            true => handlers::propose(&mut server, request.propose, reply, cx),
-            false => reply.send(ClientResponse::Refused(Refusal::NotLeader)),
-        }
-        deferred
-    }
-
-    #[on]
-    fn commands(&mut self, commands: CommandBatch, cx: &mut Context<Self>) -> BatchResponse {
-        self.server().on_commands(commands, cx)
-    }
-
-    #[on]
-    fn proposal_position(&mut self, ProposalPosition { id, at }: ProposalPosition) {
-        let applied = self.server().applied();
-        if let Some(writers) = self.server().writers() {
-            writers.placed(id, at, applied);
-        }
-    }
-
-    #[on]
-    fn peer_stopping(&mut self, _: StopAnnouncement, cx: &mut Context<Self>) -> LeavePermission {
-        self.server().on_stop_announcement(cx)
-    }
-
-    #[on]
-    fn leads(&mut self, _: LeadershipQuery, cx: &mut Context<Self>) -> bool {
-        self.server().still_leads(cx)
-    }
-
-    #[on]
-    fn has_newer_log(&mut self, NewerLogQuery { last }: NewerLogQuery, cx: &mut Context<Self>) -> bool {
-        self.server().should_lead(last, cx.now())
-    }
-
-    #[on]
-    fn status(&mut self, _: StatusRequest, cx: &mut Context<Self>) -> Status {
-        self.server().status(cx)
-    }
-
-    #[on]
-    fn runs(&mut self, _: RunsRequest) -> BTreeMap<String, Runs> {
-        self.server().runs()
-    }
-
-    #[on]
-    fn activity(&mut self, _: ActivityRequest, cx: &mut Context<Self>) -> Activity {
-        Activity::of(&mut self.server(), cx)
-    }
-
-    #[on]
-    fn read(&mut self, read: ReadRequest, cx: &mut Context<Self>) -> Deferred<Page> {
-        let (reply, deferred) = cx.defer();
-        read.respond(reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn digest(&mut self, DigestRequest { until }: DigestRequest) -> Option<(u64, u64)> {
-        self.server().digest(until)
-    }
-
-    #[on]
-    fn machine_info(&mut self, request: MachineInfoRequest, cx: &mut Context<Self>) -> MachineInfo {
-        request.respond(&self.server(), cx)
-    }
-
-    #[on]
-    fn back_up(&mut self, request: BackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
-        let (reply, deferred) = cx.defer();
-        request.respond(&mut self.server(), reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn back_up_replica(&mut self, _: StaleBackupRequest, cx: &mut Context<Self>) -> Deferred<Piece> {
-        let (reply, deferred) = cx.defer();
-        StaleBackupRequest::respond(&mut self.server(), reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn survey(&mut self, _: SurveyRequest, cx: &mut Context<Self>) -> Survey {
-        self.server().survey(cx)
-    }
-
-    #[on]
-    fn upload(&mut self, upload: Upload, cx: &mut Context<Self>) -> Deferred<()> {
-        let (reply, deferred) = cx.defer();
-        self.server().on_upload(upload, reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn check_upload(&mut self, check: CheckUpload, cx: &mut Context<Self>) -> Deferred<()> {
-        let (reply, deferred) = cx.defer();
-        self.server().on_check_upload(check, reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn replace(&mut self, replace: Replace, cx: &mut Context<Self>) -> Deferred<()> {
-        let (reply, deferred) = cx.defer();
-        self.server().on_replace(replace, reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn progress(&mut self, report: ProgressReport, cx: &mut Context<Self>) -> Option<ProgressResponse> {
-        self.server().on_report(report, cx.now())
-    }
-
-    #[on]
-    fn rolled_back(&mut self, notice: RolledBack, cx: &mut Context<Self>) {
-        self.server().on_rolled_back(notice, cx);
-    }
-
-    #[on]
-    fn write(&mut self, write: WriteRequest, cx: &mut Context<Self>) -> Deferred<Option<u64>> {
-        let (reply, deferred) = cx.defer();
-        write.respond(reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn machine_request(&mut self, request: MachineRequest, cx: &mut Context<Self>) -> Deferred<Bytes> {
-        let (reply, deferred) = cx.defer();
-        request.respond(self.server().machine_type(), reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn forget_lease(&mut self, forget: ForgetLeaseRequest, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, deferred) = cx.defer();
-        forget.respond(reply, cx);
-        deferred
-    }
-
-    #[on]
-    fn watch(&mut self, request: WatchRequest, cx: &mut Context<Self>) -> Result {
-        request.respond(&mut self.server(), cx.accept()?, cx);
-        Ok(())
-    }
-
-    #[on]
-    fn wait_for_applied(
-        &mut self,
-        WaitForApplied(index): WaitForApplied,
-        cx: &mut Context<Self>,
-    ) -> Deferred<()> {
-        let (reply, deferred) = cx.defer();
-        self.server().wait_until_applied(index, reply);
-        deferred
     }
 }

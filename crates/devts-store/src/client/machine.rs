@@ -9,6 +9,7 @@ use crate::server::Server;
 use crate::server::context::Cx;
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::Feed;
 use devts::toolkit::FeedSender;
 use futures_channel::oneshot;
@@ -105,9 +106,12 @@ impl Client {
     }
 
     /// Returns the id of the store, once this node has a replica of it.
-    pub(crate) async fn store_id(&self) -> Result<u64, StoreError> {
-        let deadline = self.node().now() + self.call_timeout;
-        self.read_at(1, deadline, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
+    #[inline(never)]
+    pub(crate) fn store_id(&self) -> ErasedFuture<'_, Result<u64, StoreError>> {
+        ErasedFuture::new(async move {
+            let deadline = self.node().now() + self.call_timeout;
+            self.read_at(1, deadline, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
+        })
     }
 
     /// Performs a linearizable read of the state.

@@ -17,6 +17,7 @@ use crate::storage::map::{Namespace, Versioned, Write, WriteOutcome};
 use crate::support::limits::{KEY_MAX, VALUE_MAX};
 use crate::waiters::watchers::Change;
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::Feed;
 use devts::errors::RequestError;
 use devts::toolkit::extension;
@@ -126,6 +127,14 @@ impl Client {
                 Ok(found) => return Ok(found),
                 Err(read) => read,
             };
+            self.wait_until_applied(index, deadline).await?;
+        }
+    }
+
+    /// Waits until this node has applied the entry at `index`. It may return earlier, so the caller checks again.
+    #[inline(never)]
+    fn wait_until_applied(&self, index: u64, deadline: Duration) -> ErasedFuture<'_, Result<(), StoreError>> {
+        ErasedFuture::new(async move {
             if self.node.now() >= deadline {
                 let is_full = self.node.with(|server, _| server.is_disk_full()).await?;
                 return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
@@ -136,7 +145,8 @@ impl Client {
                 Err(RequestError::Stopped) => return Err(StoreError::Stopped),
                 Err(_) => self.node.sleep(RETRY).await,
             }
-        }
+            Ok(())
+        })
     }
 
     /// Commits a write within the given timeout, and returns its version.

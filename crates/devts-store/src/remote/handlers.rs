@@ -7,7 +7,7 @@ use crate::error::StoreError;
 use crate::lease::LeaseClient;
 use crate::raft::message::{ClientResponse, ProposalPosition, Propose};
 use crate::server::Server;
-use crate::server::context::{Cx, Outgoing};
+use crate::server::context::Cx;
 use crate::storage::map::{Precondition, Versioned, Write};
 use crate::storage::record::Position;
 use crate::support::remote::{self, PAGE_BYTES, WatchMessage};
@@ -182,6 +182,6 @@ pub(crate) fn write(
 /// Like [`write()`], and also reports the position of the write to the sender.
 pub(crate) fn propose(server: &mut Server, propose: Propose, reply: Reply<ClientResponse>, cx: &mut Cx) {
     if let Some(at) = write(server, propose.write, reply, cx) {
-        cx.send(cx.from(), Outgoing::ProposalPosition(ProposalPosition { id: propose.id, at }));
+        _ = cx.send(cx.from(), ProposalPosition { id: propose.id, at });
     }
 }

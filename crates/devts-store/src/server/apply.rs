@@ -1,7 +1,7 @@
 //! Performs the effects of the replica's output: sends its packets, and applies committed entries.
 
 use super::common::Common;
-use super::context::{Cx, TooLarge};
+use super::context::Cx;
 use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
@@ -9,6 +9,7 @@ use crate::raft::message::Packet;
 use crate::raft::replica::Effects;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
+use devts::errors::SendError;
 use log::Level;
 use std::ops::ControlFlow;
 
@@ -91,7 +92,7 @@ impl Member {
     pub(super) fn send(&mut self, to: DiskId, packet: Packet, cx: &mut Cx) {
         self.transit.on_sent(&packet);
         if let Some(node) = self.known.members.node(to)
-            && let Err(TooLarge { len, max }) = cx.send_packet(node, packet)
+            && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
         {
             let text = format!(
                 "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",

@@ -5,9 +5,9 @@
 //! results. Both dereference to the [`Cluster`].
 
 use super::Server;
-use crate::raft::message::{ClientRequest, Hello, Packet, ProposalPosition};
-use devts::errors::TurnError;
-use devts::{Cluster, NodeId};
+use devts::__private::AnyContext;
+use devts::errors::{SendError, TurnError};
+use devts::{Cluster, Event, NodeId};
 use futures_util::future::BoxFuture;
 use std::any::Any;
 use std::fmt;
@@ -24,32 +24,22 @@ pub(crate) type Periodic = Box<dyn FnMut(&mut Server, &mut Cx) + Send>;
 /// The result of a boxed closure.
 pub(crate) type AnyValue = Box<dyn Any + Send>;
 
-/// A best-effort message to a peer.
-pub(crate) enum Outgoing {
-    Hello(Hello),
-    ProposalPosition(ProposalPosition),
-    ClientRequest(ClientRequest),
-}
-
-/// A packet exceeds the size limit of a message. Raft recovers from all other send errors by itself.
-pub(crate) struct TooLarge {
-    pub(crate) len: usize,
-    pub(crate) max: usize,
-}
-
 /// The object-safe counterparts of the methods of [`devts::Context`].
-pub(crate) trait ErasedContext: Deref<Target = Cluster> + Send {
+pub(crate) trait ErasedContext: AnyContext + Deref<Target = Cluster> + Send {
     fn from(&self) -> NodeId;
     fn random(&mut self) -> u64;
     fn handle(&self) -> Handle;
-    fn send(&mut self, to: NodeId, message: Outgoing);
-    fn send_packet(&mut self, to: NodeId, packet: Packet) -> Result<(), TooLarge>;
     fn every(&self, period: Duration, turn: Periodic);
     fn then_boxed(&self, future: BoxFuture<'static, Callback<()>>);
     fn unblock_boxed(&self, work: Box<dyn FnOnce() -> AnyValue + Send>) -> BoxFuture<'static, AnyValue>;
 }
 
 impl Cx {
+    /// Sends an event to one peer, without waiting for it.
+    pub(crate) fn send<E: Event>(&mut self, to: NodeId, event: E) -> Result<(), SendError<E>> {
+        self.untyped().send(to, event)
+    }
+
     /// Awaits `future` in a task, then runs `turn` with its output.
     pub(crate) fn then<T: Send + 'static>(
         &self,

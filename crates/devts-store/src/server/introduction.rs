@@ -2,7 +2,7 @@
 
 use super::Server;
 use super::common::Common;
-use super::context::{Cx, Outgoing};
+use super::context::Cx;
 use super::member::Member;
 use super::phase::{Blank, Phase};
 use crate::raft::message::{Hello, Introduction};
@@ -18,7 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
     let placement = Placement::of(cx, common.host.initial_size());
     if placement == Placement::default() {
-        return cx.send(to, Outgoing::Hello(hello));
+        _ = cx.send(to, hello);
+        return;
     }
     let node = cx.handle();
     let wants_response = hello.wants_response;
@@ -41,7 +42,7 @@ impl Server {
     /// then stops, whereas an introduction is sent by a task.
     pub(super) fn send_plain_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
         if let Some(hello) = self.hello(wants_response, cx) {
-            cx.send(to, Outgoing::Hello(hello));
+            _ = cx.send(to, hello);
         }
     }
 

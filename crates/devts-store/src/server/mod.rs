@@ -88,9 +88,9 @@ impl Server {
         Server { phase: Phase::initial(machine_type), common: Common::new(directory, disk, machine_type) }
     }
 
-    /// Returns the directory and the disk of a server that has not started.
-    pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
-        (self.common.directory.path, self.common.directory.disk)
+    /// Returns the directory and the disk.
+    pub(crate) fn storage(&self) -> (PathBuf, Arc<dyn Disk>) {
+        (self.common.directory.path.clone(), self.common.directory.disk.clone())
     }
 
     /// Sets the kind by which the server finds its peers, its data and its section of a backup.

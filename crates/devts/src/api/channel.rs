@@ -2,6 +2,7 @@
 //! opens one.
 
 use crate::api::send;
+use crate::api::turn::Turn;
 use crate::api::unaccepted::WaitingCaller;
 use crate::error;
 use crate::members::announcement::Announcement;
@@ -197,6 +198,12 @@ pub struct Channel<Up, Down> {
 impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     pub(crate) fn new(core: Arc<Core>, endpoint: Arc<Endpoint>) -> Channel<Up, Down> {
         Channel { core, endpoint, types: PhantomData }
+    }
+
+    /// Takes the channel that the event of the running turn has opened.
+    pub(crate) fn accept(core: &Arc<Core>, turn: &mut Turn) -> Result<Channel<Up, Down>, ChannelError> {
+        let endpoint = turn.opened.take().ok_or(ChannelError::NotOpened)?;
+        Ok(Channel::new(core.clone(), endpoint))
     }
 
     /// Returns the id of the node at the other end.

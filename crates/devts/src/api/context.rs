@@ -23,7 +23,6 @@ use futures_util::future::AbortHandle;
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt;
 use std::future::Future;
-use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -87,6 +86,11 @@ impl<N> Context<N> {
         &self.handle.core
     }
 
+    #[inline]
+    pub(crate) fn turn_and_core(&mut self) -> (&mut Turn, &Arc<Core>) {
+        (&mut self.turn, &self.handle.core)
+    }
+
     /// Returns whether the handler must return to dispatch before it takes the next event of its batch,
     /// either because the journal has to record the previous event, or because its time slice is used up.
     #[inline]
@@ -100,13 +104,7 @@ impl<N> Context<N> {
     /// Returns the next event to handle, from the current batch of events or from the next call.
     #[inline]
     pub(crate) fn next<T>(&mut self, read: impl Fn(&mut EventReader) -> Option<T>) -> Option<T> {
-        loop {
-            // Keep a single call site for `read`, so that the compiler inlines it into the handler's loop.
-            let event = read(&mut self.turn.reader);
-            if event.is_some() || !self.turn.next_call(&self.handle.core) {
-                return event;
-            }
-        }
+        self.turn.next(&self.handle.core, read)
     }
 
     /// Returns the id of the node that sent the event. In hooks and closures, this is the node's own id.
@@ -251,11 +249,7 @@ impl<N> Context<N> {
     /// # Ok(node.stop().await?) }) }
     /// ```
     pub fn defer<R: Serialize>(&mut self) -> (Reply<R>, Deferred<R>) {
-        let replier = self.turn.replier.take();
-        if let Some(replier) = &replier {
-            self.turn.deferred = replier.request();
-        }
-        (Reply::new(replier), Deferred(PhantomData))
+        self.turn.defer()
     }
 
     /// Accepts the channel that the current event opens, and returns this node's end of it.
@@ -271,8 +265,7 @@ impl<N> Context<N> {
         Up: DeserializeOwned,
         Down: Serialize,
     {
-        let endpoint = self.turn.opened.take().ok_or(ChannelError::NotOpened)?;
-        Ok(Channel::new(self.core().clone(), endpoint))
+        Channel::accept(&self.handle.core, &mut self.turn)
     }
 
     /// Spawns a background task that runs concurrently with the node's handlers, and may therefore wait for

@@ -2,21 +2,18 @@
 
 use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
-use crate::api::node::{Answer, Handler, Node};
-use crate::api::reply::Replier;
+use crate::api::node::{Handler, Node};
+use crate::api::outcome::{Failure, reject};
 use crate::api::state_hooks::{ApplyHook, Snapshot, SnapshotHook, StateHooks, Steps};
 use crate::api::state_type::{StateType, encode_state};
 use crate::api::state_versions::{Conversion, StateVersions};
 use crate::api::turn::BoxTurn;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::members::member::PeerEvent;
 use crate::message::definitions::{self, Definition, EventType};
 use crate::message::event::{Event, Older};
-use crate::message::rejected::Rejected;
 use crate::node_core::join_error::TableError;
-use devts_codec::encode::{self, DecodeError, with_state_depth};
-use devts_proto::engine::Outcome;
-use log::Level;
+use devts_codec::encode::{self, with_state_depth};
 use serde::{Serialize, de::DeserializeOwned};
 use std::borrow::Cow;
 use std::fmt;
@@ -47,7 +44,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn of(ty: EventType) -> Entry {
+    pub(crate) fn of(ty: EventType) -> Entry {
         Entry { name: Cow::Borrowed(ty.name), typed: Some(Definition::of(&ty)), ty: Some(ty) }
     }
 
@@ -297,7 +294,7 @@ impl<E: Event + From<O>, O: Event, N: Handler<E>> Runner<N> for Typed<E, O> {
                     Ok(event) => node.handle(E::from(event), cx).await.map_err(Failure::Handler),
                     Err(error) => Err(Failure::Decode(error)),
                 };
-                if let Err(failure) = settle(result, cx) {
+                if let Err(failure) = cx.settle(result) {
                     reject(node, cx, E::NAME.into(), failure).await;
                 }
                 if cx.must_yield() {
@@ -306,75 +303,4 @@ impl<E: Event + From<O>, O: Event, N: Handler<E>> Runner<N> for Typed<E, O> {
             }
         })
     }
-}
-
-/// The reason why an event was not handled successfully.
-pub(crate) enum Failure {
-    Decode(DecodeError),
-    Handler(Error),
-}
-
-/// Sends the handler's result to the requester. If there is no requester, a failure is returned for the
-/// `rejected` hook.
-#[inline]
-pub(crate) fn settle<N, R: Serialize>(
-    result: std::result::Result<Answer<R>, Failure>,
-    cx: &mut Context<N>,
-) -> std::result::Result<(), Failure> {
-    if let Err(failure) = &result {
-        count(cx, failure);
-    }
-    match cx.turn.replier.take() {
-        Some(replier) => answer(replier, result),
-        None => return result.map(drop),
-    }
-    Ok(())
-}
-
-#[inline(never)] // keeps `settle` small enough to be inlined into the event loop
-fn answer<R: Serialize>(replier: Replier, result: std::result::Result<Answer<R>, Failure>) {
-    match result {
-        Ok(Answer::Now(reply)) => replier.answer(&reply),
-        Ok(Answer::Later(_)) => {
-            replier.refuse(Outcome::Remote, "the handler returned the `Deferred` of another request");
-        }
-        Err(failure) => replier.refuse(Outcome::Remote, &failure.line()),
-    }
-}
-
-#[cold]
-fn count<N>(cx: &Context<N>, failure: &Failure) {
-    let mut counted = cx.core().counted();
-    match failure {
-        Failure::Decode(_) => counted.undecodable += 1,
-        Failure::Handler(_) => counted.failed += 1,
-    }
-}
-
-impl Failure {
-    pub(crate) fn line(&self) -> String {
-        match self {
-            Failure::Decode(error) => format!("cannot decode the event: {error}"),
-            Failure::Handler(error) => error.line(),
-        }
-    }
-
-    pub(crate) fn rejected<N>(self, cx: &Context<N>, name: String) -> Rejected {
-        let from = cx.origin();
-        match self {
-            Failure::Decode(error) => Rejected::Undecodable { from, name, error },
-            Failure::Handler(error) => Rejected::Failed { from, name, error },
-        }
-    }
-}
-
-#[cold]
-pub(crate) async fn reject<N: Node>(node: &mut N, cx: &mut Context<N>, name: String, failure: Failure) {
-    if let Failure::Decode(error) = &failure {
-        cx.turn.note_undecodable(error);
-    }
-    cx.turn.note_failure(cx.core());
-    let rejected = failure.rejected(cx, name);
-    cx.core().log_line(Level::Debug, "devts::node", &rejected);
-    node.rejected(rejected, cx).await;
 }

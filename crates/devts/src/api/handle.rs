@@ -12,6 +12,7 @@ use crate::node_core::turn::{self, TurnMarker};
 use crate::node_core::{Cause, Core};
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::{HandledOwn, Refused};
+use crate::sync::erased::ErasedFuture;
 use crate::sync::scope::Scope;
 use crate::sync::{lock, oneshot};
 use futures_util::FutureExt;
@@ -163,20 +164,23 @@ async fn stop(core: &Arc<Core>) -> std::result::Result<(), StopError> {
 }
 
 /// See [`NodeHandle::stopped`].
-async fn stopped(core: &Core) -> std::result::Result<(), StopError> {
-    match core.wait_for_end().await {
-        Cause::Requested => Ok(()),
-        Cause::Failed(text) => Err(StopError::Failed { text }),
-        Cause::Panicked(text) => Err(StopError::Panicked { text }),
-        Cause::DuplicateId(address) => Err(StopError::DuplicateId { address }),
-        Cause::ClockSetBack => Err(StopError::ClockSetBack),
-        Cause::Exhausted => Err(StopError::Exhausted),
-        Cause::Overdue => Err(StopError::TurnsDropped),
-        Cause::Internal(text) => Err(StopError::Internal { text }),
-        Cause::HostGone => Err(StopError::HostGone),
-        Cause::Data(text) => Err(StopError::Data { text }),
-        Cause::Minority { members, expected } => Err(StopError::Minority { members, expected }),
-    }
+#[inline(never)]
+fn stopped(core: &Core) -> ErasedFuture<'_, std::result::Result<(), StopError>> {
+    ErasedFuture::new(async move {
+        match core.wait_for_end().await {
+            Cause::Requested => Ok(()),
+            Cause::Failed(text) => Err(StopError::Failed { text }),
+            Cause::Panicked(text) => Err(StopError::Panicked { text }),
+            Cause::DuplicateId(address) => Err(StopError::DuplicateId { address }),
+            Cause::ClockSetBack => Err(StopError::ClockSetBack),
+            Cause::Exhausted => Err(StopError::Exhausted),
+            Cause::Overdue => Err(StopError::TurnsDropped),
+            Cause::Internal(text) => Err(StopError::Internal { text }),
+            Cause::HostGone => Err(StopError::HostGone),
+            Cause::Data(text) => Err(StopError::Data { text }),
+            Cause::Minority { members, expected } => Err(StopError::Minority { members, expected }),
+        }
+    })
 }
 
 impl<N: Send + 'static> NodeHandle<N> {

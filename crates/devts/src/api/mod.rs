@@ -13,6 +13,8 @@ pub(crate) mod handle;
 pub(crate) mod macros;
 mod members;
 pub(crate) mod node;
+pub(crate) mod outcome;
+pub(crate) mod precompiled;
 pub(crate) mod queries;
 mod readiness;
 pub(crate) mod reply;

@@ -5,6 +5,7 @@ use crate::api::handle::{NodeHandle, StopError};
 use crate::error::{Error, Result};
 use crate::node_core::grace::Phase;
 use crate::node_core::stop_deadline;
+use crate::sync::erased::ErasedFuture;
 use futures_util::future::{Either, select, select_all};
 use std::error::Error as StdError;
 use std::pin::pin;
@@ -143,26 +144,34 @@ impl<N> NodeHandle<N> {
 
 /// Returns the future's output, or `None` if one of the nodes stops first.
 async fn output_unless_stopped<F: Future>(future: F, nodes: &[&Cluster]) -> Option<F::Output> {
-    let ends = select_all(nodes.iter().map(|node| Box::pin(node.core.wait_for_end())));
-    match select(ends, pin!(future)).await {
+    match select(any_stops(nodes), pin!(future)).await {
         Either::Left(_) => None,
         Either::Right((output, _)) => Some(output),
     }
 }
 
+#[inline(never)]
+fn any_stops<'a>(nodes: &[&'a Cluster]) -> ErasedFuture<'a, ()> {
+    let ends = select_all(nodes.iter().map(|node| Box::pin(node.core.wait_for_end())));
+    ErasedFuture::new(async move { _ = ends.await })
+}
+
 /// Waits for the stop guards of all nodes, then stops the nodes in the given order.
-pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), StopError> {
-    let enter = |phase| nodes.iter().for_each(|node| node.core.enter_phase(phase));
-    enter(Phase::Requested);
-    for node in nodes {
-        node.core.wait_for_own_guards().await;
-    }
-    enter(Phase::Standby);
-    for node in nodes {
-        node.core.wait_for_stop_guards().await;
-    }
-    enter(Phase::Over);
-    leave_in_order(nodes).await
+#[inline(never)]
+pub(crate) fn stop_all<'a>(nodes: &'a [&Cluster]) -> ErasedFuture<'a, std::result::Result<(), StopError>> {
+    ErasedFuture::new(async move {
+        let enter = |phase| nodes.iter().for_each(|node| node.core.enter_phase(phase));
+        enter(Phase::Requested);
+        for node in nodes {
+            node.core.wait_for_own_guards().await;
+        }
+        enter(Phase::Standby);
+        for node in nodes {
+            node.core.wait_for_stop_guards().await;
+        }
+        enter(Phase::Over);
+        leave_in_order(nodes).await
+    })
 }
 
 /// Makes the nodes leave one after another, each within its share of the time until the deadline. Then waits

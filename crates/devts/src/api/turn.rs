@@ -2,7 +2,7 @@
 //! of events or calls of the same type.
 
 use crate::api::event_reader::EventReader;
-use crate::api::reply::{Replier, UNTYPED};
+use crate::api::reply::{Deferred, Replier, Reply, UNTYPED};
 use crate::node_core::Core;
 use crate::node_core::outcomes::EventId;
 use crate::queues::command::Command;
@@ -12,7 +12,9 @@ use devts_codec::encode::{Codec, CodecError, DecodeError};
 use devts_codec::schema::{Check, RoundTripFn};
 use devts_proto::engine::Outcome;
 use devts_proto::{Instant, Life, RequestId};
+use serde::Serialize;
 use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +99,31 @@ impl Turn {
         }
         self.reader = EventReader::single(body);
         true
+    }
+
+    /// Reads the next event, which may be that of the next call of the batch.
+    #[inline]
+    pub(crate) fn next<T>(
+        &mut self,
+        core: &Arc<Core>,
+        read: impl Fn(&mut EventReader) -> Option<T>,
+    ) -> Option<T> {
+        loop {
+            // Keep a single call site for `read`, so that the compiler inlines it into the handler's loop.
+            let event = read(&mut self.reader);
+            if event.is_some() || !self.next_call(core) {
+                return event;
+            }
+        }
+    }
+
+    /// Takes the duty to reply to the current request away from this turn.
+    pub(crate) fn defer<R: Serialize>(&mut self) -> (Reply<R>, Deferred<R>) {
+        let replier = self.replier.take();
+        if let Some(replier) = &replier {
+            self.deferred = replier.request();
+        }
+        (Reply::new(replier), Deferred(PhantomData))
     }
 
     /// Advances to the next call of the batch. Returns `false` if the handler should return to dispatch

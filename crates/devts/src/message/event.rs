@@ -133,12 +133,12 @@ pub(crate) fn schema_of<E: Event>() -> Schema {
     } else {
         schema::of_event::<E, E::Reply, Postcard>()
     };
-    log::trace!(
-        target: "devts",
-        "event `{}` version {} has schema {:016x}: {}",
-        E::NAME, E::VERSION, schema.fingerprint.hash, schema.text
-    );
+    log_schema(E::NAME, E::VERSION, &schema);
     schema
+}
+
+fn log_schema(name: &str, version: u16, Schema { fingerprint, text, .. }: &Schema) {
+    log::trace!(target: "devts", "event `{name}` version {version} has schema {:016x}: {text}", fingerprint.hash);
 }
 
 #[cfg(test)]

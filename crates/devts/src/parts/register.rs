@@ -6,8 +6,9 @@ use super::part::{Part, PartEvents};
 use super::prefixed::{PartName, Prefixed};
 use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
-use crate::api::events::{Events, Failure, PartHooks, Runner, reject, settle};
+use crate::api::events::{Events, PartHooks, Runner};
 use crate::api::node::{Answer, Node};
+use crate::api::outcome::{Failure, reject};
 use crate::api::turn::BoxTurn;
 use crate::error::{Error, Result};
 use crate::members::member::PeerEvent;
@@ -102,7 +103,7 @@ impl<N: Node, P: Part, E: Event + From<O>, O: Event> Runner<N> for PartRunner<N,
                     let part = (self.place.field)(node);
                     Ok(Answer::Now((self.handler)(part, E::from(event), cx.origin(), handle)))
                 });
-                if let Err(failure) = settle(result, cx) {
+                if let Err(failure) = cx.settle(result) {
                     reject(node, cx, self.name.into(), failure).await;
                 }
                 if cx.must_yield() {

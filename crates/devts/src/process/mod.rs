@@ -25,7 +25,7 @@ pub use settings::seeds_from_env;
 use crate::api::node::Node;
 use crate::driver::port::Port;
 use crate::node_core::Core;
-use crate::start::builder::{Builder, join};
+use crate::start::builder::{Builder, Starter, join};
 use crate::start::inherited::Inherited;
 use crate::start::seeds::ToSeeds;
 use crate::sync::latch::Latch;
@@ -270,12 +270,17 @@ impl Process {
     ///
     /// Dropping the join future stops the node that was joining, and no other.
     pub fn join<N: Node>(&self, node: N) -> Builder<N> {
+        join((), node).started_by(self.starter())
+    }
+
+    #[inline(never)] // so that the start of a node is compiled in this crate
+    fn starter(&self) -> Starter {
         let process = self.clone();
-        join((), node).started_by(Box::new(move |options, node| {
+        Box::new(move |options, node| {
             Box::pin(
                 async move { process.join_unless_signalled(process.clone().start_node(options, node)).await },
             )
-        }))
+        })
     }
 
     /// Returns whether all nodes have stopped, so that the port is free.

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
 use crate::runtimes::program_is_stopping;
+use crate::sync::erased::ErasedFuture;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use devts_proto::claim::GUEST;
@@ -95,15 +96,19 @@ impl Process {
         let Some(first) = nodes.first() else {
             return Err(Error::msg("the process has no running node: await `process.join(..)` first"));
         };
-        let served = {
-            let node_stops = pin!(self.any_node_stops());
-            let drained = pin!(self.until_drained(first));
-            match select(select(node_stops, drained), pin!(server.into_future())).await {
-                Either::Left(_) => Ok(()),
-                Either::Right((output, _)) => output.into_result(),
-            }
+        let served = match select(self.until_stop_is_due(first), pin!(server.into_future())).await {
+            Either::Left(_) => Ok(()),
+            Either::Right((output, _)) => output.into_result(),
         };
         served.and(self.stop().await)
+    }
+
+    /// Completes when a node has stopped, or when the server has had its time to drain.
+    #[inline(never)]
+    fn until_stop_is_due<'a>(&'a self, first: &'a Core) -> ErasedFuture<'a, ()> {
+        ErasedFuture::new(async move {
+            select(self.any_node_stops(), pin!(self.until_drained(first))).await;
+        })
     }
 
     /// Starts a graceful stop, as ctrl-c or `SIGTERM` does. Use it in tests, or if you handle signals
@@ -168,11 +173,14 @@ impl Process {
         Ok(self.stop_nodes().await?)
     }
 
-    pub(crate) async fn stop_nodes(&self) -> std::result::Result<(), StopError> {
-        self.begin_stopping();
-        self.0.shutdown.set();
-        let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
-        stop_all(&nodes.iter().collect::<Vec<_>>()).await
+    #[inline(never)]
+    pub(crate) fn stop_nodes(&self) -> ErasedFuture<'_, std::result::Result<(), StopError>> {
+        ErasedFuture::new(async move {
+            self.begin_stopping();
+            self.0.shutdown.set();
+            let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
+            stop_all(&nodes.iter().collect::<Vec<_>>()).await
+        })
     }
 
     pub(super) fn begin_stopping(&self) {
@@ -194,30 +202,33 @@ impl Process {
 
     /// Completes when a node has stopped, including one that joins after this call. Guests do not count,
     /// because they come and go with the clients that use them.
-    pub(crate) async fn any_node_stops(&self) {
-        let mut watched = Vec::new();
-        loop {
-            // Subscribe before reading the list, so that no join is missed in between.
-            let (sender, joined) = oneshot();
-            lock(&self.0.state).on_join.push(sender);
-            let nodes = self.nodes();
-            if nodes.is_empty() && watched.is_empty() {
-                return;
-            }
-            for node in nodes.into_iter().filter(|node| node.kind != GUEST) {
-                if !watched.iter().any(|known| Arc::ptr_eq(known, &node)) {
-                    watched.push(node);
+    #[inline(never)]
+    pub(crate) fn any_node_stops(&self) -> ErasedFuture<'_, ()> {
+        ErasedFuture::new(async move {
+            let mut watched = Vec::new();
+            loop {
+                // Subscribe before reading the list, so that no join is missed in between.
+                let (sender, joined) = oneshot();
+                lock(&self.0.state).on_join.push(sender);
+                let nodes = self.nodes();
+                if nodes.is_empty() && watched.is_empty() {
+                    return;
+                }
+                for node in nodes.into_iter().filter(|node| node.kind != GUEST) {
+                    if !watched.iter().any(|known| Arc::ptr_eq(known, &node)) {
+                        watched.push(node);
+                    }
+                }
+                if watched.is_empty() {
+                    joined.await;
+                    continue;
+                }
+                let stops = select_all(watched.iter().map(|node| Box::pin(node.wait_for_end())));
+                if let Either::Left(_) = select(stops, joined).await {
+                    return;
                 }
             }
-            if watched.is_empty() {
-                joined.await;
-                continue;
-            }
-            let stops = select_all(watched.iter().map(|node| Box::pin(node.wait_for_end())));
-            if let Either::Left(_) = select(stops, joined).await {
-                return;
-            }
-        }
+        })
     }
 
     /// Reports readiness, waits for a signal or a call to [`Process::drain`], and then for the last requests.

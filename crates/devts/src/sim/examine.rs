@@ -1,10 +1,8 @@
 //! Analyses a failing run: replays it, shrinks its fault plan, renders its timeline and builds the report.
 
-use super::execution::{Outcome, RunConfig, RunResult, execute};
+use super::execution::{Execute, Outcome, RunConfig, RunResult};
 use super::failure::{Broken, Failure};
 use super::replay::TestLocation;
-use super::scenario::Sim;
-use crate::api::node::Node;
 use devts_sim::timeline::Timeline;
 use devts_sim::{Lines, Mode, Plan, Settings};
 use std::fs;
@@ -44,13 +42,13 @@ impl Case {
 }
 
 /// Replays the failing run, shrinks its fault plan and builds the report.
-pub(crate) fn examine<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, first: RunResult) -> Failure {
+pub(crate) fn examine(execute: &Execute<'_>, case: &Case, first: RunResult) -> Failure {
     let (at, broken) = first.broken.clone().expect("only failed runs are examined");
     if matches!(broken, Broken::Test { .. }) {
         return Failure::of_test(broken);
     }
-    let (again, lines) = split_trace(execute(scenario, &case.config(Mode::Keep(MAX_LINES))));
-    if let Some((at, difference)) = find_difference(scenario, case, &lines) {
+    let (again, lines) = split_trace(execute(&case.config(Mode::Keep(MAX_LINES))));
+    if let Some((at, difference)) = find_difference(execute, case, &lines) {
         return report(case, &again, at, difference, None, false).with_timeline(case, &again, &lines);
     }
     // The replay passed or failed differently, so the test is flaky and shrinking would be meaningless.
@@ -62,9 +60,9 @@ pub(crate) fn examine<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, firs
     }
     drop(lines);
     let original_steps = again.plan.steps.len();
-    let plan = shrink_plan(scenario, case, &again.plan, &broken);
+    let plan = shrink_plan(execute, case, &again.plan, &broken);
     let config = RunConfig { plan: Some(plan.clone()), ..case.config(Mode::Keep(MAX_LINES)) };
-    let (result, lines) = split_trace(execute(scenario, &config));
+    let (result, lines) = split_trace(execute(&config));
     let (at, broken) = result.broken.clone().unwrap_or((at, broken));
     report(case, &result, at, broken, Some((plan, original_steps)), false)
         .with_timeline(case, &result, &lines)
@@ -87,21 +85,17 @@ fn split_trace(mut result: RunResult) -> (RunResult, Arc<Lines>) {
 /// Runs the seed again and returns the first point where its trace diverges from `lines`.
 ///
 /// Nondeterminism is reported instead of the original failure, which cannot be reproduced reliably.
-fn find_difference<N: Node>(
-    scenario: &dyn Fn(&mut Sim<N>),
-    case: &Case,
-    lines: &Arc<Lines>,
-) -> Option<(Duration, Broken)> {
-    let against = execute(scenario, &case.config(Mode::Compare(lines.clone())));
+fn find_difference(execute: &Execute<'_>, case: &Case, lines: &Arc<Lines>) -> Option<(Duration, Broken)> {
+    let against = execute(&case.config(Mode::Compare(lines.clone())));
     against.trace.difference().map(Broken::difference)
 }
 
 /// Returns the smallest plan found that still causes the same failure with this seed.
-fn shrink_plan<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, plan: &Plan, broken: &Broken) -> Plan {
+fn shrink_plan(execute: &Execute<'_>, case: &Case, plan: &Plan, broken: &Broken) -> Plan {
     let started = Instant::now();
     let still_fails = |plan: &Plan| {
         let config = RunConfig { plan: Some(plan.clone()), ..case.config(Mode::Hash) };
-        let result = (started.elapsed() < SHRINK_TIME).then(|| execute(scenario, &config).broken).flatten();
+        let result = (started.elapsed() < SHRINK_TIME).then(|| execute(&config).broken).flatten();
         result.is_some_and(|(_, found)| found.is_like(broken))
     };
     devts_sim::shrink(plan, still_fails, MAX_PLANS)

@@ -58,6 +58,9 @@ pub(crate) struct RunResult {
     pub(crate) trace: Trace,
 }
 
+/// Calls [`execute`] with one scenario. The code that repeats and examines runs needs no node type this way.
+pub(crate) type Execute<'a> = dyn Fn(&RunConfig) -> RunResult + Sync + 'a;
+
 /// Runs the scenario once in a fresh world.
 pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfig) -> RunResult {
     let capture = CapturePanics::new();

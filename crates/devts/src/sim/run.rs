@@ -5,6 +5,7 @@ use super::cluster::SimCluster;
 use super::failure::Broken;
 use super::history::History;
 use super::panics;
+use super::recorder::Recorder;
 use crate::api::handle::NodeHandle;
 use crate::api::node::Node;
 use crate::error::Result;
@@ -139,6 +140,27 @@ impl RunData {
     /// Returns the names of the workload tasks that are still running.
     pub(crate) fn running(&self) -> Vec<String> {
         lock(&self.tasks).running.values().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Registers a task of the workload, which has no work yet, and returns it with its number.
+    fn add_task(&self) -> (usize, WorkloadTask) {
+        let part = WorkloadTask::default();
+        let mut tasks = lock(&self.tasks);
+        tasks.count += 1;
+        let number = tasks.count;
+        let name = if number == 1 { "the workload".into() } else { format!("part {number} of the workload") };
+        tasks.running.insert(number, (name, part.clone()));
+        (number, part)
+    }
+
+    /// Removes a task that has completed, and records its failure.
+    fn end_task(&self, number: usize, result: std::thread::Result<Result>, recorder: &Recorder) {
+        lock(&self.tasks).running.remove(&number);
+        match result {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => recorder.fail(Broken::Workload { error: error.line() }),
+            Err(_) => recorder.fail(Broken::Panicked { text: panics::take().join("; then ") }),
+        }
     }
 
     /// Drops the workload tasks that are still running at the end of the run.
@@ -318,31 +340,12 @@ impl<N: Node> Run<N> {
     ///
     /// The run waits for the task to finish, and fails if the task returns an error or panics.
     pub fn spawn(&self, work: impl Future<Output = Result> + Send + 'static) {
-        let part = WorkloadTask::default();
-        let number = {
-            let mut tasks = lock(&self.shared.tasks);
-            tasks.count += 1;
-            let number = tasks.count;
-            let name =
-                if number == 1 { "the workload".into() } else { format!("part {number} of the workload") };
-            tasks.running.insert(number, (name, part.clone()));
-            number
-        };
+        let (number, part) = self.shared.add_task();
         let run = self.clone();
         *lock(&part.0) = Some(Box::pin(async move {
             let result = AssertUnwindSafe(work).catch_unwind().await;
-            run.ended(number, result);
+            run.shared.end_task(number, result, run.cluster.recorder());
         }));
         self.cluster.world().spawn(part);
-    }
-
-    fn ended(&self, number: usize, result: std::thread::Result<Result>) {
-        lock(&self.shared.tasks).running.remove(&number);
-        let recorder = self.cluster.recorder();
-        match result {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => recorder.fail(Broken::Workload { error: error.line() }),
-            Err(_) => recorder.fail(Broken::Panicked { text: panics::take().join("; then ") }),
-        }
     }
 }

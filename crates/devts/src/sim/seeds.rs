@@ -1,7 +1,7 @@
 //! Runs a scenario for many random seeds in parallel, and reports the lowest seed that fails.
 
 use super::examine::{Case, as_found, examine};
-use super::execution::{Outcome, RunConfig, RunResult, execute};
+use super::execution::{Execute, Outcome, RunConfig, RunResult, execute};
 use super::failure::{Broken, Failure};
 use super::replay::TestLocation;
 use super::scenario::Sim;
@@ -101,6 +101,10 @@ impl Seeds {
     ///
     /// Returns the failure of the lowest seed that fails.
     pub fn run<N: Node>(self, scenario: impl Fn(&mut Sim<N>) + Sync) -> Result<Summary, Box<Failure>> {
+        self.run_erased(&|config| execute(&scenario, config))
+    }
+
+    fn run_erased(self, execute: &Execute<'_>) -> Result<Summary, Box<Failure>> {
         let choice = from_env(self.count).map_err(invalid_test)?;
         let place = TestLocation::here();
         let (seeds, all) = match choice {
@@ -108,12 +112,12 @@ impl Seeds {
             SeedChoice::Count(0) => return Err(invalid_test("`seeds(0)` tests nothing".into())),
             SeedChoice::Count(count) => ((0, count), count >= self.count),
         };
-        let (summary, failed) = self.run_all(&scenario, seeds);
+        let (summary, failed) = self.run_all(execute, seeds);
         match failed {
             Some((seed, result)) => {
                 let case = Case { seed, settings: self.settings, place };
                 Err(Box::new(match self.shrinks {
-                    true => examine(&scenario, &case, *result),
+                    true => examine(execute, &case, *result),
                     false => as_found(&case, *result),
                 }))
             }
@@ -124,9 +128,9 @@ impl Seeds {
 
     /// Runs `count` seeds starting at `first`. Returns the summary, and the lowest failing seed with its
     /// result.
-    fn run_all<N: Node>(
+    fn run_all(
         &self,
-        scenario: &(dyn Fn(&mut Sim<N>) + Sync),
+        execute: &Execute<'_>,
         (first, count): (u64, u64),
     ) -> (Summary, Option<(u64, Box<RunResult>)>) {
         let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
@@ -139,7 +143,7 @@ impl Seeds {
                 let sender = sender.clone();
                 let next = &next;
                 let end = &end;
-                scope.spawn(move || self.work(scenario, first, (next, end), &sender));
+                scope.spawn(move || self.work(execute, first, (next, end), &sender));
             }
             drop(sender);
             gather(&receiver, progress)
@@ -148,9 +152,9 @@ impl Seeds {
 
     /// Runs seeds on one worker thread. After a failure only lower seeds are still run, so the reported seed
     /// does not depend on thread scheduling.
-    fn work<N: Node>(
+    fn work(
         &self,
-        scenario: &(dyn Fn(&mut Sim<N>) + Sync),
+        execute: &Execute<'_>,
         first: u64,
         (next, end): (&AtomicU64, &AtomicU64),
         results: &Sender<Trial>,
@@ -160,7 +164,7 @@ impl Seeds {
             if index >= end.load(Relaxed) {
                 return;
             }
-            let result = self.trial(scenario, first + index, index < self.twice);
+            let result = self.trial(execute, first + index, index < self.twice);
             if result.broken.is_some() {
                 end.fetch_min(index, Relaxed);
             }
@@ -172,14 +176,14 @@ impl Seeds {
         }
     }
 
-    fn trial<N: Node>(&self, scenario: &(dyn Fn(&mut Sim<N>) + Sync), seed: u64, twice: bool) -> RunResult {
+    fn trial(&self, execute: &Execute<'_>, seed: u64, twice: bool) -> RunResult {
         let config = |mode| RunConfig { seed, plan: None, settings: self.settings.clone(), mode };
         if !twice {
-            return execute(scenario, &config(Mode::Hash));
+            return execute(&config(Mode::Hash));
         }
-        let mut first = execute(scenario, &config(Mode::Keep(MAX_LINES)));
+        let mut first = execute(&config(Mode::Keep(MAX_LINES)));
         let trace = std::mem::replace(&mut first.trace, Trace::new(Mode::Hash));
-        let second = execute(scenario, &config(Mode::Compare(trace.into_lines())));
+        let second = execute(&config(Mode::Compare(trace.into_lines())));
         match second.trace.difference() {
             Some(difference) => RunResult { broken: Some(Broken::difference(difference)), ..first },
             None => first,

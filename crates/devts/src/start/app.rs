@@ -4,8 +4,9 @@
 use crate::api::cluster::Cluster;
 use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
-use crate::api::events::{Entry, Events, Failure, Runner, reject, settle};
+use crate::api::events::{Entry, Events, Runner};
 use crate::api::node::{IntoReply, Node};
+use crate::api::outcome::{Failure, reject};
 use crate::api::task::Task;
 use crate::api::turn::BoxTurn;
 use crate::config::OnPanic;
@@ -304,7 +305,7 @@ where
                 cx.core().turn_counter.beat();
                 let result = match event {
                     Ok(event) => self.handle(node, cx, event).await,
-                    Err(error) => settle::<_, R>(Err(Failure::Decode(error)), cx),
+                    Err(error) => cx.settle::<R>(Err(Failure::Decode(error))),
                 };
                 if let Err(failure) = result {
                     reject(node, cx, self.name.to_string(), failure).await;
@@ -340,7 +341,7 @@ impl<E, F, R> ClosureRunner<E, F, fn(R)> {
             }
             None => {
                 let answer = turn.await.into_reply();
-                settle(answer.map_err(Failure::Handler), cx)
+                cx.settle(answer.map_err(Failure::Handler))
             }
         }
     }

@@ -107,6 +107,7 @@ pub struct Builder<N> {
 /// Starts a node from its options. A `Process` uses its own, which fills in the shared settings.
 pub(crate) type Starter = Box<dyn FnOnce(Options, NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> + Send>;
 
+#[inline(never)] // so that the start of a node is compiled in this crate
 fn start_alone(options: Options, node: NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> {
     Box::pin(start::start(options, node))
 }

@@ -1,6 +1,7 @@
 //! Runtime-independent helpers for locking, timeouts, blocking work and waking tasks.
 
 pub(crate) mod backoff;
+pub(crate) mod erased;
 pub(crate) mod feed;
 pub(crate) mod latch;
 pub(crate) mod oneshot;
@@ -57,9 +58,18 @@ pub(crate) async fn unblock<T: Send + 'static>(
 }
 
 /// Runs blocking disk I/O. It is never queued behind other blocking work.
-pub(crate) async fn on_disk<T: Send + 'static>(
+pub(crate) fn on_disk<T, W>(runtime: Arc<dyn Runtime>, work: W) -> impl Future<Output = T> + Send + use<T, W>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    on_disk_boxed(runtime, Box::new(work))
+}
+
+/// With a boxed closure, this future is compiled once per type of result instead of once per caller.
+async fn on_disk_boxed<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,
-    work: impl FnOnce() -> T + Send + 'static,
+    work: Box<dyn FnOnce() -> T + Send>,
 ) -> T {
     let (tx, rx) = oneshot::oneshot();
     runtime.blocking_disk(Box::new(move || tx.send(work()))).await;

@@ -2,7 +2,7 @@
 
 use crate::raft::message::ClientRequest;
 use crate::server::Server;
-use crate::server::context::{Cx, Outgoing};
+use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::journal::write;
 use crate::storage::map::Write;
@@ -42,7 +42,7 @@ impl Server {
         // Without a known leader, send the releases to all peers. They forward them to the next leader.
         let to = leader.map_or_else(|| self.phase.known().members.nodes().collect(), |leader| vec![leader]);
         for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
-            cx.send(to, Outgoing::ClientRequest(ClientRequest::Write(release.clone())));
+            _ = cx.send(to, ClientRequest::Write(release.clone()));
         }
     }
 }
@@ -67,7 +67,7 @@ impl Member {
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
             for (to, packet) in self.replica.final_appends() {
                 if let Some(node) = self.known.members.node(to) {
-                    _ = cx.send_packet(node, packet);
+                    _ = cx.send(node, packet);
                 }
             }
         }

@@ -20,6 +20,7 @@ use super::scenario::{Options, Sim};
 use super::shared::Shared;
 use crate::api::events::Events;
 use crate::api::node::Node;
+use crate::sync::erased::ErasedFuture;
 use clients::Clients;
 use devts_sim::{Plan, Rng, World};
 use fleet::Fleet;
@@ -139,32 +140,36 @@ impl Releases {
         plan
     }
 
-    pub(super) async fn run(
-        &self,
-        world: &World,
-        recorder: &Recorder,
-        options: &Options,
-        plan: &Plan,
-    ) -> Result<(), Broken> {
-        let mut rng = Rng::new(self.seed);
-        let balancer = rng.fork();
-        let rounds = options.lasting().as_secs() / ROUND.as_secs();
-        let script = script::draw(&mut rng, rounds, self.instances, self.can_roll_back);
-        let replacements = script.iter().filter(|rollout| matches!(rollout, Rollout::Replace { .. })).count();
-        let mut fleet = Fleet {
-            releases: self,
-            world,
-            recorder,
-            hosts: Hosts::new(world, recorder, self.instances, self.instances * (1 + replacements)),
-            instances: Default::default(),
-            clients: Clients::default(),
-            balancer,
-            next_write_at: Some(Duration::ZERO),
-            bootstrapped: BTreeSet::new(),
-            is_recovering: false,
-            faults_end_at: options.lasting().max(plan.ends()),
-            settling: options.settling(self.instances),
-        };
-        fleet.deploy(&script, plan, rng).await
+    #[inline(never)]
+    pub(super) fn run<'a>(
+        &'a self,
+        world: &'a World,
+        recorder: &'a Recorder,
+        options: &'a Options,
+        plan: &'a Plan,
+    ) -> ErasedFuture<'a, Result<(), Broken>> {
+        ErasedFuture::new(async move {
+            let mut rng = Rng::new(self.seed);
+            let balancer = rng.fork();
+            let rounds = options.lasting().as_secs() / ROUND.as_secs();
+            let script = script::draw(&mut rng, rounds, self.instances, self.can_roll_back);
+            let replacements =
+                script.iter().filter(|rollout| matches!(rollout, Rollout::Replace { .. })).count();
+            let mut fleet = Fleet {
+                releases: self,
+                world,
+                recorder,
+                hosts: Hosts::new(world, recorder, self.instances, self.instances * (1 + replacements)),
+                instances: Default::default(),
+                clients: Clients::default(),
+                balancer,
+                next_write_at: Some(Duration::ZERO),
+                bootstrapped: BTreeSet::new(),
+                is_recovering: false,
+                faults_end_at: options.lasting().max(plan.ends()),
+                settling: options.settling(self.instances),
+            };
+            fleet.deploy(&script, plan, rng).await
+        })
     }
 }
