@@ -5,6 +5,7 @@ use crate::hub::node::Hub;
 use crate::presence::Presence;
 use crate::rate_limit::RateLimiter;
 use crate::topics::Subscription;
+use devts::__private::ErasedFuture;
 use devts::parts::Encoded;
 use devts::{Cluster, NodeHandle};
 use serde::Serialize;
@@ -131,8 +132,11 @@ impl HubHandle {
         self.publish_encoded(topic.as_ref().to_owned(), message).await
     }
 
-    async fn publish_encoded(&self, topic: String, message: Encoded) -> Result<(), HubError> {
-        let turn = self.node.with(move |hub, _| hub.topics.broadcast.publish(&topic, &message));
-        turn.await?.map_err(HubError::of_part)
+    #[inline(never)]
+    fn publish_encoded(&self, topic: String, message: Encoded) -> ErasedFuture<'_, Result<(), HubError>> {
+        ErasedFuture::new(async move {
+            let turn = self.node.with(move |hub, _| hub.topics.broadcast.publish(&topic, &message));
+            turn.await?.map_err(HubError::of_part)
+        })
     }
 }

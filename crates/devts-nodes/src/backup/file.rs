@@ -4,6 +4,7 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::progress::{INTERVAL, Progress};
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::rt::File;
 use devts::toolkit::format_size;
 use devts_store::internal::{Archive, KV, Section};
@@ -59,18 +60,25 @@ impl Backups {
     ///
     /// Fails if the file cannot be read, or is [not a complete backup](BackupError::Damaged).
     pub async fn open(&self, file: Box<dyn File>) -> Result<Backup, BackupError> {
-        let mut progress = Progress::start(self, "checking the file".into());
-        let (len, file) = self.with_file(move || Ok((file.size()?, file))).await?;
-        let checked = Arc::new(AtomicU64::default());
-        let counter = checked.clone();
-        let count = move |len| _ = counter.fetch_add(len, Ordering::Relaxed);
-        let mut opened = pin!(self.with_file(move || Archive::from_file(file, count)));
-        loop {
-            match self.cluster.with_timeout(INTERVAL, &mut opened).await {
-                Ok(archive) => return Ok(Backup { archive: archive? }),
-                Err(_) => progress.report(checked.load(Ordering::Relaxed), Some(len)),
+        self.check_file(file).await
+    }
+
+    #[inline(never)]
+    fn check_file(&self, file: Box<dyn File>) -> ErasedFuture<'_, Result<Backup, BackupError>> {
+        ErasedFuture::new(async move {
+            let mut progress = Progress::start(self, "checking the file".into());
+            let (len, file) = self.with_file(move || Ok((file.size()?, file))).await?;
+            let checked = Arc::new(AtomicU64::default());
+            let counter = checked.clone();
+            let count = move |len| _ = counter.fetch_add(len, Ordering::Relaxed);
+            let mut opened = pin!(self.with_file(move || Archive::from_file(file, count)));
+            loop {
+                match self.cluster.with_timeout(INTERVAL, &mut opened).await {
+                    Ok(archive) => return Ok(Backup { archive: archive? }),
+                    Err(_) => progress.report(checked.load(Ordering::Relaxed), Some(len)),
+                }
             }
-        }
+        })
     }
 }
 

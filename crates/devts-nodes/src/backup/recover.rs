@@ -4,6 +4,7 @@ use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
 use super::upload::Source;
+use devts::__private::ErasedFuture;
 use devts::NodeId;
 use devts::remote::Names;
 use devts_store::internal::{Condition, Survey};
@@ -117,41 +118,44 @@ impl Backups {
         Ok(plans)
     }
 
-    async fn plan(&self, kind: &str) -> Result<Option<Recovery>, BackupError> {
-        let deadline = self.cluster.now() + ELECTION_TIMEOUT;
-        loop {
-            let plan = Recovery::of(kind, self.survey(kind).await?)?;
+    #[inline(never)]
+    fn plan<'a>(&'a self, kind: &'a str) -> ErasedFuture<'a, Result<Option<Recovery>, BackupError>> {
+        ErasedFuture::new(async move {
+            let deadline = self.cluster.now() + ELECTION_TIMEOUT;
+            loop {
+                let plan = Recovery::of(kind, self.survey(kind).await?)?;
+                if plan.has_leader()? {
+                    return Ok(None);
+                }
+                // A store that is electing its leader, or starting from a backup, needs no recovery.
+                let may_start = plan.any_worth_keeping(|survey| survey.sees_quorum)
+                    || plan.source.survey.backup.is_some();
+                if !may_start || self.cluster.now() >= deadline {
+                    break;
+                }
+                self.cluster.sleep(POLL).await;
+            }
+            let plan = Recovery::of(kind, self.survey_for_first_start(kind).await?)?;
             if plan.has_leader()? {
                 return Ok(None);
             }
-            // A store that is electing its leader, or starting from a backup, needs no recovery.
-            let may_start =
-                plan.any_worth_keeping(|survey| survey.sees_quorum) || plan.source.survey.backup.is_some();
-            if !may_start || self.cluster.now() >= deadline {
-                break;
+            if plan.source.survey.backup.is_none() && plan.missing_voters() == 0 {
+                let why = format!("`{kind}` has no leader, but all its voters are running: see their logs");
+                return Err(BackupError::Refused { why });
             }
-            self.cluster.sleep(POLL).await;
-        }
-        let plan = Recovery::of(kind, self.survey_for_first_start(kind).await?)?;
-        if plan.has_leader()? {
-            return Ok(None);
-        }
-        if plan.source.survey.backup.is_none() && plan.missing_voters() == 0 {
-            let why = format!("`{kind}` has no leader, but all its voters are running: see their logs");
-            return Err(BackupError::Refused { why });
-        }
-        // A recovery replaces the files of every node, and these may be the only copy of acknowledged writes.
-        let recovered = plan.source.survey.backup.unwrap_or(plan.source.survey.last.index);
-        if let Some(node) = plan.nodes.iter().find(|node| node.survey.files_ahead > Some(recovered)) {
-            let why = format!(
-                "the files of the state machine of `{kind}` on node {} are ahead of every Raft log, and a \
+            // A recovery replaces the files of every node, and these may be the only copy of acknowledged writes.
+            let recovered = plan.source.survey.backup.unwrap_or(plan.source.survey.last.index);
+            if let Some(node) = plan.nodes.iter().find(|node| node.survey.files_ahead > Some(recovered)) {
+                let why = format!(
+                    "the files of the state machine of `{kind}` on node {} are ahead of every Raft log, and a \
                  recovery would replace them: import them into a new store, or stop that node to recover \
                  without them",
-                node.member.id
-            );
-            return Err(BackupError::Refused { why });
-        }
-        Ok(Some(plan))
+                    node.member.id
+                );
+                return Err(BackupError::Refused { why });
+            }
+            Ok(Some(plan))
+        })
     }
 
     /// Starts a new store from the most recent surviving replica, and waits until it can serve.
@@ -165,10 +169,17 @@ impl Backups {
     /// Fails if the store has made progress since it was planned, or if a node fails meanwhile. No data is
     /// lost by that: plan the recovery again, and repeat the call.
     pub async fn recover(&self, plan: &Recovery) -> Result<(), BackupError> {
-        let condition = |survey: &Survey| match plan.is_worth_keeping(survey) || !survey.sees_quorum {
-            true => Condition::EndsAt(survey.last),
-            false => Condition::NoData,
-        };
-        self.replace_store(&plan.kind, &plan.nodes, Source::Node(plan.source.member.id), condition).await
+        self.carry_out(plan).await
+    }
+
+    #[inline(never)]
+    fn carry_out<'a>(&'a self, plan: &'a Recovery) -> ErasedFuture<'a, Result<(), BackupError>> {
+        ErasedFuture::new(async move {
+            let condition = |survey: &Survey| match plan.is_worth_keeping(survey) || !survey.sees_quorum {
+                true => Condition::EndsAt(survey.last),
+                false => Condition::NoData,
+            };
+            self.replace_store(&plan.kind, &plan.nodes, Source::Node(plan.source.member.id), condition).await
+        })
     }
 }

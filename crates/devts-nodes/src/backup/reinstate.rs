@@ -3,6 +3,7 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::SurveyedNode;
+use devts::__private::ErasedFuture;
 use devts_store::internal::Reinstate;
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -23,31 +24,38 @@ impl Backups {
     /// Changes nothing if a node of the other store is running. Also fails if a node runs 0.1.2, or if the
     /// store elects no leader afterwards.
     pub async fn reinstate(&self) -> Result<Vec<String>, BackupError> {
-        let kinds = self.store_kinds();
-        if kinds.is_empty() {
-            return Err(BackupError::NoNodes);
-        }
-        let mut superseded = Vec::new();
-        for kind in kinds {
-            let nodes = self.survey(&kind).await?;
-            if let Some(yielding) = nodes.iter().find(|node| node.survey.is_superseded) {
-                check_that_rival_is_gone(&kind, yielding, &nodes)?;
-                superseded.push((kind, nodes));
+        self.reinstate_all().await
+    }
+
+    #[inline(never)]
+    fn reinstate_all(&self) -> ErasedFuture<'_, Result<Vec<String>, BackupError>> {
+        ErasedFuture::new(async move {
+            let kinds = self.store_kinds();
+            if kinds.is_empty() {
+                return Err(BackupError::NoNodes);
             }
-        }
-        for (kind, nodes) in &superseded {
-            let count = nodes.iter().map(|node| node.survey.reinstatements).max().unwrap_or(0);
-            let send = |node: &SurveyedNode| {
-                self.cluster
-                    .request(node.member.id, Reinstate { reinstatements: count + 1 })
-                    .timeout(self.timeout)
-            };
-            try_join_all(nodes.iter().map(send)).await.map_err(BackupError::request(kind))?;
-        }
-        for (kind, _) in &superseded {
-            self.wait_until_in_service(kind).await?;
-        }
-        Ok(superseded.into_iter().map(|(kind, _)| kind).collect())
+            let mut superseded = Vec::new();
+            for kind in kinds {
+                let nodes = self.survey(&kind).await?;
+                if let Some(yielding) = nodes.iter().find(|node| node.survey.is_superseded) {
+                    check_that_rival_is_gone(&kind, yielding, &nodes)?;
+                    superseded.push((kind, nodes));
+                }
+            }
+            for (kind, nodes) in &superseded {
+                let count = nodes.iter().map(|node| node.survey.reinstatements).max().unwrap_or(0);
+                let send = |node: &SurveyedNode| {
+                    self.cluster
+                        .request(node.member.id, Reinstate { reinstatements: count + 1 })
+                        .timeout(self.timeout)
+                };
+                try_join_all(nodes.iter().map(send)).await.map_err(BackupError::request(kind))?;
+            }
+            for (kind, _) in &superseded {
+                self.wait_until_in_service(kind).await?;
+            }
+            Ok(superseded.into_iter().map(|(kind, _)| kind).collect())
+        })
     }
 
     async fn wait_until_in_service(&self, kind: &str) -> Result<(), BackupError> {

@@ -6,6 +6,7 @@ use super::file::Backup;
 use super::upload::Source;
 use crate::kv::backup::{Import, SavedEntry};
 use crate::streams::History;
+use devts::__private::ErasedFuture;
 use devts::Node;
 use devts_store::Store;
 use devts_store::internal::{Condition, Section};
@@ -103,56 +104,69 @@ impl Backups {
         self.restore_all(backup, true).await
     }
 
-    async fn restore_all(&self, backup: &Backup, overwrite: bool) -> Result<Restored, BackupError> {
-        let mut restored = Restored::default();
-        let mut selected = Vec::new();
-        for section in &backup.archive.sections {
-            let kind = self.target_of(section)?;
-            if self.includes(&kind) { selected.push((kind, section)) } else { restored.skipped.push(kind) }
-        }
-        let mut states = Vec::new();
-        for section in &backup.archive.states {
-            match self.target_of(section)? {
-                kind if self.includes(&kind) => {
-                    states.push(self.prepare_state(kind, section.clone(), overwrite).await?)
+    #[inline(never)]
+    fn restore_all<'a>(
+        &'a self,
+        backup: &'a Backup,
+        overwrite: bool,
+    ) -> ErasedFuture<'a, Result<Restored, BackupError>> {
+        ErasedFuture::new(async move {
+            let mut restored = Restored::default();
+            let mut selected = Vec::new();
+            for section in &backup.archive.sections {
+                let kind = self.target_of(section)?;
+                if self.includes(&kind) {
+                    selected.push((kind, section))
+                } else {
+                    restored.skipped.push(kind)
                 }
-                kind => restored.skipped.push(kind),
             }
-        }
-        if selected.is_empty() && states.is_empty() {
-            return Err(BackupError::Refused { why: "the backup has no data of the selected kind".into() });
-        }
-        // Streams work as soon as the new instances run, and their first message must not block the restore.
-        let streams_kind = <Store<History> as Node>::kind();
-        let overwrites = |kind: &str| overwrite || kind == streams_kind;
-        for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {
-            let nodes = self.survey_for_first_start(kind).await?;
-            if !overwrites(kind) && nodes.iter().any(|node| node.survey.has_data) {
-                return Err(BackupError::NotEmpty { kind: kind.clone() });
+            let mut states = Vec::new();
+            for section in &backup.archive.states {
+                match self.target_of(section)? {
+                    kind if self.includes(&kind) => {
+                        states.push(self.prepare_state(kind, section.clone(), overwrite).await?)
+                    }
+                    kind => restored.skipped.push(kind),
+                }
             }
-        }
-        for (kind, _) in selected.iter().filter(|(_, section)| !section.is_store()) {
-            self.ready_replica(kind).await?;
-        }
-        // An instance becomes ready with its store, and should have the states and the sessions by then.
-        for state in states {
-            restored.kinds.push(state.kind.clone());
-            restored.merged.extend(state.is_merge().then(|| state.kind.clone()));
-            self.restore_state(state).await?;
-        }
-        // Streams come before the other stores, whose data would let them create an empty one meanwhile.
-        selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
-        for (kind, section) in selected {
-            if section.is_store() {
-                let nodes = self.survey_for_first_start(&kind).await?;
-                let condition = if overwrites(&kind) { Condition::Always } else { Condition::NoData };
-                self.replace_store(&kind, &nodes, Source::Section(section), |_| condition).await?;
-            } else {
-                restored.add_map(self.import(&kind, section, overwrite).await?);
+            if selected.is_empty() && states.is_empty() {
+                return Err(BackupError::Refused {
+                    why: "the backup has no data of the selected kind".into(),
+                });
             }
-            restored.kinds.push(kind);
-        }
-        Ok(restored)
+            // Streams work as soon as the new instances run, and their first message must not block the restore.
+            let streams_kind = <Store<History> as Node>::kind();
+            let overwrites = |kind: &str| overwrite || kind == streams_kind;
+            for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {
+                let nodes = self.survey_for_first_start(kind).await?;
+                if !overwrites(kind) && nodes.iter().any(|node| node.survey.has_data) {
+                    return Err(BackupError::NotEmpty { kind: kind.clone() });
+                }
+            }
+            for (kind, _) in selected.iter().filter(|(_, section)| !section.is_store()) {
+                self.ready_replica(kind).await?;
+            }
+            // An instance becomes ready with its store, and should have the states and the sessions by then.
+            for state in states {
+                restored.kinds.push(state.kind.clone());
+                restored.merged.extend(state.is_merge().then(|| state.kind.clone()));
+                self.restore_state(state).await?;
+            }
+            // Streams come before the other stores, whose data would let them create an empty one meanwhile.
+            selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
+            for (kind, section) in selected {
+                if section.is_store() {
+                    let nodes = self.survey_for_first_start(&kind).await?;
+                    let condition = if overwrites(&kind) { Condition::Always } else { Condition::NoData };
+                    self.replace_store(&kind, &nodes, Source::Section(section), |_| condition).await?;
+                } else {
+                    restored.add_map(self.import(&kind, section, overwrite).await?);
+                }
+                restored.kinds.push(kind);
+            }
+            Ok(restored)
+        })
     }
 
     /// Returns the node kind into which a section is restored.

@@ -7,6 +7,7 @@ use super::progress::Progress;
 use super::survey::newest;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
+use devts::__private::ErasedFuture;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::remote::NodeState;
@@ -98,29 +99,36 @@ impl Backups {
         self.take_all(true, Some(file)).await
     }
 
-    async fn take_all(&self, is_stale: bool, file: Option<Box<dyn File>>) -> Result<Backup, BackupError> {
-        let Selection { included, others, mut omitted } = self.select_kinds().await;
-        let mut states = Vec::new();
-        for kind in others {
-            let taken = self.take_state(&kind, is_stale).await?;
-            omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
-            states.extend(taken.saved.map(|saved| (kind, saved)));
-        }
-        omitted.sort();
-        if included.is_empty() && states.is_empty() {
-            return Err(BackupError::NoNodes);
-        }
-        let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
-        for kind in included {
-            writer = match Section::is_map_kind(&kind) {
-                true => self.add_map(writer, kind).await?,
-                false => self.add_store(writer, kind, is_stale).await?,
-            };
-        }
-        for (kind, saved) in states {
-            writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
-        }
-        Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await? })
+    #[inline(never)]
+    fn take_all(
+        &self,
+        is_stale: bool,
+        file: Option<Box<dyn File>>,
+    ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
+        ErasedFuture::new(async move {
+            let Selection { included, others, mut omitted } = self.select_kinds().await;
+            let mut states = Vec::new();
+            for kind in others {
+                let taken = self.take_state(&kind, is_stale).await?;
+                omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
+                states.extend(taken.saved.map(|saved| (kind, saved)));
+            }
+            omitted.sort();
+            if included.is_empty() && states.is_empty() {
+                return Err(BackupError::NoNodes);
+            }
+            let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
+            for kind in included {
+                writer = match Section::is_map_kind(&kind) {
+                    true => self.add_map(writer, kind).await?,
+                    false => self.add_store(writer, kind, is_stale).await?,
+                };
+            }
+            for (kind, saved) in states {
+                writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
+            }
+            Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await? })
+        })
     }
 
     async fn select_kinds(&self) -> Selection {

@@ -3,6 +3,7 @@
 use super::map::KvMap;
 use super::name::{closest_replica, is_replica};
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::errors::{ChannelError, RequestError};
 use devts::toolkit::warn_throttled;
 use devts::{Cluster, Event, NodeId};
@@ -160,10 +161,25 @@ impl RemoteKv {
         self.cluster.request(self.receiver(E::NAME)?, request).await
     }
 
+    #[inline(never)]
+    fn read(&self, request: ReadRequest) -> ErasedFuture<'_, Result<Page, RequestError>> {
+        ErasedFuture::new(self.request(request))
+    }
+
+    #[inline(never)]
+    fn write(&self, request: PutRequest) -> ErasedFuture<'_, Result<bool, RequestError>> {
+        ErasedFuture::new(self.request(request))
+    }
+
+    #[inline(never)]
+    fn write_with_ttl(&self, request: PutWithTtlRequest) -> ErasedFuture<'_, Result<bool, RequestError>> {
+        ErasedFuture::new(self.request(request))
+    }
+
     /// Returns the value of a key.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, RequestError> {
         let read = ReadRequest { key: key.into(), is_prefix: false, after: None };
-        Ok(self.request(read).await?.entries.pop().map(|(_, value)| value))
+        Ok(self.read(read).await?.entries.pop().map(|(_, value)| value))
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key.
@@ -174,7 +190,7 @@ impl RemoteKv {
         loop {
             let after = entries.last().map(|(key, _)| key.clone());
             let read = ReadRequest { key: prefix.into(), is_prefix: true, after };
-            let page = self.request(read).await?;
+            let page = self.read(read).await?;
             entries.extend(page.entries);
             if !page.has_more {
                 return Ok(entries);
@@ -185,7 +201,7 @@ impl RemoteKv {
     /// Sets the value of a key.
     pub async fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<(), RequestError> {
         let put = PutRequest { key: key.into(), value: Some(value.into()) };
-        self.request(put).await.map(drop)
+        self.write(put).await.map(drop)
     }
 
     /// Sets the value of a key, which expires after `ttl`.
@@ -196,35 +212,44 @@ impl RemoteKv {
         ttl: Duration,
     ) -> Result<(), RequestError> {
         let put = PutWithTtlRequest { key: key.into(), value: Some(value.into()), ttl };
-        self.request(put).await.map(drop)
+        self.write_with_ttl(put).await.map(drop)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value. See
     /// [`Kv::touch`](crate::Kv::touch).
     pub async fn touch(&self, key: &str, ttl: Duration) -> Result<bool, RequestError> {
-        self.request(PutWithTtlRequest { key: key.into(), value: None, ttl }).await
+        self.write_with_ttl(PutWithTtlRequest { key: key.into(), value: None, ttl }).await
     }
 
     /// Deletes a key, and returns whether it had a value.
     pub async fn delete(&self, key: &str) -> Result<bool, RequestError> {
-        self.request(PutRequest { key: key.into(), value: None }).await
+        self.write(PutRequest { key: key.into(), value: None }).await
     }
 
     /// Streams all later changes of keys that start with `prefix`.
     ///
     /// Returns once the node has registered the watcher, so no later change is missed.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
-        use RequestError::{Busy, Full, Timeout, Unreachable};
-        let node = self.receiver(WatchRequest::NAME).map_err(|error| match error {
-            RequestError::NotMember { to } => ChannelError::NotMember { to },
-            _ => ChannelError::NoHandler { peer: self.node },
-        })?;
-        let changes = receive_changes(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
-        // A node handles calls in order, so any response to this request proves that the watcher is
-        // registered.
-        while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {
-            self.cluster.sleep(RETRY_DELAY).await;
-        }
-        Ok(changes)
+        self.open_watch(prefix.into()).await
+    }
+
+    #[inline(never)]
+    fn open_watch(&self, prefix: String) -> ErasedFuture<'_, Result<RemoteChanges, ChannelError>> {
+        ErasedFuture::new(async move {
+            use RequestError::{Busy, Full, Timeout, Unreachable};
+            let node = self.receiver(WatchRequest::NAME).map_err(|error| match error {
+                RequestError::NotMember { to } => ChannelError::NotMember { to },
+                _ => ChannelError::NoHandler { peer: self.node },
+            })?;
+            let changes = receive_changes(self.cluster.open(node, WatchRequest { prefix }).await?);
+            // A node handles calls in order, so any response to this request proves that the watcher is
+            // registered.
+            while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
+                self.get("").await
+            {
+                self.cluster.sleep(RETRY_DELAY).await;
+            }
+            Ok(changes)
+        })
     }
 }

@@ -4,6 +4,7 @@ use super::entry::{EntryId, Roster, convert_roster};
 use super::follow::PresenceFeed;
 use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
+use devts::__private::ErasedFuture;
 use devts::NodeHandle;
 use devts::parts::{Encoded, EntryGuard};
 use serde::Serialize;
@@ -143,10 +144,13 @@ impl Presence {
         check_len("topic", &*self.topic, NAME_MAX).map(|()| self.follow())
     }
 
-    async fn track_encoded(&self, key: String, meta: Encoded) -> Result<Tracked, HubError> {
-        let topic = self.topic.clone();
-        let turn = self.node.with(move |hub, _| hub.topics.owned.insert(&topic, &key, &meta));
-        turn.await?.map(Tracked).map_err(HubError::of_part)
+    #[inline(never)]
+    fn track_encoded(&self, key: String, meta: Encoded) -> ErasedFuture<'_, Result<Tracked, HubError>> {
+        ErasedFuture::new(async move {
+            let topic = self.topic.clone();
+            let turn = self.node.with(move |hub, _| hub.topics.owned.insert(&topic, &key, &meta));
+            turn.await?.map(Tracked).map_err(HubError::of_part)
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use super::machine::command::{Command, Operation, Response};
 use super::report::{DeadJob, JobId, QueueStats, Selection};
 use super::typed::Queue;
 use super::upkeep;
+use devts::__private::ErasedFuture;
 use devts::NodeHandle;
 use devts_store::{Store, StoreError, StoreHandle};
 
@@ -154,10 +155,13 @@ impl QueuesHandle {
         self.count(Operation::DeleteWaiting { queue: queue.into(), jobs: jobs.into() }).await
     }
 
-    async fn count(&self, operation: Operation) -> Result<u64, StoreError> {
-        match self.store.apply(Command(operation)).await?.0 {
-            Response::Count(count) => Ok(count),
-            _ => unreachable!("the operation returns a count"),
-        }
+    #[inline(never)]
+    fn count(&self, operation: Operation) -> ErasedFuture<'_, Result<u64, StoreError>> {
+        ErasedFuture::new(async move {
+            match self.store.apply(Command(operation)).await?.0 {
+                Response::Count(count) => Ok(count),
+                _ => unreachable!("the operation returns a count"),
+            }
+        })
     }
 }

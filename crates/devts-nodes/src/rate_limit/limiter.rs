@@ -7,14 +7,13 @@ use crate::hub::error::{HubError, NAME_MAX, check_len};
 use crate::hub::node::Hub;
 use crate::hub::rate_limit::events::{Check, Operation, Verdict};
 use crate::hub::shared::Shared;
+use devts::__private::ErasedFuture;
 use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
 use devts::toolkit::warn_throttled;
 use devts::{Bytes, Cluster, Node};
 use devts_store::internal::network::scale_timeout;
 use std::fmt::Display;
-use std::future::poll_fn;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -274,20 +273,14 @@ impl RateLimiter {
         Some(self.cluster.kind()).filter(|kind| *kind != GUEST).unwrap_or_else(|| Hub::kind())
     }
 
-    fn send(
-        &self,
-        bucket: Check,
-        operation: Operation,
-    ) -> impl Future<Output = Result<Verdict, RequestError>> + Sync {
+    #[inline(never)]
+    fn send(&self, bucket: Check, operation: Operation) -> ErasedFuture<'_, Result<Verdict, RequestError>> {
         let kind = self.kind();
-        let apply = async move {
+        ErasedFuture::new(async move {
             Shared::of(&self.cluster)
                 .shortcut
                 .apply(&self.cluster, kind, (bucket, operation), self.timeout)
                 .await
-        };
-        // The mutex is never locked. It only makes the future `Sync`.
-        let mut sending = Mutex::new(Box::pin(apply));
-        poll_fn(move |cx| sending.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx))
+        })
     }
 }

@@ -291,16 +291,19 @@ impl Streams {
         }))
     }
 
-    async fn submit(&self, append: Command) -> Result<Cursor, StreamError> {
-        // The id is taken first. If the store is replaced in between, the cursor is then outdated rather than
-        // wrong.
-        let store = match self.mirror.position() {
-            Some(position) => position.store,
-            None => self.store.id().await?,
-        };
-        let cursor = Cursor { store, index: self.store.apply(append).await? };
-        self.mirror.record_returned(cursor);
-        Ok(cursor)
+    #[inline(never)]
+    fn submit(&self, append: Command) -> ErasedFuture<'_, Result<Cursor, StreamError>> {
+        ErasedFuture::new(async move {
+            // The id is taken first. If the store is replaced in between, the cursor is then outdated rather than
+            // wrong.
+            let store = match self.mirror.position() {
+                Some(position) => position.store,
+                None => self.store.id().await?,
+            };
+            let cursor = Cursor { store, index: self.store.apply(append).await? };
+            self.mirror.record_returned(cursor);
+            Ok(cursor)
+        })
     }
 }
 

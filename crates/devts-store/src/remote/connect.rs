@@ -2,6 +2,7 @@
 
 use super::route::{Replicas, Route};
 use super::{DEFAULT_TIMEOUT, RemoteStore};
+use devts::__private::ErasedFuture;
 use devts::errors::JoinError;
 use devts::handlers::Gap;
 use devts::{Cluster, Context, Error, Node, Process, Result};
@@ -53,17 +54,24 @@ impl RemoteStore {
     ///
     /// Dropping the future disconnects the guest.
     pub async fn connect(process: &Process, kind: &str) -> Result<RemoteStore> {
-        let guest = process.join_as_guest(Script).timeout(TIMEOUT).await.map_err(explain)?;
-        let cluster = Cluster::clone(&guest);
-        // A program that connects for each request would otherwise fill the cluster with guests.
-        let (in_use, dropped) = oneshot::channel();
-        cluster.spawn(async move {
-            _ = dropped.await;
-            _ = guest.stop().await; // it has no state that a failed stop could lose
-        });
-        wait_for_store(&cluster, kind).await?;
-        let route = Route::Kind(Arc::new(Replicas::new(kind.into(), Some(in_use))));
-        Ok(RemoteStore { cluster, route, timeout: DEFAULT_TIMEOUT })
+        RemoteStore::join_and_wait(process, kind).await
+    }
+
+    #[inline(never)]
+    fn join_and_wait<'a>(process: &'a Process, kind: &'a str) -> ErasedFuture<'a, Result<RemoteStore>> {
+        ErasedFuture::new(async move {
+            let guest = process.join_as_guest(Script).timeout(TIMEOUT).await.map_err(explain)?;
+            let cluster = Cluster::clone(&guest);
+            // A program that connects for each request would otherwise fill the cluster with guests.
+            let (in_use, dropped) = oneshot::channel();
+            cluster.spawn(async move {
+                _ = dropped.await;
+                _ = guest.stop().await; // it has no state that a failed stop could lose
+            });
+            wait_for_store(&cluster, kind).await?;
+            let route = Route::Kind(Arc::new(Replicas::new(kind.into(), Some(in_use))));
+            Ok(RemoteStore { cluster, route, timeout: DEFAULT_TIMEOUT })
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use crate::error::StoreError;
 use crate::machine::erased::MachineType;
 use crate::server::context::Cx;
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::Event;
 use devts::errors::RequestError;
 use devts::handlers::Reply;
@@ -97,18 +98,21 @@ impl RemoteStore {
         self.request_machine(machine, false, query).await
     }
 
-    async fn request_machine(
-        &self,
-        name: &str,
+    #[inline(never)]
+    fn request_machine<'a>(
+        &'a self,
+        name: &'a str,
         is_command: bool,
         payload: Bytes,
-    ) -> Result<Bytes, RequestError> {
-        let request = |timeout_millis| MachineRequest {
-            name: name.into(),
-            is_command,
-            payload: payload.clone(),
-            timeout_millis,
-        };
-        self.request(if is_command { Effect::Write } else { Effect::Read }, request).await
+    ) -> ErasedFuture<'a, Result<Bytes, RequestError>> {
+        ErasedFuture::new(async move {
+            let request = |timeout_millis| MachineRequest {
+                name: name.into(),
+                is_command,
+                payload: payload.clone(),
+                timeout_millis,
+            };
+            self.request(if is_command { Effect::Write } else { Effect::Read }, request).await
+        })
     }
 }

@@ -18,6 +18,7 @@ use crate::status::StatusRequest;
 use crate::storage::map::Versioned;
 use crate::support::remote::{self, RETRY_DELAY, RemoteChanges};
 use bytes::Bytes;
+use devts::__private::ErasedFuture;
 use devts::errors::{ChannelError, RequestError};
 use devts::{Cluster, NodeId};
 use download::Download;
@@ -131,17 +132,25 @@ impl RemoteStore {
 
     /// Returns the id of the store, like [`StoreHandle::id`](super::StoreHandle::id).
     pub async fn id(&self) -> Result<u64, RequestError> {
-        let deadline = self.cluster.now().saturating_add(self.timeout);
-        loop {
-            if let Some(id) = store_id(&self.request(Effect::Read, |_| SurveyRequest {}).await?.founders) {
-                return Ok(id);
+        self.wait_for_id().await
+    }
+
+    #[inline(never)]
+    fn wait_for_id(&self) -> ErasedFuture<'_, Result<u64, RequestError>> {
+        ErasedFuture::new(async move {
+            let deadline = self.cluster.now().saturating_add(self.timeout);
+            loop {
+                if let Some(id) = store_id(&self.request(Effect::Read, |_| SurveyRequest {}).await?.founders)
+                {
+                    return Ok(id);
+                }
+                if self.cluster.now() >= deadline {
+                    let text = error_code::encode(&StoreError::NoMajority).to_string();
+                    return Err(RequestError::Remote { to: self.node().await?, text });
+                }
+                self.cluster.sleep(RETRY_DELAY).await;
             }
-            if self.cluster.now() >= deadline {
-                let text = error_code::encode(&StoreError::NoMajority).to_string();
-                return Err(RequestError::Remote { to: self.node().await?, text });
-            }
-            self.cluster.sleep(RETRY_DELAY).await;
-        }
+        })
     }
 
     /// Returns the value and the version of a key. The read is linearizable.
@@ -173,14 +182,25 @@ impl RemoteStore {
         value: Option<Bytes>,
         if_version: Option<u64>,
     ) -> Result<Option<u64>, RequestError> {
-        let key = key.into();
-        let write = |timeout_millis| WriteRequest {
-            key: key.clone(),
-            value: value.clone(),
-            if_version,
-            timeout_millis,
-        };
-        self.request(Effect::Write, write).await
+        self.send_write(key.into(), value, if_version).await
+    }
+
+    #[inline(never)]
+    fn send_write(
+        &self,
+        key: String,
+        value: Option<Bytes>,
+        if_version: Option<u64>,
+    ) -> ErasedFuture<'_, Result<Option<u64>, RequestError>> {
+        ErasedFuture::new(async move {
+            let write = |timeout_millis| WriteRequest {
+                key: key.clone(),
+                value: value.clone(),
+                if_version,
+                timeout_millis,
+            };
+            self.request(Effect::Write, write).await
+        })
     }
 
     /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
@@ -217,10 +237,13 @@ impl RemoteStore {
         self.forget(name.into(), true).await
     }
 
-    async fn forget(&self, name: String, only_renumber: bool) -> Result<bool, RequestError> {
-        let forget =
-            |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
-        self.request(Effect::Write, forget).await
+    #[inline(never)]
+    fn forget(&self, name: String, only_renumber: bool) -> ErasedFuture<'_, Result<bool, RequestError>> {
+        ErasedFuture::new(async move {
+            let forget =
+                |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
+            self.request(Effect::Write, forget).await
+        })
     }
 
     /// Returns a backup of the map, the leases and the state machine, in memory.
@@ -229,8 +252,15 @@ impl RemoteStore {
     /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
     /// [timeout](RemoteStore::within) applies to each piece of 1 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        let pinned = RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout);
-        Download::new(pinned, false).into_bytes().await
+        self.download_backup().await
+    }
+
+    #[inline(never)]
+    fn download_backup(&self) -> ErasedFuture<'_, Result<Bytes, RequestError>> {
+        ErasedFuture::new(async move {
+            let pinned = RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout);
+            Download::new(pinned, false).into_bytes().await
+        })
     }
 
     /// Streams all later changes of keys that start with `prefix`, like
@@ -239,26 +269,44 @@ impl RemoteStore {
     /// Returns once the node has registered the watcher, so no later change is missed. If the stream returns
     /// `PeerGone`, the node has stopped or failed: watch another node.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
-        use RequestError::{Busy, Full, Timeout, Unreachable};
-        let node = self.node().await.map_err(|error| match error {
-            RequestError::NoMemberOfKind { kind } => ChannelError::NoMemberOfKind { kind },
-            _ => ChannelError::Stopped,
-        })?;
-        let changes =
-            remote::receive_changes(self.cluster.open(node, WatchRequest { prefix: prefix.into() }).await?);
-        // A node handles calls in order, so any response to this request proves that the watcher is
-        // registered.
-        while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
-            self.cluster.request(node, StatusRequest {}).await
-        {
-            self.cluster.sleep(RETRY_DELAY).await;
-        }
-        Ok(changes)
+        self.open_watch(prefix.into()).await
     }
 
-    async fn read(&self, key: &str, is_prefix: bool, after: Option<String>) -> Result<Page, RequestError> {
-        let read =
-            |timeout_millis| ReadRequest { key: key.into(), is_prefix, after: after.clone(), timeout_millis };
-        self.request(Effect::Read, read).await
+    #[inline(never)]
+    fn open_watch(&self, prefix: String) -> ErasedFuture<'_, Result<RemoteChanges, ChannelError>> {
+        ErasedFuture::new(async move {
+            use RequestError::{Busy, Full, Timeout, Unreachable};
+            let node = self.node().await.map_err(|error| match error {
+                RequestError::NoMemberOfKind { kind } => ChannelError::NoMemberOfKind { kind },
+                _ => ChannelError::Stopped,
+            })?;
+            let changes = remote::receive_changes(self.cluster.open(node, WatchRequest { prefix }).await?);
+            // A node handles calls in order, so any response to this request proves that the watcher is
+            // registered.
+            while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
+                self.cluster.request(node, StatusRequest {}).await
+            {
+                self.cluster.sleep(RETRY_DELAY).await;
+            }
+            Ok(changes)
+        })
+    }
+
+    #[inline(never)]
+    fn read<'a>(
+        &'a self,
+        key: &'a str,
+        is_prefix: bool,
+        after: Option<String>,
+    ) -> ErasedFuture<'a, Result<Page, RequestError>> {
+        ErasedFuture::new(async move {
+            let read = |timeout_millis| ReadRequest {
+                key: key.into(),
+                is_prefix,
+                after: after.clone(),
+                timeout_millis,
+            };
+            self.request(Effect::Read, read).await
+        })
     }
 }

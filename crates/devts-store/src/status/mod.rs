@@ -7,6 +7,7 @@ pub(crate) mod overview;
 use crate::lease_state::runs::Runs;
 use crate::machine::erased::is_store_kind;
 use crate::support::stamp::Stamp;
+use devts::__private::ErasedFuture;
 use devts::errors::RequestError;
 use devts::{Cluster, Event, Member, NodeId};
 use futures_util::future::join_all;
@@ -180,13 +181,20 @@ pub async fn status_within(
     join_all(nodes.map(query)).await
 }
 
-async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result<Status, RequestError> {
-    let mut status = cluster.request(node, StatusRequest {}).timeout(timeout).await?;
-    if status.leases.iter().any(|lease| lease.next_run.is_some()) {
-        let mut runs = cluster.request(node, RunsRequest {}).timeout(timeout).await?;
-        status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
-    }
-    Ok(status)
+#[inline(never)]
+fn status_of(
+    cluster: &Cluster,
+    node: NodeId,
+    timeout: Duration,
+) -> ErasedFuture<'_, Result<Status, RequestError>> {
+    ErasedFuture::new(async move {
+        let mut status = cluster.request(node, StatusRequest {}).timeout(timeout).await?;
+        if status.leases.iter().any(|lease| lease.next_run.is_some()) {
+            let mut runs = cluster.request(node, RunsRequest {}).timeout(timeout).await?;
+            status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
+        }
+        Ok(status)
+    })
 }
 
 /// The leases of a store. See [`leases()`].
@@ -234,20 +242,30 @@ pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
 /// Returns the leases of the store whose nodes have this kind.
 #[doc(hidden)]
 pub async fn leases_of(cluster: &Cluster, kind: &str) -> Result<Option<Leases>, RequestError> {
-    let mut known = Vec::new();
-    let mut last = None;
-    for (_, response) in
-        status_within(cluster, STATUS_TIMEOUT).await.into_iter().filter(|(node, _)| node.kind == kind)
-    {
-        match response {
-            Ok(status) => known.push(status),
-            Err(error) => last = Some(error),
+    collect_leases(cluster, kind).await
+}
+
+#[inline(never)]
+fn collect_leases<'a>(
+    cluster: &'a Cluster,
+    kind: &'a str,
+) -> ErasedFuture<'a, Result<Option<Leases>, RequestError>> {
+    ErasedFuture::new(async move {
+        let mut known = Vec::new();
+        let mut last = None;
+        for (_, response) in
+            status_within(cluster, STATUS_TIMEOUT).await.into_iter().filter(|(node, _)| node.kind == kind)
+        {
+            match response {
+                Ok(status) => known.push(status),
+                Err(error) => last = Some(error),
+            }
         }
-    }
-    match (known.into_iter().max_by_key(status_rank), last) {
-        (Some(status), _) if status.leads => Ok(Some(Leases::Current(status.leases))),
-        (Some(status), _) => Ok(Some(Leases::LastKnown(status.leases))),
-        (None, Some(error)) => Err(error),
-        (None, None) => Ok(None),
-    }
+        match (known.into_iter().max_by_key(status_rank), last) {
+            (Some(status), _) if status.leads => Ok(Some(Leases::Current(status.leases))),
+            (Some(status), _) => Ok(Some(Leases::LastKnown(status.leases))),
+            (None, Some(error)) => Err(error),
+            (None, None) => Ok(None),
+        }
+    })
 }
