@@ -10,6 +10,7 @@ import sys
 import threading
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+LAST_BUILD = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "test-binaries.json"
 
 
 def output_of(*command, **options):
@@ -43,11 +44,12 @@ class Binary:
     def __init__(self, artifact):
         self.path = artifact["executable"]
         self.directory = pathlib.Path(artifact["manifest_path"]).parent
-        # A binary `quick` has a part of the tests of `it`, under the same names.
-        self.suite = f"{self.directory.name}/{artifact['target']['name']}".replace("/quick", "/it")
+        self.package = re.search(r'name = "(.*)"', (self.directory / "Cargo.toml").read_text())[1]
+        self.target = artifact["target"]["name"]
+        self.suite = f"{self.package}/{self.target}"
         self.environment = {"RUST_TEST_THREADS": THREADS} | os.environ | {
             "CARGO_MANIFEST_DIR": str(self.directory),
-            "CARGO_PKG_NAME": re.search(r'name = "(.*)"', (self.directory / "Cargo.toml").read_text())[1],
+            "CARGO_PKG_NAME": self.package,
             "LD_LIBRARY_PATH": LIBRARIES,
             "DYLD_FALLBACK_LIBRARY_PATH": LIBRARIES,
             # Any value unlocks `--report-time`. This one names no crate, so compilers that a test starts stay stable.
@@ -72,8 +74,17 @@ class Binary:
 
 
 def build(*command):
+    LAST_BUILD.unlink(missing_ok=True)  # after a failed build, `last_build` must not return outdated binaries
     messages = output_of("cargo", *command, "--no-run", "--message-format=json-render-diagnostics", cwd=ROOT)
-    artifacts = map(json.loads, messages.splitlines())
+    LAST_BUILD.write_text(messages)
+    return last_build()
+
+
+def last_build():
+    """Returns the binaries of the last call of `build`, also if another process has made that call."""
+    if not LAST_BUILD.exists():
+        sys.exit("FAILED: the tests have not been built")
+    artifacts = map(json.loads, LAST_BUILD.read_text().splitlines())
     binaries = [Binary(artifact) for artifact in artifacts if artifact.get("executable") and artifact["profile"]["test"]]
     return sorted(binaries, key=lambda binary: binary.suite)
 

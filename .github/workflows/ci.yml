@@ -1,4 +1,4 @@
-# The job `ci` runs the same script as a developer's machine. The others need tools that the script does not.
+# The job `ci` runs the same scripts as a developer's machine. The others need tools that the scripts do not.
 name: ci
 on:
   push:
@@ -9,7 +9,7 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
@@ -17,10 +17,11 @@ jobs:
       # Any other compiler would skip the instruction counts and the expected compiler errors.
       - name: install the Rust version of the instruction counts
         run: |
-          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-rigs/src/bin/instructions/kept.md)
+          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-instructions/src/kept.md)
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
       - run: bash .ci/run
+      - run: bash .ci/full
   msrv:
     runs-on: ubuntu-latest
     timeout-minutes: 30
