@@ -172,6 +172,13 @@ def updated(page, found):
 # ---- what is asked -------------------------------------------------------------------------------------------
 
 
+def directory_of(arguments):
+    """The sources of the target that these arguments of `cargo test` select. In any other target, the test would not run."""
+    crate = re.search(r"-p (\S+)", arguments)[1]
+    target = re.search(r"--test (\S+)", arguments)
+    return f"crates/{crate}/tests/{target[1]}" if target else f"crates/{crate}/src"
+
+
 def check(root):
     """Problems if a mistake does not fit the code any more, its test is gone, or the page lacks it."""
     listed = MUTATIONS + TESTED + OPEN
@@ -181,11 +188,11 @@ def check(root):
         count = (root / file).read_text().count(old) if (root / file).exists() else 0
         if count != 1 or old == new:
             problems.append(f"{name}: its text occurs {count} times in {file}" if count != 1 else f"{name}: it changes nothing")
-    tests = "".join(file.read_text() for file in root.glob("crates/*/*/**/*.rs"))
     for mutation in TESTED:
         name = mutation[5].split()[-1]
-        if f"fn {name}(" not in tests:
-            problems.append(f"{mutation[0]}: there is no test {name}")
+        directory = directory_of(mutation[5])
+        if not any(f"fn {name}(" in file.read_text() for file in (root / directory).rglob("*.rs")):
+            problems.append(f"{mutation[0]}: there is no test {name} in {directory}")
     page = (root / PAGE.relative_to(ROOT)).read_text()
     if updated(page, {}) != page:
         problems.append(f"{PAGE.relative_to(ROOT)} is outdated: run .ci/mutate.py --write")

@@ -5,11 +5,11 @@
 pub mod files;
 #[path = "../../crates/devts-proto/tests/it/fuzzed/mod.rs"]
 pub mod fuzzed;
-#[path = "../../crates/devts-sim/tests/it/fuzzed.rs"]
+#[path = "../../crates/devts-sim/tests/quick/fuzzed.rs"]
 pub mod plans;
 pub mod session;
 pub mod shape;
-#[path = "../../crates/devts-proto/tests/it/local_node/mod.rs"]
+#[path = "../../crates/devts-proto/tests/common/local_node/mod.rs"]
 pub mod local_node;
-#[path = "../../crates/devts-proto/tests/it/world/mod.rs"]
+#[path = "../../crates/devts-proto/tests/common/world/mod.rs"]
 pub mod world;

@@ -3,7 +3,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-#[path = "it/common/mod.rs"]
 mod common;
 
 use common::cut::Cable;

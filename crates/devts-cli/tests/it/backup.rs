@@ -1,7 +1,7 @@
 //! Tests how `devts backup` writes its output file, and how a backup passes through pipes.
 
 use crate::cluster::{command, failure, text};
-use crate::kv::store_node;
+use crate::stores::store_node;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Stdio;

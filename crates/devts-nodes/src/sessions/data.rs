@@ -22,7 +22,7 @@ pub(super) const BASELINE_KEY: &str = "devts.loaded";
 pub(super) const EMPTY: &str = r#"{"data":{}}"#;
 /// How deeply a value in a session may be nested. `serde_json` decodes 127 levels, of which the session needs
 /// two.
-const MAX_DEPTH: usize = 125;
+pub(super) const MAX_DEPTH: usize = 125;
 /// The buffer for encoding a session starts with this many bytes.
 const USUAL_SIZE: usize = 512;
 
@@ -36,14 +36,14 @@ pub(super) type Data = BTreeMap<String, Value>;
 pub(super) struct StoredSession {
     /// See [`Head`](crate::session_policy::eviction::Head). It is `None` if 0.1.0 wrote the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    group: Option<u8>,
+    pub(super) group: Option<u8>,
     /// Whether the request that created the session wrote this value.
     #[serde(default, rename = "new", skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_new: bool,
-    data: Data,
+    pub(super) data: Data,
     /// The [`Baseline::load_id`] of the request that wrote this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    writer: Option<u64>,
+    pub(super) writer: Option<u64>,
     /// The numbers of the endings of its user that existed when this value was written: see [`super::users`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) endings: Vec<u64>,
@@ -190,44 +190,5 @@ fn check_decodable(value: &Value, levels: usize) -> std::result::Result<(), &'st
         }
         Value::Object(fields) => fields.values().try_for_each(|field| check_decodable(field, levels - 1)),
         _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::session_policy::eviction::Head;
-
-    #[test]
-    fn the_encoding_of_sessions_stays_readable() {
-        let sample = br#"{"data":{"cart":[1,2],"user":"Ada"},"writer":7}"#;
-        let data = Data::from([("user".into(), "Ada".into()), ("cart".into(), [1, 2].into())]);
-        let stored = StoredSession { group: None, is_new: false, data, writer: Some(7), endings: Vec::new() };
-        assert_eq!(StoredSession::decode(sample).unwrap(), stored);
-        assert_eq!(stored.encode().unwrap(), &sample[..]);
-        assert!(StoredSession::decode(br#"{"data":{},"from_a_later_release":1}"#).is_ok());
-        assert_eq!(Head::decode(sample), None);
-    }
-
-    #[test]
-    fn the_encoding_of_sessions_with_a_head_stays_readable() {
-        let sample = br#"{"group":17,"new":true,"data":{"user":"Ada"},"endings":[9]}"#;
-        let data = Data::from([("user".into(), "Ada".into())]);
-        let stored = StoredSession { group: Some(17), is_new: true, data, writer: None, endings: vec![9] };
-        assert_eq!(StoredSession::decode(sample).unwrap(), stored);
-        assert_eq!(stored.encode().unwrap(), &sample[..]);
-        assert_eq!(Head::decode(sample), Some(Head { group: 17, is_new: true }));
-    }
-
-    #[test]
-    fn exactly_the_sessions_that_can_be_decoded_are_stored() {
-        for depth in [MAX_DEPTH, MAX_DEPTH + 1] {
-            let nested = (0..depth).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
-            let data = Data::from([("nested".into(), nested)]);
-            let stored =
-                StoredSession { group: None, is_new: false, data, writer: None, endings: Vec::new() };
-            let is_readable = StoredSession::decode(&serde_json::to_vec(&stored).unwrap()).is_ok();
-            assert_eq!((stored.encode().is_ok(), is_readable), (depth == MAX_DEPTH, depth == MAX_DEPTH));
-        }
     }
 }

@@ -60,15 +60,3 @@ pub(super) fn with_checksum(id: Id) -> Id {
 pub(super) fn has_checksum(id: &Id) -> bool {
     with_checksum(*id) == *id
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_keys_of_sessions_stay_the_same() {
-        let keys = Keys::of(&Id(0));
-        assert_eq!(keys.hashed, "session/~374708fff7719dd5979ec875d56cd228");
-        assert_eq!(keys.plain, "session/AAAAAAAAAAAAAAAAAAAAAA");
-    }
-}

@@ -12,6 +12,8 @@ mod pauses;
 mod search;
 mod signing;
 mod store;
+#[cfg(test)]
+mod tests;
 mod upgrade;
 mod upkeep;
 mod usage;

@@ -62,20 +62,10 @@ async fn secrets(kv: &KvHandle) -> Result<Vec<(Duration, Bytes)>, KvError> {
 }
 
 /// The input has a fixed length and the digest is truncated, so a keyed hash needs no HMAC construction.
-fn with_signature(id: Id, secret: &[u8]) -> Id {
+pub(super) fn with_signature(id: Id, secret: &[u8]) -> Id {
     let mut bytes = id.0.to_le_bytes();
     let (random, signature) = bytes.split_at_mut(RANDOM_BYTES);
     let digest = Sha256::new().chain_update(secret).chain_update(random).finalize();
     signature.copy_from_slice(&digest[..signature.len()]);
     Id(i128::from_le_bytes(bytes))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn signatures_stay_the_same() {
-        assert_eq!(with_signature(Id(0), b"secret").0 as u128 >> 88, 0x89_7ab1_b81e);
-    }
 }

@@ -56,7 +56,7 @@ fn ending_prefix(field: &str, id: &str) -> String {
 }
 
 /// Returns `None` if the session has no user in `field`.
-fn ending_prefix_of_session(field: &str, data: &Data) -> Option<String> {
+pub(super) fn ending_prefix_of_session(field: &str, data: &Data) -> Option<String> {
     let id = field_value(data, field).filter(|id| !id.is_null())?;
     Some(ending_prefix(field, &id_text(id)))
 }
@@ -164,17 +164,5 @@ async fn find_sessions(
                 sessions.push(Keys::of_plain(&key).map_or(vec![key], |keys| vec![keys.plain, keys.hashed]));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_keys_of_endings_stay_the_same() {
-        let data = Data::from([("a/b".into(), serde_json::json!({ "id": 7 }))]);
-        let prefix = ending_prefix_of_session("/a~1b/id", &data).unwrap();
-        assert_eq!(prefix, "sessions/ended/0fee85eec33108cb9139a93be07053e6/");
     }
 }

@@ -1,26 +1,20 @@
-//! The integration tests of `devts-nodes`, compiled as a single binary.
+//! The integration tests of `devts-nodes` that are not in the quick tier, which is in `../quick`.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+
+#[path = "../common/mod.rs"]
+mod common;
 
 // The helpers that are shared with the tests of the store.
 #[path = "../../../devts-store/src/from_seeds.rs"]
 mod from_seeds;
-#[path = "../../../devts-store/tests/it/logs.rs"]
-mod logs;
-#[path = "../../../devts-store/tests/it/sources.rs"]
-mod sources;
-#[path = "../../../devts-store/tests/it/hosts.rs"]
+#[path = "../../../devts-store/tests/common/hosts.rs"]
 mod store_hosts;
-#[path = "../../../devts-store/tests/it/workload.rs"]
-mod workload;
 
 mod auto_traits;
-mod backup_files;
 mod backup_states;
 mod backups;
-mod bounds;
 mod cluster;
-mod convergence;
 mod countdowns;
 mod crash_expiry;
 mod deployment;
@@ -29,35 +23,27 @@ mod everywhere;
 mod everywhere_mixed;
 mod expiry;
 mod first_starts;
-mod hub;
 mod instance_readiness;
 mod instances;
 mod large_maps;
-mod layers;
 mod named_maps;
 mod old_names;
-mod on_disk;
-mod page_access;
 mod permissions;
 mod process;
 mod public_reports;
-mod queue;
 mod queue_bounds;
 mod queue_bulk;
 mod queue_commands;
 mod queue_delays;
 mod queue_gauges;
-mod queue_keys;
 mod queue_smol;
 mod reads;
 mod releases;
 mod remote_puts;
 mod restarts;
 mod service_reports;
-mod services;
 mod services_isolation;
 mod services_maps;
-mod sessions;
 mod sessions_axum;
 mod sessions_bounds;
 mod sessions_durability;
@@ -70,8 +56,9 @@ mod simulated;
 mod starting_alone;
 mod store_recovery;
 mod streams;
-mod updates;
 mod workers;
 mod write_traffic;
 
 use sessions_public_api::{kv, limits, session_policy};
+
+use common::{kv_nodes, logs, queues, session_requests, workload};

@@ -1,7 +1,7 @@
 //! Tests that a bound of a job queue harms only what reaches it, and is announced before.
 
 use crate::logs;
-use crate::queue::{drained, jobs, node, queues, scenario};
+use crate::queues::{drained, jobs, node, queues, scenario};
 use bytes::Bytes;
 use devts::sim::{Shared, block_on};
 use devts_nodes::queue::{QueueError, Queues, QueuesHandle};

@@ -1,7 +1,7 @@
 //! Tests of bulk pushes, and of fan-outs whose parent job is retried.
 
 use crate::logs;
-use crate::queue::{Instances, drained, jobs, log_length, node, queues, scenario};
+use crate::queues::{Instances, drained, jobs, log_length, node, queues, scenario};
 use devts::sim::Shared;
 use devts_nodes::queue::{QueueError, RemoteQueues, Selection};
 use devts_nodes::store::RemoteStore;

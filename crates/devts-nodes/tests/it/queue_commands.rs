@@ -1,6 +1,6 @@
 //! Tests of how many Raft commands the workers of a job queue need.
 
-use crate::queue::{drained, jobs, log_length, scenario};
+use crate::queues::{drained, jobs, log_length, scenario};
 use devts::sim::Shared;
 use futures_util::future::try_join_all;
 use std::future::{pending, poll_fn};

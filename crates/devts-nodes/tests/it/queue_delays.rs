@@ -1,6 +1,6 @@
 //! Tests that a delayed job starts neither early nor late.
 
-use crate::queue::{Instances, drained, jobs, node, queues, scenario};
+use crate::queues::{Instances, drained, jobs, node, queues, scenario};
 use devts::Result;
 use devts::sim::{Fault, MachineId, Shared};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Tests of the gauges that have a series for each job queue.
 
-use crate::queue::{node, queues, scenario};
+use crate::queues::{node, queues, scenario};
 use std::time::Duration;
 
 #[test]

@@ -1,8 +1,8 @@
 //! Tests of empty sessions, and of the capacity of the sessions and of the map.
 
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, SECOND, Three};
 use crate::logs;
-use crate::sessions::{TTL, sliding};
-use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
+use crate::session_requests::{TTL, sliding};
 use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts_nodes::sessions::SessionStore;

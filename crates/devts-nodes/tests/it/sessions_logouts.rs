@@ -1,8 +1,8 @@
 //! Tests of the tombstones of logouts and deletes: which ones are written, and for how long they are kept.
 
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
 use crate::logs;
-use crate::sessions::{TTL, sliding};
-use crate::updates::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use crate::session_requests::{TTL, sliding};
 use devts::Result;
 use devts_nodes::Entry;
 use devts_nodes::sessions::SessionStore;

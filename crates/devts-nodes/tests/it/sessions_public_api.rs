@@ -6,9 +6,27 @@ use devts_nodes::Kv;
 use tower_sessions_core::SessionStore as _;
 use tower_sessions_core::session::{Id, Record};
 
+/// The modules of `src/sessions/mod.rs`, without its unit tests.
 #[allow(dead_code, unreachable_pub, reason = "the test uses only a part of the store")]
-#[path = "../../src/sessions/mod.rs"]
-mod copy;
+#[path = "../../src/sessions"]
+mod copy {
+    mod cut_off;
+    mod data;
+    mod expiry;
+    mod keys;
+    mod lookup;
+    mod operations;
+    mod pauses;
+    mod search;
+    mod signing;
+    mod store;
+    mod upgrade;
+    mod upkeep;
+    mod usage;
+    mod users;
+
+    pub use store::SessionStore;
+}
 
 #[allow(dead_code, reason = "only `Services` installs a policy before its node joins")]
 #[path = "../../src/session_policy/mod.rs"]

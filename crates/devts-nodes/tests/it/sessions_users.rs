@@ -1,8 +1,8 @@
 //! Tests of ending all sessions of one user.
 
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, SECOND, Three};
 use crate::logs;
-use crate::sessions::{TTL, sliding};
-use crate::updates::{AHEAD, BEHIND, EXACT, SECOND, Three};
+use crate::session_requests::{TTL, sliding};
 use devts::Result;
 use devts_nodes::sessions::SessionStore;
 use serde_json::{Value, json};

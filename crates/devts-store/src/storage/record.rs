@@ -4,7 +4,7 @@
 //! checkpoint is one [`DurableState`]. The existing types are frozen. The format can only be extended by
 //! appending a variant to [`Record`] and its encoding in `compat::store::record`, to [`Entry`] or to
 //! `Precondition`. The last two also appear in messages, so a new variant must be hidden from the schema
-//! fingerprint. `tests/it/events.rs` shows how.
+//! fingerprint. `tests/quick/events.rs` shows how.
 
 use super::blob::Blob;
 use super::map::Map;

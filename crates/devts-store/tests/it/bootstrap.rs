@@ -2,7 +2,7 @@
 
 use crate::hosts::with_hosts;
 use crate::mixed_versions::{Order, Stock};
-use crate::store::{start, store_on};
+use crate::stores::{start, store_on};
 use crate::workload::completes_within;
 use devts::Result;
 use devts::rt::Runtime;

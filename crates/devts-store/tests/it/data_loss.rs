@@ -1,7 +1,7 @@
 //! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
 use crate::logs;
-use crate::store::{leader, start, store_on};
+use crate::stores::{leader, start, store_on};
 use crate::workload::completes_within;
 use devts::Result;
 use devts::rt::Runtime;

@@ -1,7 +1,7 @@
 //! Tests of `Store` disks that are duplicated, replaced, removed or failing.
 
 use crate::logs;
-use crate::store::{leader, start, store_on};
+use crate::stores::{leader, start, store_on};
 use crate::workload::completes_within;
 use devts::FeedItem;
 use devts::remote::Names;

@@ -1,7 +1,8 @@
 //! Tests of `Store` under one specific fault at a time: what keeps working, and how quickly it recovers.
 
+use crate::lease_work::{Work, all_compete, check_mutual_exclusion};
 use crate::logs;
-use crate::store::{Work, all_compete, check_mutual_exclusion, leader, start, store_on};
+use crate::stores::{leader, start, store_on};
 use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};

@@ -1,7 +1,7 @@
 //! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
 use crate::logs;
-use crate::store::leader;
+use crate::stores::leader;
 use crate::workload::completes_within;
 use bytes::Bytes;
 use devts::Result;

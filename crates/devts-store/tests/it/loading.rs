@@ -1,7 +1,7 @@
 //! Tests of a store that takes longer to load than its join timeout. They use real threads, because the
 //! simulator runs blocking work in a single step.
 
-use crate::files::Directory;
+use crate::directories::Directory;
 use crate::logs;
 use devts::{Builder, Result};
 use devts_store::{At, Machine, Store, StoreHandle};

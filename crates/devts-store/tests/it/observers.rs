@@ -1,7 +1,7 @@
 //! Tests of which commands run the observers of a state machine.
 
 use crate::logs;
-use crate::store::leader;
+use crate::stores::leader;
 use crate::workload::completes_within;
 use bytes::Bytes;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, block_on, seeds};

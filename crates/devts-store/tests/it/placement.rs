@@ -1,7 +1,7 @@
 //! Helpers for stores with zones and non-voters, and a test of both under random faults and deployments.
 
 use crate::hosts::SECOND;
-use crate::order::{Trail, pipeline};
+use crate::trail::{Trail, pipeline};
 use devts::rt::Runtime;
 use devts::sim::{self, Faults, Run, Shared, Sim, World, seeds};
 use devts::{Builder, NodeId, Result};

@@ -4,8 +4,9 @@
 mod shared_lease;
 mod wrong_clocks;
 
+use crate::lease_work::on_each_start;
 use crate::logs;
-use crate::store::{on_each_start, start, start_single_node, store_on};
+use crate::stores::{start, start_single_node, store_on};
 use crate::workload::completes_within;
 use devts::operations::Task;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};

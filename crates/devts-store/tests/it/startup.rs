@@ -1,7 +1,7 @@
 //! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
 //! backups.
 
-use crate::files::start;
+use crate::directories::start;
 use crate::logs;
 use devts::rt::Runtime;
 use devts::sim::World;

@@ -1,6 +1,6 @@
 //! Tests of what other nodes can see of a `Store`: its leader and voters, its gauges, its leases and its map.
 
-use crate::store::start;
+use crate::stores::start;
 use devts::FeedItem;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{NodeHandle, NodeId, Result};

@@ -2,7 +2,7 @@
 
 use crate::hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
 use crate::logs;
-use crate::store::leader;
+use crate::stores::leader;
 use crate::workload::completes_within;
 use devts::FeedItem;
 use devts::Result;

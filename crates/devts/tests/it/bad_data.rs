@@ -1,8 +1,8 @@
 //! Tests data directories that a node cannot use as they are: owned by another node, corrupted, outdated, or
 //! not a directory at all.
 
+use crate::common::bookkeeping::{Book, Booked, Ledger};
 use crate::common::{ArcRuntime, until};
-use crate::data::{Book, Booked, Ledger};
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::errors::JoinError;
 use devts::{Builder, Error, Node, NodeHandle, NodeId};

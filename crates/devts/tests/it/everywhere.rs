@@ -1,7 +1,7 @@
 //! Tests `Emit::everywhere` and `Context::emit_everywhere`, which wait until an event has been applied.
 
+use crate::common::gate::gate;
 use crate::common::{ArcRuntime, Page, until};
-use crate::gaps::gate;
 use devts::closures::{Cx, State, app};
 use devts::errors::{EverywhereError, UnconfirmedReason as Reason};
 use devts::settings::OnPanic;

@@ -2,9 +2,9 @@
 //! until then.
 
 use crate::bad_data::path;
+use crate::common::bookkeeping::{Booked, SEEDS};
+use crate::common::workers::worker_with;
 use crate::common::{ArcRuntime, until, with_day};
-use crate::data::Booked;
-use crate::restarts::{SEEDS, worker_with};
 use devts::handlers::Gap;
 use devts::sim::{SimCluster, World};
 use devts::{Config, Context, Node, NodeHandle};

@@ -2,7 +2,7 @@
 //! restart daily. Runs in virtual time, where a "day" is a shortened `forget_after`.
 
 use crate::common::with_day;
-use crate::restarts::worker;
+use crate::common::workers::worker;
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Event, Node, NodeHandle};

@@ -1,9 +1,9 @@
 //! Tests nodes that join while no reachable member has a state of their kind, although a stopped or
 //! partitioned node does. Runs in virtual time.
 
+use crate::common::bookkeeping::{Booked, Ledger, SEEDS, book, lines, stop};
 use crate::common::with_day;
-use crate::data::{Booked, Ledger};
-use crate::restarts::{SEEDS, book, later_worker, lines, stop, worker, worker_with};
+use crate::common::workers::{later_worker, worker, worker_with};
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Node};

@@ -1,7 +1,7 @@
 //! Tests that no call hangs when the disk is full or slow. Runs in virtual time.
 
-use crate::data::{Book, Booked, Ledger, Scanned};
-use crate::restarts::{later_worker, next_worker, worker};
+use crate::common::bookkeeping::{Book, Booked, Ledger, Scanned};
+use crate::common::workers::{later_worker, next_worker, worker};
 use devts::errors::{EmitError, RequestError, StopError};
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Node, NodeHandle};

@@ -1,9 +1,9 @@
 //! Tests which state a node continues with after an absence, and which missed events it still receives. Runs
 //! in virtual time with a shortened `forget_after`.
 
+use crate::common::bookkeeping::{Booked, SEEDS, Scanned};
 use crate::common::with_day;
-use crate::data::{Booked, Scanned};
-use crate::restarts::{SEEDS, next_worker, worker, worker_with};
+use crate::common::workers::{next_worker, worker, worker_with};
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Context, Node, NodeHandle};

@@ -2,8 +2,8 @@
 //! them.
 
 use crate::bad_data::{Other, book, directory, error_chain, files, ledger, lines, path};
+use crate::common::bookkeeping::Booked;
 use crate::common::{ArcRuntime, Uuid};
-use crate::data::Booked;
 use devts::{Event, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ in_virtual_time!(
 mod later {
     use super::{BTreeSet, Deserialize, Event, Node, Serialize};
     use crate::common::Uuid;
-    use crate::data::Booked;
+    use crate::common::bookkeeping::Booked;
 
     #[derive(Serialize, Deserialize, Event)]
     #[event("ledger.booked")]

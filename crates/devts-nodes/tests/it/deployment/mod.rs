@@ -3,13 +3,12 @@
 
 mod availability;
 mod bootstrap;
-mod builder;
-mod fleet;
 mod handover;
 mod old_copies;
-mod probes;
 mod replacement;
 mod reports;
 mod scripts;
 mod second_release;
 mod stopping;
+
+use crate::common::fleet;

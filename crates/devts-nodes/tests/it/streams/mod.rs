@@ -3,10 +3,8 @@
 mod bootstrap;
 mod calls;
 mod faults;
-mod instances;
 mod model;
 mod quiet;
-mod replays;
 mod resuming;
-mod serving;
-mod several;
+
+use crate::common::instances;

@@ -2,7 +2,7 @@
 
 use super::{SECOND, START, at, runs, schedule, totals};
 use crate::logs;
-use crate::store::{leader, start, store_on};
+use crate::stores::{leader, start, store_on};
 use crate::workload::completes_within;
 use devts::Result;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};

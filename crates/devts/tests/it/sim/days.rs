@@ -2,8 +2,9 @@
 //! lasts from milliseconds to longer than peers remember an incarnation. A "day" is a shortened
 //! `forget_after`.
 
+use crate::common::bookkeeping::SEEDS;
+use crate::common::workers::Worker;
 use crate::common::{seeds, with_day};
-use crate::restarts::{SEEDS, Worker};
 use devts::handlers::{Answer, Events, Gap, Handler};
 use devts::sim::{Fault, Machine, MachineId, SimCluster, World};
 use devts::{Config, Context, Event, Node, NodeHandle};

@@ -6,7 +6,7 @@
 mod expected;
 
 use super::hosts::{HOUR, SECOND};
-use crate::queue::{Instances, jobs, node, queues, three};
+use crate::queues::{Instances, jobs, node, queues, three};
 use crate::workload::completes_within;
 use devts::sim::{Fault, MachineId, Shared, Sim, seeds};
 use devts::{Error, Result};

@@ -1,0 +1,72 @@
+//! Three simulated `Kv` nodes whose wall clocks are a day apart.
+
+use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::{Config, Result};
+use devts_nodes::{Kv, KvHandle};
+use std::time::Duration;
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const MINUTE: Duration = Duration::from_secs(60);
+/// The node whose wall clock is a day ahead.
+pub(crate) const AHEAD: usize = 0;
+/// The node whose wall clock is right.
+pub(crate) const EXACT: usize = 1;
+/// The node whose wall clock is a day behind.
+pub(crate) const BEHIND: usize = 2;
+pub(crate) const HISTORY: usize = 1 << 20;
+
+/// Three simulated nodes with data directories and skewed clocks.
+pub(crate) struct Three {
+    pub(crate) world: World,
+    pub(crate) cluster: SimCluster<Kv>,
+}
+
+impl Three {
+    pub(crate) fn run<F: Future<Output = Result>>(test: impl FnOnce(Three) -> F) {
+        let world = World::new(1);
+        let mut config = Config::lan();
+        config.engine.history = HISTORY;
+        let cluster = SimCluster::new(&world, 3, move |place| {
+            devts::join(place.seeds(), Kv::default()).config(config.clone()).expect(3).data("kv")
+        });
+        let ran = world.block_on(async {
+            for (node, by_ms) in [(0, 86_400_000), (2, -86_400_000)] {
+                cluster.apply(&Fault::WallJump { node: MachineId(node), by_ms })?;
+            }
+            (0..3).try_for_each(|node| cluster.start(node))?;
+            world.sleep(5 * SECOND).await;
+            test(Three { world: world.clone(), cluster }).await
+        });
+        ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
+    }
+
+    pub(crate) fn kv(&self, node: usize) -> KvHandle {
+        self.cluster.node(node).expect("the node is running").into()
+    }
+
+    pub(crate) fn isolate(&self, node: usize) -> Result {
+        Ok(self.cluster.apply(&Fault::isolate(MachineId(node as _), 3))?)
+    }
+
+    pub(crate) async fn heal(&self) -> Result {
+        self.cluster.apply(&Fault::Heal)?;
+        self.world.sleep(20 * SECOND).await;
+        Ok(())
+    }
+
+    /// Cuts the power of all nodes, and starts them again after `downtime`.
+    pub(crate) async fn restart_all(&self, downtime: Duration) -> Result {
+        (0..3).try_for_each(|node| self.cluster.apply(&Fault::power_off(MachineId(node))))?;
+        self.world.sleep(downtime).await;
+        (0..3).try_for_each(|node| self.cluster.start(node))?;
+        self.world.sleep(10 * SECOND).await;
+        Ok(())
+    }
+
+    pub(crate) async fn assert_everywhere(&self, key: &str, value: Option<&str>) -> Result {
+        for node in 0..3 {
+            assert_eq!(self.kv(node).get(key).await?.as_deref(), value.map(str::as_bytes), "node {node}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! The integration tests of `devts-nodes` that are in the quick tier. The others are in `../it`.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod backup_files;
+mod bounds;
+mod convergence;
+mod deployment;
+mod hub;
+mod layers;
+mod on_disk;
+mod page_access;
+mod queue;
+mod queue_keys;
+mod services;
+mod sessions;
+mod streams;
+mod updates;
+mod workers;
+
+use common::{kv_nodes, logs, queues, session_requests, sources, workload};

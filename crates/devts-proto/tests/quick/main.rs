@@ -1,0 +1,20 @@
+//! The integration tests of `devts-proto` that are in the quick tier. The others are in `../it`.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod admission;
+mod cluster;
+mod founding;
+mod guests;
+mod history;
+mod hostile;
+mod layers;
+mod malformed_frames;
+mod relays;
+mod session;
+mod wire_format;
+
+use common::{local_node, wire_samples, world};

@@ -1,0 +1,12 @@
+//! The support code that the targets `quick` and `it` share. It has no tests, because both would run them.
+
+#![allow(dead_code, reason = "each test target uses only some of these items")]
+
+pub(crate) mod directories;
+pub(crate) mod hosts;
+pub(crate) mod lease_work;
+pub(crate) mod logs;
+pub(crate) mod sources;
+pub(crate) mod stores;
+pub(crate) mod trail;
+pub(crate) mod workload;
