@@ -49,7 +49,6 @@ async fn lead_all(guest: &Guest, access: &Access) -> Result<(), Failure> {
 async fn lead(guest: &Guest, node: &KnownNode, timeout: Duration) -> Result<(), String> {
     let response = guest.request(node.id, LeadRequest { timeout }).timeout(timeout + RESPONSE_TIME).await;
     response.map_err(|error| match error {
-        RequestError::NoHandler { .. } => "it runs devts 0.1.2: upgrade it first".into(),
         RequestError::Remote { text, .. } => text,
         error => error.to_string(),
     })

@@ -20,8 +20,8 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Changes nothing if a node of the other store is running. Also fails if a node runs 0.1.2, or if the
-    /// store elects no leader afterwards.
+    /// Changes nothing if a node of the other store is running. Also fails if the store elects no leader
+    /// afterwards.
     pub async fn reinstate(&self) -> Result<Vec<String>, BackupError> {
         let kinds = self.store_kinds();
         if kinds.is_empty() {

@@ -5,13 +5,12 @@ use devts_store::internal::{Survey, Trial};
 /// The surveys of a busy store differ by some entries, because they are not taken at the same instant.
 const MAX_LAG: u64 = 10_000;
 
-/// Returns the index of the node among the surveys, unless none can try.
+/// Returns the index of the node among the surveys, unless there are no surveys.
 ///
 /// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
 /// leader and a quorum that are intact without that follower.
 pub(super) fn choose(surveys: &[Survey], may_proceed: bool) -> (Option<usize>, Trial) {
-    let mut candidates: Vec<usize> =
-        (0..surveys.len()).filter(|index| surveys[*index].knows_trials).collect();
+    let mut candidates: Vec<usize> = (0..surveys.len()).collect();
     candidates.sort_by_key(|index| (surveys[*index].transfer.is_some(), surveys[*index].leads));
     match candidates.iter().find(|index| may_proceed && is_dispensable(&surveys[**index], surveys)) {
         Some(follower) => (Some(*follower), Trial::Complete),
@@ -40,7 +39,6 @@ mod tests {
             disk: Some(disk),
             voters: [1, 2, 3].into(),
             leads: disk == 1,
-            knows_trials: true,
             ..Survey::default()
         })
     }
@@ -55,7 +53,5 @@ mod tests {
         assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
         surveys[2] = Survey { transfer: Some((1, None)), ..healthy()[2].clone() };
         assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
-        surveys[2].knows_trials = false;
-        assert_eq!(choose(&surveys, true), (Some(1), Trial::Partial));
     }
 }

@@ -1,4 +1,4 @@
-//! A `Kv` responds to the request with which 0.1.2 confirms a write by its key.
+//! A `Kv` responds to the request with which 0.1.2 and 0.1.3 confirm a write by its key.
 
 use devts::sim::World;
 use devts::{Event, Node, Result};

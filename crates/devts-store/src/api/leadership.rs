@@ -71,7 +71,6 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// - [`StoreError::Invalid`] if this node is not a voter, or is about to stop.
     /// - [`StoreError::Busy`] if it could not catch up with the leader before the timeout.
-    /// - [`StoreError::NotYet`] if the leader runs 0.1.2.
     /// - The errors of [`StoreHandle::get`]. If the timeout expires during the election, the node may still
     ///   win it.
     ///

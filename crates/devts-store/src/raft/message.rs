@@ -28,8 +28,7 @@ pub(crate) struct Hello {
 
 /// The [`Hello`] of a node that has a zone or never votes.
 ///
-/// It carries both in one message, so no peer can know the disk and take it for an ordinary spare. A node of
-/// 0.1.2 refuses the request, and then gets the plain `Hello`.
+/// It carries both in one message, so no peer can know the disk and take it for an ordinary spare.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.introduction", codec = "cbor", reply = (), background)]
 pub(crate) struct Introduction {

@@ -3,7 +3,7 @@
 use devts::Cluster;
 use serde::{Deserialize, Serialize};
 
-/// The default is that of a node without settings, and of every node of 0.1.2.
+/// The default is that of a node without settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Placement {

@@ -104,7 +104,7 @@ impl Member {
                 is_unplaced.then_some((disk, "has no zone, unlike other instances. Set DEVTS_ZONE there"))
             }
         })?;
-        Some(format!("{} {problem}, and upgrade any instance that runs 0.1.2", self.name(voter, cx)))
+        Some(format!("{} {problem}", self.name(voter, cx)))
     }
 
     fn name(&self, disk: DiskId, cx: &Cx) -> String {

@@ -8,7 +8,6 @@ use super::phase::{Blank, Phase};
 use crate::raft::message::{Hello, Introduction};
 use crate::raft::placement::Placement;
 use devts::NodeId;
-use devts::errors::RequestError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,13 +20,7 @@ fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
         return cx.send(to, Outgoing::Hello(hello));
     }
     let node = cx.handle();
-    let wants_response = hello.wants_response;
-    let response = async move { node.request(to, Introduction { hello, placement }).timeout(TIMEOUT).await };
-    cx.then(response, move |server, cx, response| {
-        if let Err(RequestError::NoHandler { .. }) = response {
-            server.send_plain_hello(to, wants_response, cx);
-        }
-    });
+    cx.spawn(async move { _ = node.request(to, Introduction { hello, placement }).timeout(TIMEOUT).await });
 }
 
 impl Server {

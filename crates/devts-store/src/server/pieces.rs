@@ -2,8 +2,7 @@
 //!
 //! A channel ends with the link that it uses. The sender then opens another one with [`ResumeSnapshot`], the
 //! receiver responds with what it has [`Received`], and the sender repeats the pieces that were lost. A
-//! receiver that is not waiting for that sender closes the channel instead, and one of 0.1.2 has no handler
-//! for it. The transfer then starts over.
+//! receiver that is not waiting for that sender closes the channel instead, and the transfer starts over.
 
 use super::epoch::EpochWatch;
 use crate::storage::discard::discard;

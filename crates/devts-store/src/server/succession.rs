@@ -18,7 +18,6 @@ use crate::error::StoreError;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::Event;
-use devts::errors::RequestError;
 use devts::handlers::Reply;
 use futures_channel::oneshot;
 use log::Level;
@@ -184,7 +183,6 @@ impl Member {
                     member.replica.on_timeout();
                     Attempt::Campaigns
                 }
-                Err(RequestError::NoHandler { .. }) => Attempt::Failed(StoreError::NotYet { node: leader }),
                 _ => Attempt::Declined,
             };
             _ = outcome.send(attempt);

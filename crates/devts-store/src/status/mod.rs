@@ -42,7 +42,7 @@ pub struct Status {
     pub leases: Vec<LeaseInfo>,
     /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store.
     pub availability: Option<Availability>,
-    /// The condition of the node's own replica. `None` if the node runs 0.1.2.
+    /// The condition of the node's own replica. Every node since 0.1.3 reports it.
     pub replica: Option<ReplicaStatus>,
 }
 

@@ -3,7 +3,7 @@
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes` and the `devts` command")]
 
-use super::{ReplicaStatus, Status, status_rank};
+use super::{Status, status_rank};
 use devts::errors::RequestError;
 use devts::{Member, NodeId};
 use serde::{Serialize, Serializer};
@@ -177,7 +177,7 @@ fn problems_of(replicas: &[ReplicaOverview]) -> impl Iterator<Item = String> {
     addresses.into_iter().map(|(problem, addresses)| format!("{}: {problem}", addresses.join(", ")))
 }
 
-/// A node of 0.1.2 does not say which store it belongs to.
+/// A node that belongs to no store yet matches every store.
 fn is_same_store(first: &Status, second: &Status) -> bool {
     let id = |status: &Status| status.replica.as_ref()?.store_id;
     id(first).zip(id(second)).is_none_or(|(first, second)| first == second)
@@ -247,8 +247,7 @@ impl ReplicaOverview {
 
     /// `furthest` is the highest applied index of the store's Raft logs.
     fn of(member: &Member, status: &Status, leads: bool, furthest: u64) -> ReplicaOverview {
-        let of_old_release = ReplicaStatus { can_serve: true, ..ReplicaStatus::default() };
-        let replica = status.replica.as_ref().unwrap_or(&of_old_release);
+        let replica = status.replica.clone().unwrap_or_default();
         ReplicaOverview {
             node: Some(member.id),
             address: Some(member.address),
@@ -261,7 +260,6 @@ impl ReplicaOverview {
                 _ => Role::Spare,
             },
             state: match &replica.problem {
-                None if status.replica.is_none() => "runs 0.1.2",
                 None => "ready",
                 Some(_) if replica.can_serve => "not ready",
                 Some(_) => "cannot serve",

@@ -19,7 +19,7 @@ use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::server::pieces::Inbound;
 use crate::server::restore::replace::Replacement;
-use crate::storage::blob::{Blob, LARGE};
+use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
@@ -142,16 +142,6 @@ impl Host {
         match self.0 {
             Kind::Memory => machine.served_state(stored),
             Kind::None | Kind::Disk(_) => None,
-        }
-    }
-
-    /// Returns whether a backup is too large to be held in memory.
-    pub(in crate::server) fn is_large(&self, stored: Option<&EncodedMachine>) -> bool {
-        match self.0 {
-            Kind::None | Kind::Memory => {
-                stored.is_some_and(|stored| stored.base().state.len() + stored.commands_len() as u64 >= LARGE)
-            }
-            Kind::Disk(_) => true,
         }
     }
 

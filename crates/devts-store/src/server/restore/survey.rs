@@ -48,24 +48,21 @@ pub struct Survey {
     pub progress: Option<u64>,
     /// How many bytes of that state the node has received, or later installed, and how many there are.
     pub transfer: Option<(u64, Option<u64>)>,
-    /// Whether the node understands a [`Trial`](crate::disk_machine::engine::Trial), which 0.1.2 does not.
+    /// Always `true`. A restore that 0.1.3 coordinates gives a [`Trial`](crate::disk_machine::engine::Trial) only
+    /// to a node that says so.
     pub knows_trials: bool,
     pub is_superseded: bool,
     /// See [`Reinstate`](crate::server::second_store::Reinstate).
     pub reinstatements: u32,
-    /// Whether a recovery must stream the data. Only 0.1.2 reads this, and otherwise holds a copy in memory.
-    pub is_large: bool,
 }
 
 impl Server {
     pub(crate) fn survey(&self, cx: &Cx) -> Survey {
         let host = &self.common.host;
-        let (disk, map) = match &self.phase {
-            Phase::Closed(_) => (None, None),
-            Phase::Blank(blank) => {
-                (Some(blank.known.me), blank.backup.as_ref().map(|backup| &backup.saved.map))
-            }
-            Phase::Member(member) => (Some(member.known.me), Some(member.replica.map())),
+        let disk = match &self.phase {
+            Phase::Closed(_) => None,
+            Phase::Blank(blank) => Some(blank.known.me),
+            Phase::Member(member) => Some(member.known.me),
         };
         let has_entries = self.phase.member().is_some_and(Member::has_entries);
         let transfer = self.common.transfer();
@@ -88,7 +85,6 @@ impl Server {
             knows_trials: true,
             is_superseded: self.is_superseded(),
             reinstatements: self.phase.known().reinstatements,
-            is_large: host.is_large(map.map(|map| &*map.machine)),
             ..Survey::default()
         };
         let Some(member) = self.phase.member() else { return survey };

@@ -4,7 +4,7 @@
 //! the leader notifies them of the index that every disk has reached, and nodes retain only what follows it.
 //!
 //! A horizon that is too low costs writes, and one that is too high costs a follower a snapshot. Neither
-//! affects safety. Without notices, as under a leader of 0.1.2, a node retains everything.
+//! affects safety. Until it gets a notice, a node retains everything.
 
 use crate::raft::replica::Replica;
 use crate::storage::record::DiskId;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Every disk of the store has the committed entries up to `index`.
 ///
-/// This is a request, because a node of 0.1.2 refuses an unknown request without a warning.
+/// The response is not used, but 0.1.3 sends and handles this notice as a request.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.horizon", codec = "cbor", reply = (), background)]
 pub(crate) struct HorizonNotice {
