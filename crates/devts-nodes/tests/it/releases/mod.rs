@@ -7,12 +7,17 @@
 mod common;
 #[path = "../../data/services/writer/extras.rs"]
 mod extras;
+mod incidents;
 mod maps;
 #[path = "../../data/services/writer/notes.rs"]
 mod notes;
 #[path = "../../data/services/writer/own_data.rs"]
 mod own_data;
 mod own_states;
+#[path = "../../data/services/writer/run_lengths.rs"]
+mod run_lengths;
+#[path = "../../data/services/writer/standalone.rs"]
+mod standalone;
 mod stores;
 #[path = "../../data/services/writer/tags.rs"]
 mod tags;
@@ -46,7 +51,7 @@ enum Source {
 fn samples() -> Vec<PathBuf> {
     let mut samples = list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/services"));
     samples.retain(|path| name(path).starts_with(char::is_numeric));
-    assert!(samples.len() >= 3, "samples are missing: {samples:?}");
+    assert!(samples.len() >= 4, "samples are missing: {samples:?}");
     samples
 }
 
@@ -79,7 +84,9 @@ impl Sample {
     async fn load(world: &World, directory: &Path, source: Source) -> Result<Sample> {
         let instances = Instances::new(world);
         if source == Source::Directories {
-            copy_to_disks(directory, |index| instances.host(index))?;
+            for index in 0..INSTANCES {
+                copy_to_disk(&directory.join(format!("instance-{index}")), &instances.host(index))?;
+            }
         }
         instances.sleep(instances.time_to_deadline() - 20 * SECOND).await;
         let web = instances.start().await?;
@@ -135,13 +142,11 @@ impl Sample {
     }
 }
 
-fn copy_to_disks(sample: &Path, host: impl Fn(usize) -> Machine) -> Result {
-    for index in 0..INSTANCES {
-        let disk = host(index).disk();
-        for node in list(&sample.join(format!("instance-{index}"))) {
-            for file in list(&node) {
-                disk.open(&format!("data/{}/{}", name(&node), name(&file)))?.append(&fs::read(&file)?)?;
-            }
+/// Copies the directories of the nodes in `source` to the directory `data` of a host.
+fn copy_to_disk(source: &Path, host: &Machine) -> Result {
+    for node in list(source) {
+        for file in list(&node) {
+            host.disk().open(&format!("data/{}/{}", name(&node), name(&file)))?.append(&fs::read(&file)?)?;
         }
     }
     Ok(())

@@ -7,6 +7,8 @@ mod batch;
 mod common;
 #[cfg(not(feature = "v0_1_0"))]
 mod extras;
+#[cfg(not(feature = "before_0_1_3"))]
+mod incidents;
 #[cfg(not(feature = "before_0_1_2"))]
 mod notes;
 #[cfg_attr(feature = "before_0_1_2", path = "before_0_1_2.rs")]
@@ -14,13 +16,17 @@ mod own_data;
 #[cfg_attr(feature = "v0_1_0", path = "only_0_1_0.rs")]
 #[cfg_attr(not(feature = "v0_1_0"), path = "since_0_1_1.rs")]
 mod release;
+#[cfg(not(feature = "before_0_1_3"))]
+mod run_lengths;
 #[cfg(not(feature = "before_0_1_2"))]
 mod since_0_1_2;
+#[cfg(not(feature = "before_0_1_3"))]
+mod standalone;
 #[cfg(not(feature = "before_0_1_2"))]
 mod tags;
 
 use common::{BATCHES, INSTANCES, Instances, Receipts, SECOND, Web};
-use devts::sim::{Fault, MachineId, World};
+use devts::sim::{Fault, Machine as Host, MachineId, World};
 use devts::{Error, Result};
 use devts_nodes::store::{Machine, StoreHandle};
 use own_data::OwnData;
@@ -31,6 +37,8 @@ use std::path::Path;
 fn main() -> Result {
     let directory = std::env::args().nth(1).ok_or_else(|| Error::msg("usage: writer DIRECTORY"))?;
     fs::create_dir(&directory).map_err(|error| Error::msg(format!("cannot create {directory}: {error}")))?;
+    #[cfg(not(feature = "before_0_1_3"))]
+    incidents::write(&Path::new(&directory).join("incidents"))?;
     let world = World::new(1);
     world.block_on(write_sample(Instances::new(&world), directory.as_ref()))?
 }
@@ -51,7 +59,7 @@ async fn write_sample(instances: Instances, directory: &Path) -> Result {
     }
     writer.write_unsynced_note().await?;
     for index in 0..INSTANCES {
-        writer.export(index, &directory.join(format!("instance-{index}")))?;
+        export(&writer.instances.host(index), &directory.join(format!("instance-{index}")))?;
     }
     Ok(fs::write(directory.join("receipts.json"), serde_json::to_string_pretty(&writer.receipts)? + "\n")?)
 }
@@ -95,19 +103,22 @@ impl Writer {
         let files = self.instances.host(index).disk().list();
         files.into_iter().filter(|name| name.starts_with(&prefix)).collect()
     }
+}
 
-    /// Copies the data directory of an instance, as a kill at this moment would leave it.
-    fn export(&self, index: usize, directory: &Path) -> Result {
-        let disk = self.instances.host(index).disk();
-        // The reserve is 4 MiB of filler that is never read.
-        for name in disk.list().iter().filter(|name| !name.ends_with("/reserve")) {
-            let file = disk.open(name)?;
-            let mut bytes = vec![0; file.len()?.try_into()?];
-            file.read_exact_at(0, &mut bytes)?;
-            let path = directory.join(Path::new(name).strip_prefix("data")?);
-            fs::create_dir_all(path.parent().expect("the path is below the directory"))?;
-            fs::write(path, bytes)?;
-        }
-        Ok(())
+/// Copies the data directory of a host, as a kill at this moment would leave it.
+fn export(host: &Host, directory: &Path) -> Result {
+    // The reserve is 4 MiB of filler that is never read.
+    for name in host.disk().list().iter().filter(|name| !name.ends_with("/reserve")) {
+        let path = directory.join(Path::new(name).strip_prefix("data")?);
+        fs::create_dir_all(path.parent().expect("the path is below the directory"))?;
+        fs::write(path, read(host, name)?)?;
     }
+    Ok(())
+}
+
+fn read(host: &Host, name: &str) -> Result<Vec<u8>> {
+    let file = host.disk().open(name)?;
+    let mut bytes = vec![0; file.len()?.try_into()?];
+    file.read_exact_at(0, &mut bytes)?;
+    Ok(bytes)
 }
