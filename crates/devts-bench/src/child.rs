@@ -24,8 +24,6 @@ pub(crate) enum Transport {
     Devts,
     /// devts with a cluster key.
     Secured,
-    #[cfg(feature = "zenoh")]
-    Zenoh,
 }
 
 /// The role of a child process.
@@ -108,8 +106,6 @@ async fn receive<E: Payload>(
             println!("{}", listener.address().port());
             raw::serve::<E>(listener, size).await
         }
-        #[cfg(feature = "zenoh")]
-        Transport::Zenoh => crate::zenoh::serve::<E>(size, |port| println!("{port}")).await,
         transport => {
             cluster::serve(port, size, transport == Transport::Secured, |port| println!("{port}")).await
         }
@@ -122,10 +118,6 @@ async fn emit<E: Payload>(host: Arc<dyn Runtime>, transport: Transport, ports: &
     let sample: Sample = match transport {
         Transport::Raw => {
             pair::measure::<E>(raw::RawClient::connect(&host, ports, size).await?, load).await?
-        }
-        #[cfg(feature = "zenoh")]
-        Transport::Zenoh => {
-            pair::measure::<E>(crate::zenoh::ZenohClient::connect(first, size).await?, load).await?
         }
         transport => {
             let secured = transport == Transport::Secured;
@@ -205,8 +197,6 @@ impl fmt::Display for Transport {
             Transport::Raw => "raw",
             Transport::Devts => "devts",
             Transport::Secured => "secured",
-            #[cfg(feature = "zenoh")]
-            Transport::Zenoh => "zenoh",
         })
     }
 }
@@ -219,8 +209,6 @@ impl FromStr for Transport {
             "raw" => Ok(Transport::Raw),
             "devts" => Ok(Transport::Devts),
             "secured" => Ok(Transport::Secured),
-            #[cfg(feature = "zenoh")]
-            "zenoh" => Ok(Transport::Zenoh),
             _ => Err(format!("unknown transport: {name}")),
         }
     }

@@ -45,8 +45,6 @@ mod table;
 mod trio;
 #[cfg(feature = "redis")]
 mod web;
-#[cfg(feature = "zenoh")]
-mod zenoh;
 
 use options::Options;
 use std::alloc::System;

@@ -84,12 +84,6 @@ impl Options {
                 "--quick" => {}
                 "--unpinned" => options.pinned = false,
                 "--tls" => options.transports = [Transport::Devts, Transport::Secured],
-                #[cfg(feature = "zenoh")]
-                "--zenoh" => {
-                    (options.transports, options.fans) = ([Transport::Zenoh, Transport::Devts], Vec::new())
-                }
-                #[cfg(not(feature = "zenoh"))]
-                "--zenoh" => return Err("--zenoh needs a build with `--features zenoh`".into()),
                 "--help" | "-h" => return Ok(None),
                 _ => options
                     .set(flag, rest.next().ok_or_else(|| format!("{flag} requires a value, see --help"))?)?,
