@@ -9,8 +9,8 @@
 //! counts each byte of a long memory copy as one instruction.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --bin instructions            # compare with both
-//! cargo run --release -p devts-rigs --bin instructions -- --write # update the baseline
+//! cargo run --release -p devts-instructions            # compare with both
+//! cargo run --release -p devts-instructions -- --write # update the baseline
 //! ```
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
@@ -28,7 +28,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The file with the reference and the baseline.
-const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/instructions/kept.md");
+const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kept.md");
 
 /// The name of each workload and its number of operations per run.
 const LOADS: [(&str, u64); 9] = [
