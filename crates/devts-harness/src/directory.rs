@@ -1,0 +1,51 @@
+//! Temporary directories.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::{env, fs, process};
+
+/// An empty temporary directory, which is removed on drop.
+#[derive(Debug)]
+pub struct Directory(PathBuf);
+
+impl Directory {
+    /// Creates a directory with `name` in its unique name.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the directory cannot be created.
+    pub fn new(name: &str) -> Directory {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let path =
+            env::temp_dir().join(format!("devts-{name}-{}-{}", process::id(), COUNT.fetch_add(1, Relaxed)));
+        // A killed process with the same id may have left it behind.
+        let _ = fs::remove_dir_all(&path);
+        fs::create_dir_all(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
+        Directory(path)
+    }
+
+    /// Returns the path of the directory.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_with_one_name_are_distinct_and_removed_on_drop() {
+        let [dropped, kept] = ["same"; 2].map(Directory::new);
+        let path = dropped.path().to_owned();
+        fs::write(path.join("file"), "").unwrap();
+        drop(dropped);
+        assert!(!path.exists() && kept.path().exists());
+    }
+}

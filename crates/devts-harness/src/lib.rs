@@ -1,0 +1,32 @@
+//! Support for the tests, rigs and benchmarks that run real processes. Every wait has a deadline.
+//!
+//! | Task | Use |
+//! |---|---|
+//! | Start a process, write to it, read its output and send it signals | [`Child`] |
+//! | Run a process to completion | [`run`] |
+//! | Find a program that cargo has built | [`example`], [`binary`] |
+//! | Reserve ports | [`free_port`], [`free_ports`] |
+//! | Send HTTP requests | [`http`] |
+//! | Poll a condition | [`wait_until`], [`wait_for`] |
+//! | Store temporary files | [`Directory`] |
+
+mod child;
+mod directory;
+mod error;
+pub mod http;
+mod output;
+mod ports;
+mod programs;
+mod run;
+mod signal;
+mod wait;
+
+pub use child::Child;
+pub use directory::Directory;
+pub use error::{Error, Result};
+pub use output::Output;
+pub use ports::{free_port, free_ports, reserve_port};
+pub use programs::{binary, example};
+pub use run::{run, run_with};
+pub use signal::send_signal;
+pub use wait::{TIMEOUT, wait_for, wait_until, wait_within};
