@@ -40,6 +40,17 @@ impl Child {
         Ok(Child::adopt(name, process))
     }
 
+    /// Like [`start`](Self::start), but closes the pipe of stdout after the first line that contains `text`,
+    /// as `grep -m1` would.
+    pub fn start_and_read_until(name: impl Display, command: &mut Command, text: &str) -> Result<Child> {
+        let mut process =
+            spawn(&name, command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
+        let pipe = process.stdout.take();
+        let mut child = Child::adopt(name, process);
+        child.stdout = Capture::start_until("stdout", pipe, Some(text.to_owned()));
+        Ok(child)
+    }
+
     /// Takes over a process that the caller has spawned, with the pipes that the caller has left in it.
     pub fn adopt(name: impl Display, mut process: process::Child) -> Child {
         Child {
@@ -89,6 +100,12 @@ impl Child {
         let _ = self.stdin.as_ref().expect("stdin is open").send(format!("{line}\n"));
     }
 
+    /// Sends a line, and waits for the next line of stdout.
+    pub fn query(&self, line: impl Display) -> Result<String> {
+        self.send(line);
+        self.stdout().next_line()
+    }
+
     /// Closes stdin after the queued lines.
     pub fn close_stdin(&mut self) {
         self.stdin = None;
@@ -113,6 +130,13 @@ impl Child {
             self.signal("TERM")?;
         }
         self.wait()
+    }
+
+    /// Closes stdin, waits for a successful exit, and returns the unconsumed lines of stdout.
+    pub fn stop(&mut self) -> Result<Vec<String>> {
+        self.close_stdin();
+        self.wait_for_success()?;
+        self.stdout().rest()
     }
 
     /// Returns the exit status, or `None` while the process is running.
@@ -179,7 +203,7 @@ pub(crate) mod tests {
     use std::os::unix::process::ExitStatusExt;
 
     pub(crate) fn shell(script: &str) -> Child {
-        Child::start("the shell", Command::new("sh").args(["-c", script])).unwrap()
+        Child::start("the shell", Command::new("sh").args(["-c", script])).expect("there is a shell")
     }
 
     #[test]
@@ -212,6 +236,20 @@ pub(crate) mod tests {
         let entry = format!("/proc/{}", child.id());
         drop(child);
         assert!(!std::fs::exists(entry).unwrap());
+    }
+
+    #[test]
+    fn stop_returns_the_lines_after_the_last_response() {
+        let mut child = shell("cat; echo stopped");
+        assert_eq!(child.query("ping").unwrap(), "ping");
+        assert_eq!(child.stop().unwrap(), ["stopped"]);
+    }
+
+    #[test]
+    fn endless_writer_exits_once_its_stdout_is_closed() {
+        let mut child = Child::start_and_read_until("yes", Command::new("yes").arg("more"), "more").unwrap();
+        assert!(!child.wait().unwrap().success());
+        assert_eq!(child.stdout().lines(), ["more"]);
     }
 
     #[test]

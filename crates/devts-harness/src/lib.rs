@@ -9,11 +9,13 @@
 //! | Send HTTP requests | [`http`] |
 //! | Poll a condition | [`wait_until`], [`wait_for`] |
 //! | Store temporary files | [`Directory`] |
+//! | Run a large simulation on huge pages | [`huge_pages`] |
 
 mod child;
 mod directory;
 mod error;
 pub mod http;
+pub mod huge_pages;
 mod output;
 mod ports;
 mod programs;

@@ -149,20 +149,33 @@ impl State {
 impl Capture {
     /// Starts to read `pipe`. Without a pipe, the stream is empty and closed.
     pub(crate) fn start(name: &'static str, pipe: Option<impl Read + Send + 'static>) -> Arc<Capture> {
+        Capture::start_until(name, pipe, None)
+    }
+
+    /// Like [`start`](Self::start), but closes the pipe after the first line that contains `last`.
+    pub(crate) fn start_until(
+        name: &'static str,
+        pipe: Option<impl Read + Send + 'static>,
+        last: Option<String>,
+    ) -> Arc<Capture> {
         let state = Mutex::new(State { is_closed: pipe.is_none(), ..State::default() });
         let capture = Arc::new(Capture { name, state, changed: Condvar::new() });
         if let Some(pipe) = pipe {
             let capture = capture.clone();
-            thread::spawn(move || capture.read_to_end(pipe));
+            thread::spawn(move || capture.read_lines(pipe, last.as_deref()));
         }
         capture
     }
 
-    fn read_to_end(&self, pipe: impl Read) {
+    fn read_lines(&self, pipe: impl Read, last: Option<&str>) {
         for bytes in BufReader::new(pipe).split(b'\n').map_while(std::io::Result::ok) {
             let line = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(&bytes)).into_owned();
+            let is_last = last.is_some_and(|last| line.contains(last));
             self.lock().lines.push(line);
             self.changed.notify_all();
+            if is_last {
+                break;
+            }
         }
         self.lock().is_closed = true;
         self.changed.notify_all();
