@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Plants mistakes in devts, one at a time. Each must make a random run (`--example soak`, 300 random seeds) or its named test fail.
+"""Plants mistakes in devts, one at a time. Each must make a random run (`rigs soak`, 300 random seeds) or its named test fail.
 
     .ci/mutate.py                 all mistakes, after the unchanged code, which must pass
     .ci/mutate.py --only NAME     mistakes with this part in their name
@@ -77,10 +77,10 @@ def build(*command):
 
 def soak():
     """Builds and runs. What went wrong with trying it, or nothing; seed and report, or nothing."""
-    problem = build("build", "--quiet", "--release", "-p", "devts-rigs", "--example", "soak")
+    problem = build("build", "--quiet", "--release", "-p", "devts-rigs", "--no-default-features", "--features", "soak")
     if problem:
         return problem, None
-    ended, said = run([TARGET / "release/examples/soak", str(SEEDS), "quick"])
+    ended, said = run([TARGET / "release/rigs", "soak", str(SEEDS), "quick"])
     if ended == 0:
         return None, None
     found = re.search(r"^(with(?:out)? a state): seed (\d+), at [\d.]+ s: (.*(?:\n    \S.*)?)", said, re.M)

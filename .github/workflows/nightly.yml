@@ -19,9 +19,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: ten thousand seeds of 5 to 20 nodes
-        run: cargo run --release -p devts-rigs --example soak -- 10000
+        run: cargo run --release -p devts-rigs -- soak 10000
       - name: twenty seeds of 64 nodes
-        run: cargo run --release -p devts-rigs --example soak -- 20 large
+        run: cargo run --release -p devts-rigs -- soak 20 large
   store:
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -42,7 +42,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: nine processes, killed at random moments for five minutes
-        run: cargo run --release -p devts-rigs --example killed 5m
+        run: cargo run --release -p devts-rigs -- killed 5m
   upgrade:
     runs-on: ubuntu-latest
     timeout-minutes: 30

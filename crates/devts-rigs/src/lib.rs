@@ -1,5 +1,4 @@
-//! The randomized simulation behind the `soak` rig, and what the other rigs and the benchmarks share.
+//! The randomized simulation, which the `soak` rig and the smoke tests share.
 
-pub mod child;
-pub mod huge_pages;
+#[cfg(feature = "soak")]
 pub mod soak;

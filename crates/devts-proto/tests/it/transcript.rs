@@ -6,7 +6,7 @@ use devts_proto::Config;
 use devts_proto::rng::Rng;
 use std::time::Duration;
 
-/// After an intended change in behaviour, update this hash and run the `soak` example with many random seeds.
+/// After an intended change in behaviour, update this hash and run the `soak` rig with many random seeds.
 const TRANSCRIPT: u64 = 779_345_995_866_460_625;
 
 /// Runs a random workload of events, sends and requests, while links break, paths are blocked, and nodes

@@ -1,7 +1,7 @@
 //! Implements the randomized cluster test. By default, 5 to 20 nodes exchange events, sends and requests for
 //! five virtual minutes under random faults, while all guarantees are checked.
 //!
-//! The smoke test runs a few seeds, and the `soak` example runs any number.
+//! The smoke test runs a few seeds, and the `soak` rig runs any number.
 
 mod bound;
 mod gaps;

@@ -1,4 +1,4 @@
-//! Runs a few seeds of the randomized cluster test. The `soak` example runs any number of them.
+//! Runs a few seeds of the randomized cluster test. The `soak` rig runs any number of them.
 
 #![allow(clippy::print_stdout, reason = "the test prints the speed of its runs")]
 

@@ -5,17 +5,21 @@
 //! and the number of lost or duplicated events.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --example transfer
+//! cargo run --release -p devts-rigs -- transfer
 //! ```
 
+use crate::Rig;
 use devts::handlers::Gap;
 use devts::rt::Runtime;
 use devts::{Bytes, Context, Error, Event, Node, Result};
 use devts_examples::{argument, run, say};
+use devts_harness::{Child, TIMEOUT};
 use serde::{Deserialize, Serialize};
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+pub(crate) const RIG: Rig = Rig { name: "transfer", arguments: "[MIB]", main };
 
 const MIB: usize = 1 << 20;
 /// The interval between bursts of 100 events.
@@ -82,9 +86,9 @@ impl Store {
 }
 
 fn main() -> ExitCode {
-    run(async |runtime| match std::env::args().nth(1).as_deref() {
-        Some("join") => join(runtime, &argument::<String>(2, "SEED")?).await,
-        Some(_) => give(runtime, argument(1, "MIB")?).await,
+    run(async |runtime| match std::env::args().nth(2).as_deref() {
+        Some("join") => join(runtime, &argument::<String>(3, "SEED")?).await,
+        Some(_) => give(runtime, argument(2, "MIB")?).await,
         None => give(runtime, 256).await,
     })
 }
@@ -92,9 +96,15 @@ fn main() -> ExitCode {
 async fn give(runtime: Arc<dyn Runtime>, size: usize) -> Result {
     let node = devts::join((), Store::new(vec![7; size * MIB])).runtime(runtime.clone()).await?;
     node.with(|_, cx| cx.every(TICK, Store::emit)).await?;
-    let mut joiner = Command::new(std::env::current_exe()?);
-    let mut joiner = joiner.args(["join", &node.address().to_string()]).spawn()?;
-    while joiner.try_wait()?.is_none() {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args([RIG.name, "join", &node.address().to_string()]);
+    let mut joiner = Child::adopt("the joiner", command.spawn()?);
+    // Even a busy machine transfers one MiB per second.
+    let deadline = Instant::now() + TIMEOUT + Duration::from_secs(size as u64);
+    while joiner.exit_status().is_none() {
+        if Instant::now() > deadline {
+            return Err(Error::msg("the joiner has not completed the state transfer in time"));
+        }
         node.with(|_, _| ()).await?;
         runtime.sleep(TICK).await;
     }

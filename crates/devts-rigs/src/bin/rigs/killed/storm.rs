@@ -1,6 +1,8 @@
 //! Starts, kills and pauses the nine processes, on a schedule determined by the random seed.
 
-use crate::process::Process;
+use super::RIG;
+use super::process::Process;
+use crate::RIG_VARIABLE;
 use devts::{Error, Result};
 use devts_sim::Rng;
 use devts_sim::check::LifeId;
@@ -78,7 +80,9 @@ impl Storm {
     fn start(&mut self, id: LifeId) -> Result {
         let other = std::env::var_os("KILLED_OTHER").filter(|_| (id.machine / 2 + id.boot) % 2 == 1);
         let program = other.map_or_else(std::env::current_exe, |other| Ok(other.into()))?;
-        let member = Process::start(id, Command::new(program), &self.directory, &self.members)?;
+        let mut command = Command::new(program);
+        command.env(RIG_VARIABLE, RIG.name);
+        let member = Process::start(id, command, &self.directory, &self.members)?;
         self.members.push(member);
         Ok(())
     }

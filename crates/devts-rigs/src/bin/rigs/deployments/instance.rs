@@ -6,7 +6,7 @@
 //! | `ok RESPONSE`, `error TEXT` | the result of a command |
 //! | `acknowledged ID`, `ran ID` | a write has succeeded, or a worker has run a job |
 
-use crate::releases::Release;
+use super::releases::Release;
 use devts::{Error, Process, Result};
 use devts_examples::{argument, say};
 use devts_nodes::Services;
@@ -31,7 +31,7 @@ pub(crate) fn run<R: Release>() -> Result {
         let streams = Streams::start_with(&process, retention).await?;
         let orders = process.join(Store::open(process.path("orders")?)?.machine::<R>()).await?.into();
         services.queue::<String>(NAME).workers(8, async |job| say(format_args!("ran {job}")));
-        let instance = Instance::<R> { name: argument(2, "the name")?, process, services, streams, orders };
+        let instance = Instance::<R> { name: argument(3, "the name")?, process, services, streams, orders };
         instance.process.run_until(instance.serve()).await
     })
 }

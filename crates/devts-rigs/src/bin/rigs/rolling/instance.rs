@@ -1,8 +1,10 @@
 //! The rig's handle to one child process.
 
+use crate::TIMEOUT;
 use devts::{Error, Result};
-use devts_rigs::child::{Child, TIMEOUT};
+use devts_harness::Child;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::process::Command;
 use std::time::Instant;
 
@@ -18,9 +20,9 @@ pub(crate) struct Report {
 pub(crate) struct Instance(Child);
 
 impl Instance {
-    pub(crate) fn start(mut command: Command, name: String) -> Result<Instance> {
+    pub(crate) fn start(mut command: Command, name: String, log: File) -> Result<Instance> {
         command.env("ROLLING_PREFIX", &name);
-        Child::start(command, name).map(Instance)
+        Ok(Instance(Child::start_with_stderr(name, &mut command, log)?.with_timeout(TIMEOUT)))
     }
 
     /// Unique among all processes of a run, and part of each key that this one writes.
@@ -32,7 +34,7 @@ impl Instance {
     pub(crate) fn report(&mut self, acknowledged: &mut BTreeSet<String>) -> Result<Report> {
         self.0.send("");
         let deadline = Instant::now() + TIMEOUT;
-        while let Some(line) = self.0.next_line(deadline)? {
+        while let Some(line) = self.0.stdout().next_line_before(deadline)? {
             if let Some(report) = self.parse(&line, acknowledged)? {
                 return Ok(report);
             }

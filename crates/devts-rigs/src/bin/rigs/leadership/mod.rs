@@ -4,38 +4,41 @@
 //! The exit code is 0 unless a call has failed, a non-voter has voted or a store has lost its quorum.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --example leadership 10
+//! cargo run --release -p devts-rigs -- leadership 10
 //! ```
 
 mod delay;
 mod fleet;
 mod instance;
 
+use crate::Rig;
 use devts::{Error, Result};
 use devts_examples::{argument, run, say};
-use devts_rigs::child::free_ports;
+use devts_harness::free_ports;
 use fleet::{Fleet, Place};
 use std::path::Path;
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+pub(crate) const RIG: Rig = Rig { name: "leadership", arguments: "REPLACEMENTS", main };
+
 /// How often the leadership is moved, and how often the leader is killed.
 const ROUNDS: usize = 10;
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    match std::env::args().nth(1).as_deref() {
+    match std::env::args().nth(2).as_deref() {
         Some(instance::FLAG) => run(instance::run),
         _ => run(async |_| measure()),
     }
 }
 
 fn measure() -> Result {
-    let replacements = argument(1, "the number of replacements")?;
+    let replacements = argument(2, "the number of replacements")?;
     let directory = std::env::temp_dir().join(format!("devts-leadership-{}", std::process::id()));
     say(format_args!("the data and logs are in {}", directory.display()));
-    let port = free_ports(4 * fleet::PORTS)?;
+    let port = free_ports(usize::from(4 * fleet::PORTS))?;
     non_voters(&directory, port, replacements)?;
     zones(&directory, port + 2 * fleet::PORTS, replacements)?;
     let mut fleet = Fleet::start(&directory.join("moves"), port + 3 * fleet::PORTS, &[Place::Home; 3])?;
@@ -46,7 +49,7 @@ fn measure() -> Result {
 }
 
 /// Runs a store with distant non-voters beside one without, so that both share the processor and the disk.
-fn non_voters(directory: &Path, port: usize, replacements: usize) -> Result {
+fn non_voters(directory: &Path, port: u16, replacements: usize) -> Result {
     let places = [Place::Home, Place::Home, Place::Home, Place::Distant, Place::Distant];
     let mut without = Fleet::start(&directory.join("without"), port, &places[..3])?;
     let mut with = Fleet::start(&directory.join("with"), port + fleet::PORTS, &places)?;
@@ -78,7 +81,7 @@ fn non_voters(directory: &Path, port: usize, replacements: usize) -> Result {
 }
 
 /// Freezes each zone in turn while it has the leader. To its peers, that looks like a power failure.
-fn zones(directory: &Path, port: usize, replacements: usize) -> Result {
+fn zones(directory: &Path, port: u16, replacements: usize) -> Result {
     let places = ["a", "a", "b", "b", "c", "c"].map(Place::Zone);
     let mut fleet = Fleet::start(&directory.join("zones"), port, &places)?;
     (0..places.len()).cycle().take(replacements).try_for_each(|index| fleet.replace(index))?;

@@ -1,9 +1,11 @@
 //! Starts and replaces the instances, sends them commands, and records what they print about their jobs.
 
-use crate::program::INSTANCES;
+use super::RIG;
+use super::program::INSTANCES;
+use crate::TIMEOUT;
 use devts::security::Keyring;
 use devts::{Error, Result};
-use devts_rigs::child::{Child, TIMEOUT, free_ports};
+use devts_harness::{Child, free_ports};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
@@ -25,7 +27,7 @@ pub(crate) struct Released {
 pub(crate) struct Deployment {
     directory: PathBuf,
     released: Released,
-    first_port: usize,
+    first_port: u16,
     keys: String,
     instances: Vec<Child>,
     /// The number of instances that have been started, which makes their names unique.
@@ -70,12 +72,12 @@ impl Deployment {
         self.instances[index].name().to_owned()
     }
 
-    /// Executes a command of [`program`](crate::program) on an instance, and returns the response.
+    /// Executes a command of [`program`](super::program) on an instance, and returns the response.
     pub(crate) fn call(&mut self, index: usize, command: &str) -> Result<String> {
         let name = self.name(index);
         self.instances[index].send(command);
         let deadline = Instant::now() + TIMEOUT;
-        while let Some(line) = self.instances[index].next_line(deadline)? {
+        while let Some(line) = self.instances[index].stdout().next_line_before(deadline)? {
             match line.split_once(' ') {
                 Some(("ok", response)) => return Ok(response.to_owned()),
                 Some(("error", text)) => return Err(Error::msg(format!("`{command}` on {name}: {text}"))),
@@ -92,9 +94,9 @@ impl Deployment {
         let mut command = Command::new(devts);
         command
             .args(["watch", &self.seeds(), "--timeout", "30", "--events", "kv.write"])
-            .env("DEVTS_KEYS", &self.keys)
-            .stderr(File::create(self.directory.join("watch.log"))?);
-        Child::start(command, "`devts watch`".into()).map(Some)
+            .env("DEVTS_KEYS", &self.keys);
+        let log = File::create(self.directory.join("watch.log"))?;
+        Ok(Some(Child::start_with_stderr("`devts watch`", &mut command, log)?))
     }
 
     fn record(&mut self, index: usize, line: &str) {
@@ -106,7 +108,7 @@ impl Deployment {
     }
 
     fn address(&self, index: usize) -> String {
-        format!("127.0.0.1:{}", self.first_port + index)
+        format!("127.0.0.1:{}", usize::from(self.first_port) + index)
     }
 
     fn seeds(&self) -> String {
@@ -119,6 +121,7 @@ impl Deployment {
         let released = self.released.instance.clone().filter(|_| version == Version::Old);
         let mut command = Command::new(released.map_or_else(std::env::current_exe, Ok)?);
         command
+            .arg(RIG.name)
             .arg(match version {
                 Version::Old => "--old",
                 Version::New => "--new",
@@ -129,8 +132,8 @@ impl Deployment {
             .env("DEVTS_EXPECT", INSTANCES.to_string())
             .env("DEVTS_BIND", self.address(index))
             .env("DEVTS_KEYS", &self.keys)
-            .env("DEVTS_DATA", self.directory.join(format!("data-{index}")))
-            .stderr(File::create(self.directory.join(format!("{name}.log")))?);
-        Child::start(command, name)
+            .env("DEVTS_DATA", self.directory.join(format!("data-{index}")));
+        let log = File::create(self.directory.join(format!("{name}.log")))?;
+        Ok(Child::start_with_stderr(name, &mut command, log)?.with_timeout(TIMEOUT))
     }
 }

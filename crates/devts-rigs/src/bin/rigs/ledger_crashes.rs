@@ -5,33 +5,36 @@
 //! every acknowledged entry at the end.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --example ledger-crashes 100
+//! cargo run --release -p devts-rigs -- ledger-crashes 100
 //! ```
 
-#[path = "../../../examples/ledger.rs"]
+#[path = "../../../../../examples/ledger.rs"]
 mod ledger;
 
+use crate::{RIG_VARIABLE, Rig};
 use devts::{Builder, Node, NodeHandle, NodeId, Result};
 use devts_examples::{argument, run, say};
-use devts_rigs::child::free_ports;
+use devts_harness::{Child, free_ports};
 use ledger::{Book, Booked, Numbers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::Path;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
+
+pub(crate) const RIG: Rig = Rig { name: "ledger-crashes", arguments: "KILLS", main };
 
 fn main() -> ExitCode {
     // The rig starts each node by running itself with the example's three arguments.
-    if std::env::args().skip(1).count() == 3 {
+    if std::env::var_os(RIG_VARIABLE).is_some() {
         return ledger::main();
     }
     run(async |runtime| {
         let first = free_ports(3)?;
         let seeds = [0, 1, 2].map(|node| format!("127.0.0.1:{}", first + node)).join(",");
         let client = devts::join(&*seeds, Client).runtime(runtime).guest();
-        storm(argument(1, "KILLS")?, &seeds, client).await
+        storm(argument(2, "KILLS")?, &seeds, client).await
     })
 }
 
@@ -132,7 +135,8 @@ impl Process {
         let data_dir = directory.join(address.replace(['.', ':'], "-"));
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(address).arg(&data_dir).arg(seeds).stderr(File::create(data_dir.with_extension("log"))?);
-        let child = command.spawn()?;
+        command.env(RIG_VARIABLE, RIG.name);
+        let child = Child::adopt(address, command.spawn()?);
         Ok(Process { command, child })
     }
 
@@ -143,17 +147,9 @@ impl Process {
         let pauses = if id.is_multiple_of(2) { &pauses[..] } else { &pauses[..1] };
         for pause in pauses {
             std::thread::sleep(Duration::from_millis(u64::from(*pause)));
-            self.child.kill()?;
-            self.child.wait()?;
-            self.child = self.command.spawn()?;
+            self.child.kill();
+            self.child = Child::adopt(self.child.name(), self.command.spawn()?);
         }
         Ok(())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

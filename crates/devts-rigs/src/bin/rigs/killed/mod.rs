@@ -5,22 +5,23 @@
 //! The exit code is 0 if no event was lost or handled twice, and every gap was reported.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --example killed 5m
-//! cargo run --release -p devts-rigs --example killed check DIRECTORY   # checks the records again
-//! .ci/upgrade 5m   # half of the processes run this rig as a release has built it
+//! cargo run --release -p devts-rigs -- killed 5m
+//! cargo run --release -p devts-rigs -- killed check DIRECTORY   # checks the records again
+//! .ci/upgrade 5m   # half of the processes run this rig, built against the last release
 //! ```
 
 // The member processes and the checker are shared with the `chaos` example.
-#[path = "../../../../examples/chaos/check.rs"]
+#[path = "../../../../../../examples/chaos/check.rs"]
 mod check;
-#[path = "../../../../examples/chaos/diary.rs"]
-mod diary;
-#[path = "../../../../examples/chaos/member.rs"]
+#[path = "../../../../../../examples/chaos/diary.rs"]
+pub(crate) mod diary;
+#[path = "../../../../../../examples/chaos/member.rs"]
 mod member;
-#[path = "../../../../examples/chaos/process.rs"]
+#[path = "../../../../../../examples/chaos/process.rs"]
 mod process;
 mod storm;
 
+use crate::{RIG_VARIABLE, Rig};
 use check::{Findings, check};
 use devts::{Error, Result};
 use devts_examples::{argument, run, say, time};
@@ -29,6 +30,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use storm::Storm;
 
+pub(crate) const RIG: Rig = Rig { name: "killed", arguments: "TIME [RANDOM_SEED [DIRECTORY]]", main };
+
 /// The timeout for all nodes to receive all events after the last fault. Unreachable members are redialled
 /// every 5 s.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,10 +39,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SHOWN: usize = 20;
 
 fn main() -> ExitCode {
-    run(async |runtime| match std::env::args().nth(1).as_deref() {
-        Some("member") => member::live(runtime).await,
+    if std::env::var_os(RIG_VARIABLE).is_some() {
+        return run(member::live);
+    }
+    run(async |_| match std::env::args().nth(2).as_deref() {
         Some("check") => {
-            let directory: PathBuf = argument(2, "DIRECTORY")?;
+            let directory: PathBuf = argument(3, "DIRECTORY")?;
             show(&check(&directory)?, &directory)
         }
         _ => nine(),
@@ -47,10 +52,10 @@ fn main() -> ExitCode {
 }
 
 fn nine() -> Result {
-    let time = time(&argument::<String>(1, "TIME")?)?;
+    let time = time(&argument::<String>(2, "TIME")?)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    let seed = std::env::args().nth(2).map_or(Ok(now.as_millis() as u64), |_| argument(2, "RANDOM_SEED"))?;
-    let requested = std::env::args_os().nth(3).map(PathBuf::from);
+    let seed = std::env::args().nth(3).map_or(Ok(now.as_millis() as u64), |_| argument(3, "RANDOM_SEED"))?;
+    let requested = std::env::args_os().nth(4).map(PathBuf::from);
     let directory =
         requested.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
     std::fs::create_dir_all(&directory)?;

@@ -1,9 +1,11 @@
 //! Starts and stops the instances, and compares their data with what they have acknowledged.
 
-use crate::releases::Release;
+use super::RIG;
+use super::releases::Release;
+use crate::TIMEOUT;
 use devts::security::Keyring;
 use devts::{Error, Result};
-use devts_rigs::child::{Child, TIMEOUT, free_ports};
+use devts_harness::{Child, free_ports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -43,14 +45,15 @@ impl Platform {
             let name = format!("host-{host}{}", R::FLAG);
             let mut command = Command::new(std::env::current_exe()?);
             command
-                .args([R::FLAG, &name])
+                .args([RIG.name, R::FLAG, &name])
                 .env("DEVTS_SEEDS", seeds.join(","))
                 .env("DEVTS_EXPECT", "3")
                 .env("DEVTS_BIND", &self.addresses[host])
                 .env("DEVTS_KEYS", &self.keys)
-                .env("DEVTS_DATA", self.directory.join(format!("data-{host}")))
-                .stderr(File::create(self.directory.join(format!("{name}.log")))?);
-            self.running.insert(host, Child::start(command, name)?);
+                .env("DEVTS_DATA", self.directory.join(format!("data-{host}")));
+            let log = File::create(self.directory.join(format!("{name}.log")))?;
+            self.running
+                .insert(host, Child::start_with_stderr(name, &mut command, log)?.with_timeout(TIMEOUT));
         }
         hosts.iter().try_for_each(|host| retry(|| self.call(*host, "probe").map(drop)))
     }
@@ -61,7 +64,7 @@ impl Platform {
         hosts.iter().try_for_each(|host| retry(|| self.call(*host, "probe").map(drop)))?;
         let mut stopping: Vec<Child> = hosts.iter().filter_map(|host| self.running.remove(host)).collect();
         let started = Instant::now();
-        stopping.iter_mut().for_each(Child::request_stop);
+        stopping.iter_mut().for_each(Child::close_stdin);
         for instance in &mut stopping {
             instance.stop()?.iter().for_each(|line| self.record(line));
         }
@@ -98,7 +101,7 @@ impl Platform {
     fn call(&mut self, host: usize, command: &str) -> Result<String> {
         self.running[&host].send(command);
         let deadline = Instant::now() + TIMEOUT;
-        while let Some(line) = self.running[&host].next_line(deadline)? {
+        while let Some(line) = self.running[&host].stdout().next_line_before(deadline)? {
             match line.split_once(' ') {
                 Some(("ok", response)) => return Ok(response.to_owned()),
                 Some(("error", text)) => {

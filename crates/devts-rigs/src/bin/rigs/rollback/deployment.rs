@@ -1,9 +1,11 @@
 //! Starts and kills the instances, and sends commands to them.
 
+use super::RIG;
+use crate::TIMEOUT;
 use devts::security::Keyring;
 use devts::{Error, Result};
 use devts_examples::say;
-use devts_rigs::child::{Child, TIMEOUT, free_ports};
+use devts_harness::{Child, free_ports};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -64,15 +66,15 @@ impl Deployment {
         let log = self.directory.join(format!("{index}.log"));
         let mut command = Command::new(binary);
         command
-            .arg("--instance")
+            .args([RIG.name, "--instance"])
             .env("DEVTS_SEEDS", self.addresses.join(","))
             .env("DEVTS_EXPECT", INSTANCES.to_string())
             .env("DEVTS_BIND", &self.addresses[index])
             .env("DEVTS_ZONE", format!("zone-{index}")) // 0.1.2 ignores it, and must still accept such a peer
             .env("DEVTS_KEYS", &self.keys)
-            .env("DEVTS_DATA", self.data(index))
-            .stderr(File::options().create(true).append(true).open(log)?);
-        Child::start(command, format!("instance {index}"))
+            .env("DEVTS_DATA", self.data(index));
+        let log = File::options().create(true).append(true).open(log)?;
+        Ok(Child::start_with_stderr(format!("instance {index}"), &mut command, log)?.with_timeout(TIMEOUT))
     }
 
     fn data(&self, index: usize) -> PathBuf {
@@ -80,7 +82,8 @@ impl Deployment {
     }
 
     pub(crate) fn stop_last(&mut self) -> Result {
-        self.instances.pop().expect("the instances are running").stop().map(drop)
+        self.instances.pop().expect("the instances are running").stop()?;
+        Ok(())
     }
 
     pub(crate) fn kill(&mut self) {
@@ -97,12 +100,13 @@ impl Deployment {
         Ok(fs::remove_dir_all(self.directory)?)
     }
 
-    /// Executes a command of [`program`](crate::program) on an instance, and returns the response.
+    /// Executes a command of [`program`](super::program) on an instance, and returns the response.
     pub(crate) fn call(&mut self, index: usize, command: &str) -> Result<String> {
         self.instances[index].send(command);
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let line = self.instances[index].next_line(deadline)?.unwrap_or("it has exited".into());
+            let line =
+                self.instances[index].stdout().next_line_before(deadline)?.unwrap_or("it has exited".into());
             match line.split_once(' ') {
                 Some(("ok", response)) => return Ok(response.into()),
                 Some(("wrote", note)) => self.acknowledged.insert(note.into()),
@@ -132,13 +136,13 @@ impl Deployment {
     /// Runs a subcommand of `devts` against the first instance.
     pub(crate) fn devts(&self, binary: &str, arguments: &[&str]) -> Result {
         say(format_args!("{binary} {}", arguments.join(" ")));
-        let status = Command::new(fs::canonicalize(binary)?)
+        let mut command = Command::new(fs::canonicalize(binary)?);
+        command
             .args([arguments[0], &self.addresses[0], "--timeout", "30"])
             .args(&arguments[1..])
             .env("DEVTS_KEYS", &self.keys)
-            .current_dir(&self.directory)
-            .status()?;
-        if status.success() { Ok(()) } else { Err(Error::msg(format!("the command has failed: {status}"))) }
+            .current_dir(&self.directory);
+        Ok(Child::adopt(binary, command.spawn()?).wait_for_success()?)
     }
 }
 

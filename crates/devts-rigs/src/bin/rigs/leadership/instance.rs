@@ -7,9 +7,9 @@
 //! | `write COUNT PAUSE` | starts this many writers, which pause for so many milliseconds after each call |
 //! | `finish` | stops the writers, and returns the microseconds of each call. Fails if a call has failed |
 //! | `named` | returns when the feed first named the current leader, in microseconds since the Unix epoch |
-//! | `votes`, `pid` | returns whether the instance is a voter, or its process id |
+//! | `votes` | returns whether the instance is a voter |
 
-use crate::delay;
+use super::delay;
 use devts::process::variable;
 use devts::rt::Runtime;
 use devts::{Error, FeedItem, Process, Result};
@@ -100,7 +100,6 @@ impl Instance {
             }
             ["finish"] => return self.finish().await,
             ["named"] => return Ok(self.named_at.load(Relaxed).to_string()),
-            ["pid"] => return Ok(std::process::id().to_string()),
             ["votes"] => {
                 let own = status(&node).await.into_iter().find(|(id, _)| *id == node.id());
                 return Ok(own.ok_or_else(|| Error::msg("the node has no status"))?.1?.votes.to_string());

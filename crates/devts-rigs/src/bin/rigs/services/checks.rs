@@ -3,10 +3,10 @@
 //! A busy machine can stall an instance until the others declare it failed, and the guarantees are weaker
 //! then. So a check that fails is repeated, with new sessions and keys, until it passes as a whole.
 
-use crate::deployment::Deployment;
-use crate::program::{INSTANCES, PERMITS};
+use super::deployment::Deployment;
+use super::program::{INSTANCES, PERMITS};
+use crate::TIMEOUT;
 use devts::{Error, Result};
-use devts_rigs::child::TIMEOUT;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -177,7 +177,7 @@ impl Checks {
             let key = format!("tick/{}", self.deployment.name(index));
             let hex: String = key.bytes().map(|byte| format!("{byte:02x}")).collect();
             let exited = || Error::msg(format!("it has exited without showing a write of {key}"));
-            while !watch.next_line(deadline)?.ok_or_else(exited)?.contains(&hex) {}
+            while !watch.stdout().next_line_before(deadline)?.ok_or_else(exited)?.contains(&hex) {}
         }
         Ok(())
     }

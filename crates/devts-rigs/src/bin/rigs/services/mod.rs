@@ -4,18 +4,19 @@
 //! they are replaced by this version, which also has a named map, then by the old binary, and then by this
 //! version again. The exit code is 0 if all [`checks`] pass after every step.
 //!
-//! The old binary is this rig as a release has built it, so `--old` and the commands of [`program`] must keep
-//! their meaning.
+//! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
+//! release.
 //!
 //! ```sh
-//! cargo run -p devts-rigs --example services   # this version stands in for the old binary
-//! .ci/upgrade                                  # the old binary and `devts` are built from a release
+//! cargo run -p devts-rigs -- services   # this version stands in for the old binary
+//! .ci/upgrade                           # the old binary and `devts` are built from a release
 //! ```
 
 mod checks;
 mod deployment;
 mod program;
 
+use crate::Rig;
 use checks::{Checks, NAMED_PREFIX};
 use deployment::{Deployment, Released, Version};
 use devts::{Process, Result};
@@ -23,9 +24,13 @@ use devts_examples::say;
 use devts_nodes::Services;
 use program::{INSTANCES, INTERVAL};
 use std::path::PathBuf;
+use std::process::Termination;
+
+pub(crate) const RIG: Rig =
+    Rig { name: "services", arguments: "[OLD_BINARY [OLD_DEVTS]]", main: || main().report() };
 
 fn main() -> Result {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     match arguments.next().as_deref() {
         Some("--old") => program::run(async |_, _| Ok(())),
         Some("--new") => program::run(write_to_named_map),

@@ -7,27 +7,32 @@
 //! within 30 s, and if after each deployment every store has a quorum and all acknowledged data.
 //!
 //! ```sh
-//! cargo run --release -p devts-rigs --example deployments 10 $((2 * $(nproc)))
+//! cargo run --release -p devts-rigs -- deployments 10 $((2 * $(nproc)))
 //! ```
 
 mod instance;
 mod platform;
 mod releases;
 
+use crate::Rig;
 use devts::Result;
 use devts_examples::{argument, say};
 use platform::Platform;
 use releases::{First, Release, Second};
 use std::path::Path;
+use std::process::Termination;
+
+pub(crate) const RIG: Rig =
+    Rig { name: "deployments", arguments: "ROUNDS BURNERS", main: || main().report() };
 
 const OLD: [usize; 3] = [0, 1, 2];
 const NEW: [usize; 3] = [3, 4, 5];
 
 fn main() -> Result {
-    match std::env::args().nth(1).as_deref() {
+    match std::env::args().nth(2).as_deref() {
         Some(First::FLAG) => instance::run::<First>(),
         Some(Second::FLAG) => instance::run::<Second>(),
-        _ => run_rounds(argument(1, "the number of rounds")?, argument(2, "the number of CPU burners")?),
+        _ => run_rounds(argument(2, "the number of rounds")?, argument(3, "the number of CPU burners")?),
     }
 }
 

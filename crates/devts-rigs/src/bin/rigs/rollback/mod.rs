@@ -14,15 +14,20 @@ mod notes;
 mod program;
 mod rolling;
 
+use crate::Rig;
 use deployment::Deployment;
 use devts::{Error, Result};
+use std::process::Termination;
+
+pub(crate) const RIG: Rig =
+    Rig { name: "rollback", arguments: "OLD_BINARY OLD_DEVTS NEW_DEVTS", main: || main().report() };
 
 fn main() -> Result {
     let arguments: Vec<String> = std::env::args().collect();
     let [new, old, old_devts, new_devts] = match &arguments[..] {
-        [_, flag] if flag == "--instance" => return program::run(),
-        [new, old, old_devts, new_devts] => [new, old, old_devts, new_devts],
-        _ => return Err(Error::msg("usage: rollback OLD_BINARY OLD_DEVTS NEW_DEVTS")),
+        [_, _, flag] if flag == "--instance" => return program::run(),
+        [new, _, old, old_devts, new_devts] => [new, old, old_devts, new_devts],
+        _ => return Err(Error::msg(format!("usage: rigs {} {}", RIG.name, RIG.arguments))),
     };
     let mut deployment = Deployment::new()?;
     write_and_crash(&mut deployment, new, new_devts)?;

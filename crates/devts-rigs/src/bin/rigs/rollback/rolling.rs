@@ -1,6 +1,6 @@
 //! A rolling upgrade and its rollback, while all instances write to the disk machine.
 
-use crate::deployment::{Deployment, Disk, INSTANCES, until_ok};
+use super::deployment::{Deployment, Disk, INSTANCES, until_ok};
 use devts::{Error, Result};
 use devts_examples::say;
 use std::collections::BTreeSet;

@@ -5,29 +5,32 @@
 //! old binary. The exit code is 0 if, after every step, all instances can write and have every acknowledged
 //! write.
 //!
-//! The old binary is this rig as a release has built it, so `--three-ports` and the lines that an instance
-//! prints must keep their meaning.
+//! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
+//! release.
 //!
 //! ```sh
-//! cargo run -p devts-rigs --example rolling   # this version with three ports stands in for the old binary
-//! .ci/upgrade                                 # the old binary is built from a release
+//! cargo run -p devts-rigs -- rolling   # this version with three ports stands in for the old binary
+//! .ci/upgrade                          # the old binary is built from a release
 //! ```
 
 mod instance;
 mod three_ports;
 
+use crate::{Rig, TIMEOUT};
 use devts::security::Keyring;
 use devts::{Error, Process, Result};
 use devts_examples::say;
+use devts_harness::free_ports;
 use devts_nodes::Kv;
 use devts_nodes::store::Store;
-use devts_rigs::child::{TIMEOUT, free_ports};
 use instance::Instance;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Termination};
 use std::time::{Duration, Instant};
+
+pub(crate) const RIG: Rig = Rig { name: "rolling", arguments: "[OLD_BINARY]", main: || main().report() };
 
 const INSTANCES: usize = 3;
 const NODES_PER_INSTANCE: usize = 3;
@@ -41,7 +44,7 @@ enum Version {
 }
 
 fn main() -> Result {
-    let argument = std::env::args().nth(1);
+    let argument = std::env::args().nth(2);
     match argument.as_deref() {
         Some("--three-ports") => three_ports::main(),
         Some("--one-port") => one_port(),
@@ -132,13 +135,13 @@ struct Deployment {
     directory: PathBuf,
     old_binary: Option<PathBuf>,
     /// Each instance has three consecutive ports from here on. A `Process` uses only the first of them.
-    first_port: usize,
+    first_port: u16,
     keys: String,
 }
 
 impl Deployment {
     fn address(&self, index: usize) -> String {
-        format!("127.0.0.1:{}", self.first_port + index * NODES_PER_INSTANCE)
+        format!("127.0.0.1:{}", usize::from(self.first_port) + index * NODES_PER_INSTANCE)
     }
 
     fn start(&self, index: usize, version: Version, generation: u32) -> Result<Instance> {
@@ -147,13 +150,14 @@ impl Deployment {
         let mut command = Command::new(old_binary.map_or_else(std::env::current_exe, Ok)?);
         let seeds: Vec<String> = (0..INSTANCES).map(|index| self.address(index)).collect();
         command
+            .arg(RIG.name)
             .arg(if version == Version::OnePort { "--one-port" } else { "--three-ports" })
             .env("DEVTS_SEEDS", seeds.join(","))
             .env("DEVTS_EXPECT", INSTANCES.to_string())
             .env("DEVTS_BIND", self.address(index))
             .env("DEVTS_KEYS", &self.keys)
-            .env("DEVTS_DATA", self.directory.join(format!("data-{index}")))
-            .stderr(File::create(self.directory.join(format!("{name}.log")))?);
-        Instance::start(command, name)
+            .env("DEVTS_DATA", self.directory.join(format!("data-{index}")));
+        let log = File::create(self.directory.join(format!("{name}.log")))?;
+        Instance::start(command, name, log)
     }
 }

@@ -1,6 +1,6 @@
 //! Runs the smoke test's scenario with any number of random seeds, and prints its progress.
 //!
-//! `cargo run --release -p devts-rigs --example soak -- [SEEDS] [SIZE] [quick]`
+//! `cargo run --release -p devts-rigs -- soak [SEEDS] [SIZE] [quick]`
 //!
 //! | argument | meaning |
 //! |---|---|
@@ -12,23 +12,26 @@
 //! A `huge` run takes a minute and 5 GB per seed. With large partitions it takes five minutes and 10 GB, and
 //! in the worst case nearly an hour and 20 GB.
 //!
-//! `DEVTS_SEED=77` runs only that seed. If a seed fails, the example prints the report and exits with 1.
+//! `DEVTS_SEED=77` runs only that seed. If a seed fails, the rig prints the report and exits with 1.
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
+use crate::Rig;
 use devts::sim::{Failure, Seeds, Summary};
-use devts_rigs::huge_pages;
+use devts_harness::huge_pages;
 use devts_rigs::soak::{self, Size};
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::thread;
+
+pub(crate) const RIG: Rig = Rig { name: "soak", arguments: "[SEEDS] [nine|large|huge] [quick]", main };
 
 /// How many seeds run twice, to detect nondeterminism.
 const TWICE: u64 = 20;
 
 fn main() -> ExitCode {
     huge_pages::enable();
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     let count = match arguments.next().map(|count| count.parse::<u64>()) {
         None => 10_000,
         Some(Ok(count)) if count > 1 => count,
@@ -81,15 +84,25 @@ fn report(with_state: bool, result: Result<Summary, Box<Failure>>) -> bool {
     let name = soak::name(with_state);
     match &result {
         Ok(summary) => println!("{name}: {summary}"),
-        Err(failure) => println!("{name}: {failure}"),
+        Err(failure) => println!("{name}: {}", describe(failure)),
     }
     result.is_ok()
 }
 
+/// Returns the report of a failure. The simulator derives its replay command only for tests and examples, so
+/// this replaces the command with one that runs this rig.
+fn describe(failure: &Failure) -> String {
+    let report = failure.to_string();
+    let Some((replay, seed)) = failure.replay().zip(failure.seed()) else { return report };
+    let arguments = Vec::from_iter(std::env::args().skip(1)).join(" ");
+    report.replace(replay, &format!("DEVTS_SEED={seed} cargo run --release -p devts-rigs -- {arguments}"))
+}
+
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: soak [SEEDS] [nine|large|huge] [quick]\n\
-         SEEDS must be at least 2. `nine`, `large` and `huge` run 9, 64 and 1000 nodes. `quick` skips shrinking."
+        "usage: rigs {} {}\n\
+         SEEDS must be at least 2. `nine`, `large` and `huge` run 9, 64 and 1000 nodes. `quick` skips shrinking.",
+        RIG.name, RIG.arguments
     );
     ExitCode::from(2)
 }

@@ -1,27 +1,28 @@
 //! The processes of one store.
 
-use crate::instance;
+use super::{RIG, instance};
+use crate::TIMEOUT;
 use devts::{Error, Result};
-use devts_rigs::child::{Child, TIMEOUT};
+use devts_harness::Child;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The ports of a fleet: for each of six instances the advertised one, and one behind a delay.
-pub(crate) const PORTS: usize = 12;
+pub(crate) const PORTS: u16 = 12;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Place {
     Home,
     Zone(&'static str),
-    /// A non-voter behind a [delay](crate::delay).
+    /// A non-voter behind a [delay](super::delay).
     Distant,
 }
 
 pub(crate) struct Fleet {
     directory: PathBuf,
-    first_port: usize,
+    first_port: u16,
     places: Vec<Place>,
     instances: Vec<Option<Child>>,
     /// How long the calls of the stopped writers have taken.
@@ -29,7 +30,7 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    pub(crate) fn start(directory: &Path, first_port: usize, places: &[Place]) -> Result<Fleet> {
+    pub(crate) fn start(directory: &Path, first_port: u16, places: &[Place]) -> Result<Fleet> {
         fs::create_dir_all(directory)?;
         let mut fleet = Fleet {
             directory: directory.into(),
@@ -49,26 +50,25 @@ impl Fleet {
     }
 
     fn spawn(&self, index: usize) -> Result<Child> {
-        let address = |offset| format!("127.0.0.1:{}", self.first_port + offset);
+        let address = |offset| format!("127.0.0.1:{}", usize::from(self.first_port) + offset);
         let log =
             File::options().create(true).append(true).open(self.directory.join(format!("{index}.log")))?;
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .arg(instance::FLAG)
+            .args([RIG.name, instance::FLAG])
             .env("DEVTS_SEEDS", Vec::from_iter((0..3).map(address)).join(","))
             .env("DEVTS_EXPECT", "3")
             .env("DEVTS_BIND", address(index))
-            .env("DEVTS_DATA", self.directory.join(index.to_string()))
-            .stderr(log);
+            .env("DEVTS_DATA", self.directory.join(index.to_string()));
         match self.places[index] {
             Place::Home => &mut command,
             Place::Zone(zone) => command.env("DEVTS_ZONE", zone),
             Place::Distant => command
                 .env("DEVTS_VOTE", "never")
                 .env("DEVTS_ADVERTISE", address(index))
-                .env("DEVTS_BIND", address(index + PORTS / 2)),
+                .env("DEVTS_BIND", address(index + usize::from(PORTS / 2))),
         };
-        Child::start(command, format!("instance {index}"))
+        Ok(Child::start_with_stderr(format!("instance {index}"), &mut command, log)?.with_timeout(TIMEOUT))
     }
 
     fn instance(&mut self, index: usize) -> &mut Child {
@@ -78,8 +78,7 @@ impl Fleet {
     /// Sends one of the commands of [`instance`], and returns the response.
     pub(crate) fn ask(&mut self, index: usize, command: &str) -> Result<String> {
         let instance = self.instance(index);
-        instance.send(command);
-        let line = instance.next_line(Instant::now() + TIMEOUT)?.unwrap_or_else(|| "it has exited".into());
+        let line = instance.query(command)?;
         let failure = || Error::msg(format!("`{command}` has failed on {}: {line}", instance.name()));
         line.strip_prefix("ok ").map(String::from).ok_or_else(failure)
     }
@@ -110,8 +109,9 @@ impl Fleet {
     }
 
     pub(crate) fn freeze(&mut self, indexes: &[usize]) -> Result {
-        let pids = indexes.iter().map(|index| self.ask(*index, "pid")).collect::<Result<Vec<_>>>()?;
-        let status = Command::new("kill").arg("-STOP").args(pids).status()?;
+        // One command sends all signals, so that no instance outlives the others of its zone.
+        let ids = indexes.iter().map(|index| self.instance(*index).id().to_string());
+        let status = devts_harness::run(Command::new("kill").arg("-STOP").args(ids))?.status;
         if status.success() { Ok(()) } else { Err(Error::msg("cannot freeze the instances")) }
     }
 

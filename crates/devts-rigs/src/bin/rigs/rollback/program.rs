@@ -5,8 +5,8 @@
 //! | `ok RESPONSE`, `error TEXT` | the result of a command |
 //! | `wrote NOTE` | the disk machine has acknowledged this note |
 
-use crate::nodes::{Add, Alarms, Batches, HOUR, Order};
-use crate::notes::Notes;
+use super::nodes::{Add, Alarms, Batches, HOUR, Order};
+use super::notes::Notes;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_examples::say;
 use devts_nodes::queue::Retry;

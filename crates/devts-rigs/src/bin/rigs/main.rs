@@ -1,0 +1,84 @@
+//! `rigs NAME [ARGUMENT..]`: runs one of the stress tests. Without a name, it lists them.
+//!
+//! ```sh
+//! cargo run --release -p devts-rigs -- soak 10000
+//! ```
+//!
+//! A rig starts its child processes by running this binary again, with its own name and a flag.
+
+#[cfg(feature = "stress")]
+mod deployments;
+#[cfg(feature = "upgrades")]
+mod killed;
+#[cfg(feature = "stress")]
+mod leadership;
+#[cfg(feature = "stress")]
+mod ledger_crashes;
+#[cfg(feature = "upgrades")]
+mod rollback;
+#[cfg(feature = "upgrades")]
+mod rolling;
+#[cfg(feature = "upgrades")]
+mod services;
+#[cfg(feature = "soak")]
+mod soak;
+#[cfg(feature = "stress")]
+mod transfer;
+
+// The files of the `chaos` example expect this module at the root of their crate.
+#[cfg(feature = "upgrades")]
+use killed::diary;
+use std::env;
+use std::process::ExitCode;
+
+/// Selects the rig instead of the first argument. It is set for the child processes that run the code of an
+/// example, because that code reads its own arguments from the first position on.
+const RIG_VARIABLE: &str = "RIGS_NAME";
+
+/// The timeout for each wait for an instance, allowing for a busy machine.
+#[cfg(any(feature = "stress", feature = "upgrades"))]
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// A subcommand.
+struct Rig {
+    name: &'static str,
+    /// The arguments, as the usage message shows them.
+    arguments: &'static str,
+    main: fn() -> ExitCode,
+}
+
+const RIGS: &[Rig] = &[
+    #[cfg(feature = "stress")]
+    deployments::RIG,
+    #[cfg(feature = "upgrades")]
+    killed::RIG,
+    #[cfg(feature = "stress")]
+    leadership::RIG,
+    #[cfg(feature = "stress")]
+    ledger_crashes::RIG,
+    #[cfg(feature = "upgrades")]
+    rollback::RIG,
+    #[cfg(feature = "upgrades")]
+    rolling::RIG,
+    #[cfg(feature = "upgrades")]
+    services::RIG,
+    #[cfg(feature = "soak")]
+    soak::RIG,
+    #[cfg(feature = "stress")]
+    transfer::RIG,
+];
+
+fn main() -> ExitCode {
+    let name = env::var(RIG_VARIABLE).ok().or_else(|| env::args().nth(1));
+    if let Some(rig) = RIGS.iter().find(|rig| name.as_deref() == Some(rig.name)) {
+        return (rig.main)();
+    }
+    if let Some(name) = name {
+        eprintln!("there is no rig named {name:?}");
+    }
+    eprintln!("usage:");
+    for rig in RIGS {
+        eprintln!("  rigs {} {}", rig.name, rig.arguments);
+    }
+    ExitCode::from(2)
+}
